@@ -259,6 +259,9 @@ pub enum AdminRequest {
         /// Only logs in and counts.
         #[serde(default)]
         dry_run: bool,
+        /// True to start even if that deletes what a forced rollback left here.
+        #[serde(default)]
+        force: bool,
     },
     /// Requests a change to migrations. `migration-list` shows the result.
     MigrationChange {

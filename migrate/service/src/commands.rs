@@ -83,14 +83,18 @@ impl MigrationHost for MigrationService {
 impl MigrationService {
     async fn handle_request(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
         let (outcomes, dry_run) = match request {
-            AdminRequest::MigrationStart { accounts, dry_run } => {
+            AdminRequest::MigrationStart {
+                accounts,
+                dry_run,
+                force,
+            } => {
                 let limit = match dry_run {
                     true => MIGRATION_PREVIEW_MAX,
                     false => MIGRATION_BATCH_MAX,
                 };
                 check_batch(accounts.len(), limit)?;
                 let start = |account: MigrationAccount| async move {
-                    let result = self.start(&account, dry_run).await;
+                    let result = self.start(&account, dry_run, force).await;
                     outcome(account.user, result)
                 };
                 let outcomes = stream::iter(accounts).map(start).buffered(CONCURRENCY);
@@ -182,9 +186,17 @@ impl MigrationService {
         &self,
         wanted: &MigrationAccount,
         dry_run: bool,
+        force: bool,
     ) -> Result<Option<MigrationPreview>, Refusal> {
         let account = self.account(&wanted.user).await?;
         let known = self.table.get(account.id).await?;
+        if !force && !account.home.is_here() && known.as_ref().is_some_and(Migration::has_leftovers)
+        {
+            return refused(
+                "a forced rollback left mail that exists only here, and a new migration would \
+                 delete it; `mailrook migrate status` names it. To go on, pass --force",
+            );
+        }
         let known = known.filter(|record| !record.has_ended());
         let mut home = match (&known, &account.home) {
             (Some(record), _) if record.is_changing() => return busy(record),

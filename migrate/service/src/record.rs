@@ -132,6 +132,11 @@ impl Migration {
         self.phase.is_final() && self.request.is_none()
     }
 
+    /// True if a forced rollback has left items that exist only here.
+    pub fn has_leftovers(&self) -> bool {
+        self.phase == Phase::RolledBack && self.failed > 0
+    }
+
     /// True if there is a request that may leave the account *switching*, or may have to repair that.
     pub fn is_changing(&self) -> bool {
         self.request.is_some_and(|request| request != Request::Sync)

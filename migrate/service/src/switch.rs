@@ -98,7 +98,10 @@ impl Job {
         };
         let objection = objection(&outcome, force);
         if objection.is_none() {
-            self.save(|record| record.phase = phase).await?;
+            // The count is part of the commit: it protects what a forced rollback leaves here.
+            let failed = outcome.as_ref().map_or(0, |report| report.failed);
+            self.save(|record| (record.phase, record.failed) = (phase, failed))
+                .await?;
         }
         self.settle_home().await?;
 

@@ -81,7 +81,7 @@ impl MigrationTable {
                 revision,
                 ..change(before)?
             };
-            let expires = record.has_ended().then(retention_end);
+            let expires = expiry(&record).filter(|_| record.has_ended());
             match self.swap(&key, stored, encode(&record), expires).await? {
                 Ok(()) => return Ok(record),
                 Err(found) => stored = found,
@@ -128,7 +128,7 @@ impl MigrationTable {
     ) -> Result<(), StoreError> {
         let put = SharedTableOp::Put {
             value: encode(findings),
-            expires: record.phase.is_final().then(retention_end),
+            expires: expiry(record),
         };
         let change = (MIGRATIONS, key(FINDINGS, record.account), put);
         self.0.update(vec![change]).await.map(drop)
@@ -148,6 +148,8 @@ fn key(kind: u8, account: AccountId) -> Vec<u8> {
     [&[kind][..], &account.0.to_be_bytes()].concat()
 }
 
-fn retention_end() -> Timestamp {
-    Timestamp::now().saturating_add(ENDED_RETENTION)
+/// Returns the end of a final record's retention. Leftovers are on record until the next migration.
+fn expiry(record: &Migration) -> Option<Timestamp> {
+    let expires = record.phase.is_final() && !record.has_leftovers();
+    expires.then(|| Timestamp::now().saturating_add(ENDED_RETENTION))
 }

@@ -32,6 +32,9 @@ pub struct Arguments {
     /// Do not wait for the first copy to finish
     #[arg(long)]
     no_wait: bool,
+    /// Start even if that deletes mail that a forced rollback could not return to the back end
+    #[arg(long)]
+    force: bool,
 }
 
 /// Rate limit in bytes per second; `None` for unlimited.
@@ -91,6 +94,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
             let request = AdminRequest::MigrationStart {
                 accounts: accounts.to_vec(),
                 dry_run,
+                force: arguments.force,
             };
             report.add(client.call(&request).await?)?;
         }

@@ -133,6 +133,27 @@ async fn force_accepts_failed_items_but_no_error() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_after_an_incomplete_rollback_needs_force() {
+    let (world, _node) = following().await;
+    let forced = MigrationAction::Rollback { force: true };
+    world.change(CUTOVER).await;
+    assert_eq!(world.change(forced).await.failed, 0);
+    assert_eq!(world.start().await.error, None);
+
+    world.settled().await;
+    world.change(CUTOVER).await;
+    world.mail.lock().trouble = Some((Step::SyncBack, Trouble::BadMessage));
+    let info = world.change(forced).await;
+    assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 1));
+    let refusal = world.start().await.error.unwrap();
+    assert!(refusal.contains("exists only here"), "{refusal}");
+    assert_eq!(world.info().await.failures, ["UID 7 in \"INBOX\": no body"]);
+    let start = world.request_start(&world.user, Some(PASSWORD), true);
+    assert_eq!(start.await.error, None);
+    assert_eq!(world.settled().await.state, MigrationState::Following);
+}
+
+#[tokio::test(start_paused = true)]
 async fn rollback_period_is_extended_while_stragglers_cannot_be_fetched() {
     let (world, _node) = following().await;
     world.change(CUTOVER).await;

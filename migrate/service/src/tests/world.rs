@@ -180,6 +180,15 @@ impl World {
     }
 
     pub async fn start_of(&self, user: &Address, password: Option<&str>) -> MigrationOutcome {
+        self.request_start(user, password, false).await
+    }
+
+    pub async fn request_start(
+        &self,
+        user: &Address,
+        password: Option<&str>,
+        force: bool,
+    ) -> MigrationOutcome {
         let account = MigrationAccount {
             user: user.clone(),
             login: None,
@@ -188,6 +197,7 @@ impl World {
         self.ask(AdminRequest::MigrationStart {
             accounts: vec![account],
             dry_run: false,
+            force,
         })
         .await
     }
