@@ -7,6 +7,7 @@
 //! 2. Its UIDNEXT is raised to ours.
 //! 3. Every message that it lacks is appended, the stragglers too.
 //! 4. Only then are the stragglers' originals, and the messages deleted here, expunged.
+//! 5. Step 3 is repeated: an expunge in a virtual folder also removes the original.
 //!
 //! Before each APPEND, the checkpoint records the messages' fingerprints. After a crash, step 1
 //! recognises those that arrived.
@@ -73,6 +74,12 @@ impl Pass<'_> {
         if can_remove {
             for &(at, folder) in &live {
                 let result = self.remove_obsolete(&plan, at, folder, &refused).await;
+                self.settle(self.item(at), result)?;
+            }
+        }
+        if self.report.removed > 0 {
+            for &(at, folder) in &live {
+                let result = self.restore_missing(&plan, at, folder, &mut refused).await;
                 self.settle(self.item(at), result)?;
             }
         }
@@ -156,6 +163,29 @@ impl Pass<'_> {
             }
         }
         Ok(self.save().await?)
+    }
+
+    /// Runs step 5 for one folder.
+    async fn restore_missing(
+        &mut self,
+        plan: &Plan,
+        at: usize,
+        folder: &Folder,
+        refused: &mut HashSet<i64>,
+    ) -> Result<(), Fault> {
+        let link = self.checkpoint.links[at].clone();
+        if is_virtual(plan, &link) {
+            return Ok(());
+        }
+        let listing = self.remote.open(&link.source, Access::Write).await?;
+        let here = self.mail.uids(folder).await?;
+        match expected_uids(&link, &here)
+            .difference(&listing.uids)
+            .is_empty()
+        {
+            true => Ok(()),
+            false => self.return_messages(plan, at, folder, refused).await,
+        }
     }
 
     /// Raises the old server's UIDNEXT to ours, and fetches every straggler below that. Leaves the
@@ -340,10 +370,7 @@ impl Pass<'_> {
         if listing.validity != link.validity {
             return Err(validity_changed());
         }
-        let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
-        let kept = shared_uids(&link, &here)
-            .union(&returned)
-            .intersection(&listing.uids);
+        let kept = expected_uids(&link, &here).intersection(&listing.uids);
         if refused.is_empty() && kept.len() < here.len() {
             let (there, here) = (kept.len(), here.len());
             return Err(Fault::Item(format!(
@@ -352,10 +379,7 @@ impl Pass<'_> {
         }
         let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
         // Expunging from a virtual folder, such as Gmail's All Mail, deletes the originals.
-        if plan
-            .folder(&link.source)
-            .is_some_and(|planned| planned.is_virtual)
-        {
+        if is_virtual(plan, &link) {
             if !rest.is_empty() {
                 let reason = "messages that were deleted here stay there: the folder seems virtual";
                 self.report.note(folder_item(&link.source), reason);
@@ -411,6 +435,17 @@ fn floor(plan: &Plan, link: &Link, folder: &Folder) -> Uid {
 /// Returns the messages here that have the same UID on the old server, if it still has them.
 fn shared_uids(link: &Link, here: &UidSet) -> UidSet {
     here.intersection(&below(link.shared_below))
+}
+
+/// Returns the UIDs on the old server of the messages here, as far as they have been returned.
+fn expected_uids(link: &Link, here: &UidSet) -> UidSet {
+    let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
+    shared_uids(link, here).union(&returned)
+}
+
+fn is_virtual(plan: &Plan, link: &Link) -> bool {
+    let planned = plan.folder(&link.source);
+    planned.is_some_and(|planned| planned.is_virtual)
 }
 
 fn flag_names(flags: &Flags) -> Vec<String> {

@@ -330,6 +330,38 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
 }
 
 #[tokio::test]
+async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() {
+    let views = tempfile::tempdir().unwrap();
+    fs::create_dir(views.path().join("View")).unwrap();
+    fs::write(views.path().join("View/dovecot-virtual"), "A\n  all\n").unwrap();
+    fs::set_permissions(&views, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut options = OldServerOptions::new(Software::Dovecot, 1);
+    options.more = format!(
+        "protocol imap {{\n mail_plugins = virtual\n}}\n\
+         namespace virtual {{\n prefix = Virtual/\n separator = /\n subscriptions = no\n \
+         location = virtual:{}:INDEX=~/virtual\n}}\n",
+        views.path().display()
+    );
+    let server = Server::start(options).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"A", None).await.unwrap();
+    append(&mut client, "A", 1..=2).await;
+    let mut worker = rig.worker();
+    assert_eq!(complete(worker.final_delta().await).copied, 4);
+    worker.release().await.unwrap();
+    let (mailbox, uids) = (rig.folder("Virtual/View").await.id, uids(&[1]));
+    rig.execute(AccountOperation::Remove { mailbox, uids })
+        .await
+        .unwrap();
+
+    complete(worker.sync_back().await);
+    let (here, there) = (rig.here().await, rig.there().await);
+    assert_eq!(contents(&there)["A"], contents(&here)["A"]);
+    assert_eq!(there["A"].messages.len(), 2);
+}
+
+#[tokio::test]
 async fn failed_rename_in_a_rollback_stops_no_other_folder() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
