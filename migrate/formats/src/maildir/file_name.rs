@@ -23,9 +23,12 @@ pub(super) fn split(name: &str) -> (&str, &str) {
         return (unique, letters.split(',').next().unwrap_or_default());
     }
     let split = |colon: &&str| name.rsplit_once(*colon);
+    // Archive tools use an underscore, which may also be part of a unique name: `host_2,S=1000`.
+    let has_only_letters = |(_, info): &(&str, &str)| info.bytes().all(|b| b.is_ascii_alphabetic());
     COLON_SUBSTITUTES
         .iter()
         .find_map(split)
+        .or_else(|| split(&"_2,").filter(has_only_letters))
         .unwrap_or((name, ""))
 }
 

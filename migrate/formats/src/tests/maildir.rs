@@ -136,6 +136,15 @@ fn courier_keyword_updates_override_the_list_latest_first() {
 }
 
 #[test]
+fn underscore_replaces_the_colon_only_before_flags() {
+    let root = tree(&[("cur/a,S=9_2,FS", MAIL), ("new/b.host_2,S=9", MAIL)]);
+    assert_eq!(
+        Found::maildir(root.path()).flags(),
+        ["\\Flagged \\Seen", ""]
+    );
+}
+
+#[test]
 fn only_cur_and_new_hold_messages_and_sizes_in_names_are_ignored() {
     let root = tree(&[
         ("cur/a,S=1,W=1:2,DFPRST", MAIL),
