@@ -180,7 +180,10 @@ fn assign(
         (Users::Domain(domain), Some(name)) => {
             format!("Users of {domain} without an account live at back end {name}.")
         }
-        (Users::Domain(domain), None) => format!("{domain} has no back end for unknown users."),
+        (Users::Domain(domain), None) => format!(
+            "{domain} has no back end for unknown users. Anyone who has no account here can no longer \
+             log in, and their mail is rejected.\nTo undo that: mailrook backend assign NAME {domain}"
+        ),
     };
     let assigned = backend.clone();
     let request = match users {
