@@ -31,6 +31,7 @@ const PLANTED: &str = "MAILROOK_CRASH_PLANTED";
 
 const SHARDS: u32 = 2;
 const WRITERS: u64 = 16;
+const ACKS_PER_ROUND_MIN: usize = 32;
 
 /// Simple pseudo-random numbers from a seed.
 struct Dice(u64);
@@ -67,6 +68,8 @@ fn writes_until_killed() {
             )?))
         });
         std::thread::spawn(move || {
+            // The parent starts the countdown by closing the pipe.
+            std::io::stdin().read_line(&mut String::new()).unwrap();
             std::thread::sleep(Duration::from_millis(after_ms));
             let mut dice = Dice::seeded();
             let all = dice.below(3) == 0;
@@ -121,6 +124,7 @@ fn spawn(dir: &Path, extra: &[(&str, String)]) -> (Child, BufReader<ChildStdout>
         ])
         .env(DIR, dir)
         .envs(extra.iter().map(|(name, value)| (name, value)))
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -148,15 +152,15 @@ fn note(ledger: &mut Ledger, stdout: impl BufRead) -> usize {
         .count()
 }
 
-/// Waits for the first acknowledgement, so that a slow start does not use up the time to the kill.
+/// Waits for the first acknowledgements, so that a slow start does not use up the time to the kill.
 fn note_first(ledger: &mut Ledger, stdout: &mut impl BufRead) {
-    let mut line = String::new();
-    while !line.contains("ack ") {
-        line.clear();
+    let wanted = ledger.len() + ACKS_PER_ROUND_MIN;
+    while ledger.len() < wanted {
+        let mut line = String::new();
         let length = stdout.read_line(&mut line).unwrap();
-        assert!(length > 0, "the writer exited before any acknowledgement");
+        assert!(length > 0, "the writer exited before it was killed");
+        note(ledger, line.as_bytes());
     }
-    note(ledger, line.as_bytes());
 }
 
 /// Counts the commands of the ledger that are missing, and those that were applied too often.
@@ -226,7 +230,12 @@ async fn a_power_cut_loses_nothing_acknowledged() {
     let mut ledger = Ledger::new();
     for round in 0..rounds(8) {
         let after_ms = 100 + dice.below(900);
-        let (mut child, stdout) = spawn(dir.path(), &[(POWER_AFTER_MS, after_ms.to_string())]);
+        let (mut child, mut stdout) = spawn(dir.path(), &[(POWER_AFTER_MS, after_ms.to_string())]);
+        // In the other rounds, the power may fail during startup.
+        if round % 2 == 0 {
+            note_first(&mut ledger, &mut stdout);
+        }
+        drop(child.stdin.take());
         note(&mut ledger, stdout);
         assert!(!child.wait().unwrap().success());
         assert_eq!(missing(dir.path(), &ledger).await, 0, "round {round}");
