@@ -31,6 +31,8 @@ JOBS = int(os.environ.get("MAILROOK_TEST_JOBS", "4"))
 # Suites that put a cluster under load. More of them at once would starve each other.
 HEAVY_JOBS = max(1, JOBS // 2)
 SLOWEST_SHOWN = 20
+# Characters of a failure's cause in the summary. CI services may keep only the end of the log.
+CAUSE_CHARS_MAX = 600
 # A suite that prints nothing for this long is killed, so that one hang cannot hide all results.
 SILENCE_MAX_SECONDS = 6 * 3600 if os.environ.get("MAILROOK_LONG") else 20 * 60
 
@@ -43,6 +45,10 @@ FAILURE_HEADING = re.compile(r"^---- (\S+) stdout ----$", re.MULTILINE)
 SUMMARY_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed;", re.MULTILINE)
 SKIP_MARK = re.compile(r"\[skip: ([^\]]+)\]")
 NODE_COUNT = re.compile(r"^\S (pass|fail|cancelled|skipped) (\d+)$", re.MULTILINE)
+NODE_RESULT = re.compile(
+    r"^(ok|not ok) \d+ - ([^\n]*)\n  ---\n  duration_ms: ([\d.]+)\n(.*?)^  \.\.\.$",
+    re.MULTILINE | re.DOTALL,
+)
 
 
 @dataclass
@@ -50,14 +56,14 @@ class Report:
     """Results of one suite, or of all."""
 
     passed: int = 0
-    failed: list[str] = field(default_factory=list)
+    failed: dict[str, str] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
     seconds: dict[str, float] = field(default_factory=dict)
     output: str = ""
 
     def add(self, other: Report) -> None:
         self.passed += other.passed
-        self.failed += other.failed
+        self.failed |= other.failed
         self.skipped |= other.skipped
         self.seconds |= other.seconds
         self.output += other.output
@@ -122,7 +128,7 @@ class RustSuite:
                 report.seconds[label] = round(seconds, 2)
                 report.output += f"test {label} ... {result} ({seconds:.1f} s)\n"
                 if test in failures:
-                    report.failed.append(label)
+                    report.failed[label] = cause(failures[test], "panicked at")
                     report.output += failures[test]
 
         # Output of a test's child process can hide a result line, so failures do not depend on it.
@@ -131,7 +137,7 @@ class RustSuite:
             if mark := SKIP_MARK.search(output):
                 report.skipped[label] = mark[1]
             elif label not in report.failed:
-                report.failed.append(label)
+                report.failed[label] = cause(output, "panicked at")
                 report.output += f"test {label} ... FAILED\n{output}"
 
         # Every test must be accounted for, also if the process crashed or exited early.
@@ -139,7 +145,7 @@ class RustSuite:
         if not is_complete or failed != len(failures) or (code != 0 and not failed):
             started = [m[1] for _, line in lines if (m := RESULT_LINE.match(line))]
             last = started[-1] if started else tests[0]
-            report.failed.append(self.label(f"{last}: its suite ended with exit status {code}"))
+            report.failed[self.label(f"{last}, or its suite")] = f"exit status {code}"
             report.output += text
         if report.failed or "--nocapture" in options:
             report.output += errors
@@ -156,23 +162,34 @@ class NodeSuite:
     is_heavy = True
 
     def estimate(self, times: dict[str, float]) -> float:
-        return times.get(self.command, 200)
+        known = [seconds for label, seconds in times.items() if label.startswith(self.label(""))]
+        return sum(known) if known else 200
+
+    def label(self, test: str) -> str:
+        return f"{self.command}: {test}"
 
     def run(self) -> Report:
-        begun = time.monotonic()
         code, lines, errors = execute(shlex.split(self.command), Path.cwd(), dict(os.environ))
         text = "".join(line for _, line in lines)
         counts = defaultdict(int, {name: int(count) for name, count in NODE_COUNT.findall(text)})
-        failed = counts["fail"] + counts["cancelled"]
-        if code != 0 or not counts["pass"]:
-            failed = max(failed, 1)
-        return Report(
-            passed=counts["pass"],
-            failed=[self.command] * failed,
-            skipped={f"{self.command} ({n + 1})": "see its log" for n in range(counts["skipped"])},
-            seconds={self.command: round(time.monotonic() - begun, 2)},
-            output=text + errors,
-        )
+        report = Report(passed=counts["pass"], output=text + errors)
+        for result, title, milliseconds, details in NODE_RESULT.findall(text):
+            test, is_skipped, reason = title.partition(" # SKIP")
+            if is_skipped:
+                report.skipped[self.label(test)] = reason.strip()
+                continue
+            report.seconds[self.label(test)] = round(float(milliseconds) / 1000, 2)
+            if result != "ok":
+                report.failed[self.label(test)] = cause(details, "error:")
+        has_failed = code != 0 or not counts["pass"] or counts["fail"] or counts["cancelled"]
+        if has_failed and not report.failed:
+            report.failed[self.command] = f"exit status {code}"
+        return report
+
+
+def cause(output: str, mark: str) -> str:
+    """Returns the start of a failure's message, on one line."""
+    return " ".join(output[max(0, output.find(mark)) :].split())[:CAUSE_CHARS_MAX]
 
 
 def read_line(process: subprocess.Popen[str]) -> str:
@@ -250,8 +267,8 @@ def print_summary(total: Report) -> None:
         print(f"{total.seconds[label]:7.1f} s  {label}")
     for label, reason in sorted(total.skipped.items()):
         print(f"skipped: {label}: {reason}")
-    for label in sorted(set(total.failed)):
-        print(f"FAILED: {label}")
+    for label, why in sorted(total.failed.items()):
+        print(f"FAILED: {label}\n    {why}")
     print(f"{total.passed} passed, {len(total.failed)} failed, {len(total.skipped)} skipped")
 
 

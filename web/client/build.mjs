@@ -166,16 +166,19 @@ async function run(entryPoints, runner, args) {
   }
 }
 
+/** `tests/side_by_side.py` reads TAP, which newer versions of Node print only on request. */
+const TEST_RUNNER = ["--test", ...(process.stdout.isTTY ? [] : ["--test-reporter=tap"])];
+
 const testsIn = (folder) =>
   readdirSync(join(home, folder)).flatMap((name) => (name.endsWith(".test.ts") ? join(home, folder, name) : []));
 
 const [first, ...rest] = process.argv.slice(2);
 if (first === "--test") {
-  process.exitCode = await run(testsIn("tests/unit"), ["--test"], []);
+  process.exitCode = await run(testsIn("tests/unit"), TEST_RUNNER, []);
 } else if (first === "--test-browser") {
   if (!process.env.MAILROOK_WEBMAIL) await buildClient(dist);
   const chosen = rest.map((pattern) => `--test-name-pattern=${pattern}`);
-  process.exitCode = await run(testsIn("tests/browser"), ["--test", ...chosen], []);
+  process.exitCode = await run(testsIn("tests/browser"), [...TEST_RUNNER, ...chosen], []);
 } else if (first === "--trial") {
   await buildClient(dist);
   process.exitCode = await run([join(home, "tests/server/trial.ts")], [], rest);
