@@ -62,7 +62,7 @@ async function expectMail(account: Account, expected: string[]): Promise<void> {
   assert.deepEqual(mail, expected);
 }
 
-async function spendDay(rounds: string[], strike: () => Promise<void>): Promise<void> {
+async function spendDay(rounds: string[], killNodes: () => Promise<unknown>): Promise<void> {
   const [anna, ben] = cluster.accounts as [Account, Account];
   const round = rounds.at(-1) ?? "";
   const context = await browser.newContext({ locale: "en-GB" });
@@ -74,12 +74,18 @@ async function spendDay(rounds: string[], strike: () => Promise<void>): Promise<
     complaints.push(dialog.message());
     void dialog.dismiss();
   });
+  let restarted: Promise<unknown> = Promise.resolve();
+  const strike = async () => {
+    restarted = killNodes();
+  };
   const place: Place = { page, address, cluster, anna, ben, round, strike };
   await prepare(place);
   for (const [name, carryOut] of Object.entries(TASKS)) {
     await carryOut(place);
     complaints.push(...(await page.getByText(/has refused|could not be|Not sent/).allTextContents()));
     assert.deepEqual(complaints, [], name);
+    // Between tasks: within one, a notice and its Undo would expire during a slow restart.
+    await restarted;
   }
   await page.goto("about:blank");
   await expectMail(anna, rounds.flatMap(annasMail).sort());
@@ -92,12 +98,7 @@ test("ten everyday tasks, on three nodes", { skip }, async () => {
 });
 
 test("the same while a front end and a back end die during each", { skip }, async () => {
-  let returned: Promise<unknown> = Promise.resolve();
-  await spendDay(["1", "2"], async () => {
-    await returned;
-    returned = Promise.all([cluster.killFront(), cluster.killBack()]);
-  });
-  await returned;
+  await spendDay(["1", "2"], () => Promise.all([cluster.killFront(), cluster.killBack()]));
   assert.equal(cluster.kills, 2 * Object.keys(TASKS).length);
 });
 

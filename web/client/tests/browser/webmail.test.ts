@@ -1,6 +1,6 @@
 /** What people do every day, in Chromium. */
 import assert from "node:assert/strict";
-import { after, before, beforeEach, test } from "node:test";
+import { after, afterEach, before, beforeEach, test } from "node:test";
 import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import type { Mailbox } from "../../src/jmap/types.ts";
@@ -42,6 +42,9 @@ beforeEach(async () => {
   await page.keyboard.press("Enter");
   await page.locator(".row time").first().waitFor();
 });
+
+// A page that stays open would go on sending requests to the server that all tests share.
+afterEach(() => page.context().close());
 
 const subjects = () => page.locator(".row-subject").allTextContents();
 const button = (name: string) => page.getByRole("button", { name, exact: true });
