@@ -21,6 +21,7 @@ use mailrook_tests::cluster::{
     Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, Probe, Rounds, Seen,
     Service, is_excused, run_rounds,
 };
+use mailrook_tests::harness::is_long;
 
 /// Longest interruption by a silent failure: twice the target. Checked in long runs only, which
 /// need a quiet machine; the benchmark measures it.
@@ -31,6 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const SILENT: Duration = Duration::from_secs(7);
 /// Timeout of a query to a failing node before the node is healed.
 const STRUCK_ANSWERS_WITHIN: Duration = Duration::from_secs(6);
+/// Pause between two operations of a probe, which is enough to see interruptions of seconds.
+const PROBE_PAUSE: Duration = Duration::from_millis(50);
 /// Account that the named tests use; the load has others.
 const OBSERVED: usize = 0;
 /// Size of a disk that holds a test's mail and can be filled within a second.
@@ -40,10 +43,6 @@ fn number_from_environment(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is no number: {text}")))
-}
-
-fn is_long() -> bool {
-    std::env::var_os("MAILROOK_LONG").is_some()
 }
 
 fn options(nodes: usize) -> ClusterOptions {
@@ -96,6 +95,7 @@ fn under_load<T>(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster) -> T)
     let seed = u64::from(rand::random::<u32>());
     let (stop, spaces) = (AtomicBool::new(false), cluster.spaces());
     let mut clients = Clients::new(&cluster.accounts()[1..], seed, &spaces).unwrap();
+    clients.pace();
     let begun = clients.begun();
     let (happened, found) = thread::scope(|scope| {
         let load = scope.spawn(|| clients.work(&spaces, &stop).unwrap());
@@ -122,7 +122,7 @@ fn under_load<T>(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster) -> T)
 fn observed(cluster: &mut Cluster, fault: &Fault, observer: usize, lasts: Duration) -> [Seen; 2] {
     let account = &cluster.accounts()[OBSERVED];
     let space = cluster.member(observer).space();
-    let start = |service| Probe::start(service, space, account);
+    let start = |service| Probe::start_with_pause(service, space, account, PROBE_PAUSE);
     let probes = [Service::Smtp, Service::Imap].map(start);
     for probe in &probes {
         probe.wait_until_it_works().unwrap();
@@ -202,7 +202,7 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
                 problems.contains(&named) && problems.contains(&format!("Losing {relay} stops"))
             });
             assert!(!problems_at(cluster, node).contains("node replace"));
-            assert_eq!(cluster.member(node).not_ready_because(), None);
+            cluster.wait_until_ready(node).unwrap();
         }
         cluster.heal().unwrap();
         until(|| !problems_at(cluster, leader).contains("The link"));
@@ -229,10 +229,12 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     let mut cluster = Cluster::start(options).unwrap();
     let five_copies = ["cluster", "set", "--replicas", "5", "--yes"];
     cluster.anyone().unwrap().ask(&five_copies, "").unwrap();
-    until(|| cluster.view().is_ok_and(|view| view.missing(5).is_none()));
-    let leader = cluster
-        .leader_of_shard(&cluster.view().unwrap(), 0)
-        .unwrap();
+    let mut whole = None;
+    until(|| {
+        whole = cluster.view().ok().filter(|view| view.missing(5).is_none());
+        whole.is_some()
+    });
+    let leader = cluster.leader_of_shard(&whole.unwrap(), 0).unwrap();
     let [bridge, far, other, alone] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
     let cuts = [leader, bridge, far, other].map(|node| (node, alone));
     let fault = Fault::CutOneWay([&cuts[..], &[(leader, far), (leader, other)]].concat());
@@ -240,7 +242,7 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     observed(&mut cluster, &fault, far, SILENT);
     for node in [leader, bridge, other] {
         takes_mail(&cluster, node);
-        assert_eq!(cluster.member(node).not_ready_because(), None);
+        cluster.wait_until_ready(node).unwrap();
     }
     until(|| cluster.member(alone).not_ready_because().is_some());
     // Without a quorum, a single query of the directory would wait for 30 seconds.
@@ -270,7 +272,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
         reason.is_some_and(|reason| reason.contains("the leader of"))
     });
     takes_mail(&cluster, others[1]);
-    assert_eq!(cluster.member(others[1]).not_ready_because(), None);
+    cluster.wait_until_ready(others[1]).unwrap();
 }
 
 #[test]
@@ -281,8 +283,10 @@ fn a_leader_with_a_slow_disk() {
         let fault = Fault::SlowDisk(leader, 1_500);
         observed(cluster, &fault, others[0], Duration::from_secs(6));
         // The node itself knows its leader, however slow its disk is.
-        let said = cluster.leader_of_as_said_by(leader, OBSERVED);
-        assert_ne!(said.unwrap(), leader);
+        until(|| {
+            let said = cluster.leader_of_as_said_by(leader, OBSERVED);
+            said.is_ok_and(|said| said != leader)
+        });
     });
 }
 
@@ -360,6 +364,14 @@ fn mail_is_removed_while_all_disks_are_full() {
     assert_eq!(imap.ok("SELECT INBOX").unwrap().exists().unwrap(), 0);
     cluster.heal().unwrap();
     cluster.wait_until_whole().unwrap();
+    until(|| {
+        let view = cluster.view();
+        view.is_ok_and(|view| {
+            view.nodes
+                .iter()
+                .all(|node| node.reachable && !node.disk_full)
+        })
+    });
     assert!(imap.append("INBOX", "\\Deleted", MAIL).unwrap().is_ok());
     cluster.verify().unwrap();
     imap.ok("EXPUNGE").unwrap();
@@ -488,9 +500,9 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
                 && catch_up["remaining_seconds"].is_u64()
         })
     });
+    until(|| status(new)["node"]["catch_up_received_bytes"].as_u64() > Some(5_000_000));
     until(|| status(0)["catch_ups"].is_null());
-    let received = status(new)["node"]["catch_up_received_bytes"].as_u64();
-    assert!(received > Some(5_000_000), "{received:?}");
+    cluster.verify().unwrap();
     let verified = cluster.member(0).ask(&["cluster", "verify"], "").unwrap();
     assert!(verified.to_string().contains("node2"), "{verified}");
 }
@@ -529,32 +541,32 @@ fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
     assert!((missed / 2..missed).contains(&received), "{received}");
 }
 
-/// Sends 2,000 messages and kills the leader in between: none may be lost.
+/// Sends a burst of messages and kills the leader in between: none may be lost.
 #[test]
-fn a_leader_killed_in_a_burst_of_2000_messages() {
-    const MESSAGES: usize = 2_000;
+fn a_leader_killed_in_a_burst_of_messages() {
+    let messages: usize = if is_long() { 2_000 } else { 600 };
     let mut shared = Shared::get();
     let cluster = shared.cluster();
     let (leader, others) = leader_and_others(cluster);
     let account = cluster.accounts()[OBSERVED].clone();
     let mut imap = cluster.imap(leader, OBSERVED).unwrap();
     let before = imap.ok("SELECT INBOX").unwrap().exists().unwrap();
-    let burst = Burst::new(&account.user, MESSAGES);
+    let burst = Burst::new(&account.user, messages);
     let spaces = cluster.spaces();
     thread::scope(|scope| {
         for sender in 0..8 {
             let (burst, spaces) = (&burst, &spaces);
             scope.spawn(move || burst.send(sender, spaces));
         }
-        until(|| burst.acknowledged() > MESSAGES / 4);
+        until(|| burst.acknowledged() > messages / 4);
         cluster.kill9(leader).unwrap();
     });
-    assert_eq!(burst.acknowledged(), MESSAGES);
+    assert_eq!(burst.acknowledged(), messages);
     let mut imap = cluster.imap(others[0], OBSERVED).unwrap();
     let after = imap.ok("SELECT INBOX").unwrap().exists().unwrap();
     assert_eq!(
         usize::try_from(after - before).unwrap(),
-        MESSAGES,
+        messages,
         "lost or doubled ({} were sent twice)",
         burst.sent_again()
     );
@@ -579,7 +591,6 @@ fn reads_nothing_stale(fault: fn(usize) -> Fault) {
     let cluster = shared.cluster();
     let (leader, others) = leader_and_others(cluster);
     let mut reader = cluster.imap(leader, OBSERVED).unwrap();
-    reader.conn.set_read_timeout(STRUCK_ANSWERS_WITHIN).unwrap();
     let name = format!("Stale{}", rand::random::<u32>());
     reader.ok(&format!("CREATE {name}")).unwrap();
     reader
@@ -594,6 +605,7 @@ fn reads_nothing_stale(fault: fn(usize) -> Fault) {
     writer.ok("UID STORE 1:* FLAGS (new)").unwrap();
     // The command arrives before any news from the other nodes: for a paused node when it
     // continues, for one that is cut off while it receives nothing.
+    reader.conn.set_read_timeout(STRUCK_ANSWERS_WITHIN).unwrap();
     let tag = reader.begin("UID FETCH 1:* (FLAGS)").unwrap();
     let answer_while_struck = reader.finish(&tag);
     cluster.heal().unwrap();

@@ -49,6 +49,7 @@ fn upgrade_node_by_node(commit: &str) {
     .unwrap();
     let (this, spaces) = (mailrook_bin().unwrap(), cluster.spaces());
     let mut clients = Clients::new(cluster.accounts(), 1, &spaces).unwrap();
+    clients.pace();
     let before = feature_level(&cluster);
     let mut under_load = |cluster: &mut Cluster, change: &mut dyn FnMut(&mut Cluster)| {
         let (stop, begun) = (AtomicBool::new(false), clients.begun());

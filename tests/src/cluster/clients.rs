@@ -14,7 +14,7 @@ use super::excuse::is_excused;
 use super::member::PORTS;
 use super::space::Space;
 use crate::client::set_patience;
-use crate::harness::{Account, wait_until};
+use crate::harness::{Account, is_long, wait_until};
 use crate::ledger::Violation;
 use crate::worker::{Job, Worker};
 
@@ -27,6 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const UNDER_WAY_MAX: Duration = Duration::from_secs(20);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(30);
+/// Pause between two steps of a paced client.
+const PACE: Duration = Duration::from_millis(150);
 /// Time for the clients to begin, and for the mailboxes to be readable after all faults are healed.
 const READABLE_WITHIN: Duration = Duration::from_secs(90);
 /// Messages that a client sends before it pauses until the round's end; several nodes read all of
@@ -112,6 +114,16 @@ impl Clients {
             client.until_done(spaces, "make its mailboxes", |worker| worker.prepare(PORTS))
         })?;
         Ok(clients)
+    }
+
+    /// Has the clients pause between their steps, except in long runs. Their share then lasts
+    /// through a fault of many seconds, and they leave the processor to the nodes.
+    pub fn pace(&mut self) {
+        if !is_long() {
+            for client in &mut self.0 {
+                client.worker.set_pause(PACE);
+            }
+        }
     }
 
     /// Works until told to stop. Returns errors that no fault excuses.

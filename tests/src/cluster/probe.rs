@@ -76,6 +76,16 @@ impl Seen {
 impl Probe {
     /// Starts a probe at this node.
     pub fn start(service: Service, space: &Arc<Space>, account: &Account) -> Self {
+        Self::start_with_pause(service, space, account, PAUSE)
+    }
+
+    /// Starts a probe with this pause between two operations.
+    pub fn start_with_pause(
+        service: Service,
+        space: &Arc<Space>,
+        account: &Account,
+        pause: Duration,
+    ) -> Self {
         let (stop, works) = (Arc::new(AtomicBool::new(false)), Arc::default());
         let (stopped, space, account) = (Arc::clone(&stop), Arc::clone(space), account.clone());
         let begun = Arc::clone(&works);
@@ -86,8 +96,8 @@ impl Probe {
             }
             while !stopped.load(Ordering::Relaxed) {
                 let ended = match service {
-                    Service::Smtp => deliver(&account, &stopped, &begun, &mut seen),
-                    Service::Imap => change_and_read(&account, &stopped, &begun, &mut seen),
+                    Service::Smtp => deliver(&account, pause, &stopped, &begun, &mut seen),
+                    Service::Imap => change_and_read(&account, pause, &stopped, &begun, &mut seen),
                 };
                 if let Err(error) = ended {
                     seen.errors.push((Instant::now(), error.to_string()));
@@ -123,6 +133,7 @@ impl Probe {
 
 fn deliver(
     account: &Account,
+    pause: Duration,
     stop: &AtomicBool,
     works: &AtomicBool,
     seen: &mut Seen,
@@ -138,13 +149,14 @@ fn deliver(
         )?;
         seen.worked.push(Instant::now());
         works.store(true, Ordering::Relaxed);
-        thread::sleep(PAUSE);
+        thread::sleep(pause);
     }
     smtp.quit()
 }
 
 fn change_and_read(
     account: &Account,
+    pause: Duration,
     stop: &AtomicBool,
     works: &AtomicBool,
     seen: &mut Seen,
@@ -174,7 +186,7 @@ fn change_and_read(
             seen.stale
                 .push(format!("{flags:?} after {flag} was acknowledged"));
         }
-        thread::sleep(PAUSE);
+        thread::sleep(pause);
     }
     imap.logout()
 }

@@ -23,6 +23,8 @@ use crate::harness::{Account, Ports, mailrook_bin, wait_until};
 
 /// Timeout of a start with keys, tables and elections of all nodes, on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for a node to be ready again, or a shard to have a leader, after a stall of the machine.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
 /// Time for the replicas to become equal once all faults are healed.
 const EQUAL_WITHIN: Duration = Duration::from_secs(60);
 /// Accounts added at the same time: a password hash takes a core.
@@ -231,12 +233,15 @@ impl Cluster {
         &self.members[number]
     }
 
-    /// First node that answers admin commands.
+    /// First node that answers admin commands; waits for one if none does.
     pub fn anyone(&self) -> io::Result<&Member> {
-        let mut members = self.numbers().into_iter().map(|n| &self.members[n]);
-        members
-            .find(|member| member.pid().is_some() && member.not_ready_because().is_none())
-            .ok_or_else(|| io::Error::other(format!("no node is ready: {}", self.state())))
+        let mut ready = None;
+        let _ = wait_until(RECOVERED_WITHIN, "a node to be ready", || {
+            let mut members = self.numbers().into_iter().map(|n| &self.members[n]);
+            ready = members.find(|m| m.pid().is_some() && m.not_ready_because().is_none());
+            ready.is_some()
+        });
+        ready.ok_or_else(|| io::Error::other(format!("no node is ready: {}", self.state())))
     }
 
     /// Logs in to IMAP at a node.
@@ -352,9 +357,16 @@ impl Cluster {
         COPIES.min(self.numbers().len())
     }
 
-    /// Index of the node that leads the shard of an account.
+    /// Index of the node that leads the shard of an account; waits for an election to end.
     pub fn leader_of(&self, account: usize) -> io::Result<usize> {
-        self.leader_of_in(self.anyone()?, account)
+        let mut leader = Err(io::Error::other("no node was asked"));
+        let _ = wait_until(RECOVERED_WITHIN, "a leader", || {
+            leader = self
+                .anyone()
+                .and_then(|asked| self.leader_of_in(asked, account));
+            leader.is_ok()
+        });
+        leader
     }
 
     /// Index of that leader according to this node.

@@ -16,6 +16,11 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
+/// True in a long run.
+pub fn is_long() -> bool {
+    std::env::var_os("MAILROOK_LONG").is_some()
+}
+
 /// Finds different ports that are free. They are held until the last is known.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let listeners: io::Result<Vec<_>> = (0..count)

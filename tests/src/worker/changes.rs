@@ -2,7 +2,7 @@
 //! and when it is answered.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use rand::Rng;
 use rand::seq::IndexedRandom;
@@ -22,7 +22,7 @@ impl Worker {
     pub(super) fn append(&mut self, ports: Ports, stop: &AtomicBool) -> io::Result<()> {
         let mut imap = self.imap(ports, 0)?;
         for _ in 0..self.share / 2 {
-            if stop.load(Ordering::Relaxed) {
+            if self.stops_after_pause(stop) {
                 return Ok(());
             }
             let count = match self.job {
@@ -118,7 +118,7 @@ impl Worker {
         let mut imap = self.imap(ports, 0)?;
         imap.ok("SELECT INBOX")?;
         for _ in 0..self.share / 4 {
-            if stop.load(Ordering::Relaxed) {
+            if self.stops_after_pause(stop) {
                 return Ok(());
             }
             let fresh = self.fresh();
@@ -215,7 +215,7 @@ impl Worker {
         }
         imap.ok("SELECT INBOX (CONDSTORE)")?;
         for step in 0..self.share {
-            if stop.load(Ordering::Relaxed) {
+            if self.stops_after_pause(stop) {
                 return Ok(());
             }
             if step % 10 == 9 {
@@ -277,7 +277,7 @@ impl Worker {
 
     pub(super) fn fetch_and_delete(&mut self, ports: Ports, stop: &AtomicBool) -> io::Result<()> {
         for _ in 0..self.share / 20 {
-            if stop.load(Ordering::Relaxed) {
+            if self.stops_after_pause(stop) {
                 return Ok(());
             }
             // Each login costs a password's hash, and on a busy machine there is time for one between two kills.

@@ -80,6 +80,8 @@ pub struct Worker {
     whole: bool,
     /// Most messages in one round.
     share: usize,
+    /// Pause before each step of the load.
+    pause: Duration,
 }
 
 impl Worker {
@@ -98,12 +100,24 @@ impl Worker {
             acknowledged: Arc::default(),
             whole,
             share: SHARE,
+            pause: Duration::ZERO,
         }
     }
 
     /// Limits the number of messages in a round.
     pub fn with_share(self, share: usize) -> Self {
         Self { share, ..self }
+    }
+
+    /// Sets the pause before each step of the load.
+    pub fn set_pause(&mut self, pause: Duration) {
+        self.pause = pause;
+    }
+
+    /// Pauses before a step of the load; returns true if the load is to stop.
+    fn stops_after_pause(&self, stop: &AtomicBool) -> bool {
+        thread::sleep(self.pause);
+        stop.load(Ordering::Relaxed)
     }
 
     /// Makes the mailboxes.
@@ -186,7 +200,7 @@ impl Worker {
     fn deliver(&mut self, ports: Ports, stop: &AtomicBool) -> io::Result<()> {
         let mut session = self.session(ports)?;
         for _ in 0..self.share {
-            if stop.load(Ordering::Relaxed) {
+            if self.stops_after_pause(stop) {
                 return Ok(());
             }
             let message = self.mail();

@@ -53,7 +53,7 @@ fn silences(world: &World) -> Vec<Duration> {
     for _ in 0..DEATHS {
         wait_for_spread(cluster, PATIENCE, [1, 1, 1]);
         let node = holders(cluster, ADDRESSES[0])[0];
-        let watcher = Watcher::start(&world.clients);
+        let watcher = Watcher::start(&world.clients, Duration::from_millis(5));
         watcher.wait_for_answer_of(&cluster.member(node).name());
         let since = Instant::now();
         let link = |state| {

@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use mailrook_tests::cluster::{Cluster, Fault};
@@ -184,10 +183,17 @@ pub fn leave_nodes_that_fail(start: impl Fn(&mut Cluster, usize) -> io::Result<M
     let mut moves = Vec::new();
     for case in CASES {
         let cluster = &mut world.cluster;
-        let node = holders(cluster, ADDRESSES[0])[0];
+        let mut found = Vec::new();
+        wait_until(SPREAD_WITHIN, "one node to have the address", || {
+            found = holders(cluster, ADDRESSES[0]);
+            found.len() == 1
+        })
+        .unwrap();
+        let node = found[0];
         traffic.wait_for_answer_of(&cluster.member(node).name());
         let since = Instant::now();
         (case.begin)(cluster, node);
+        traffic.wait_for_answer_of_another(&cluster.member(node).name());
         wait_for_spread(cluster, MOVED_WITHIN, [0, 1, 2]);
         assert_ne!(holders(cluster, ADDRESSES[0]), [node], "{}", case.name);
         traffic.wait_for_progress();
@@ -199,8 +205,6 @@ pub fn leave_nodes_that_fail(start: impl Fn(&mut Cluster, usize) -> io::Result<M
         cluster.wait_until_whole().unwrap();
         wait_for_spread(cluster, SPREAD_WITHIN, [1, 1, 1]);
     }
-    // Later answers show that the last fault is over.
-    thread::sleep(Duration::from_millis(200));
     let answers = traffic.end(&world);
     for (name, node, since) in moves {
         let silence = silence(&answers, &node, since);

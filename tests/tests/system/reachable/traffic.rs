@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use mailrook_tests::client::{Conn, Imap, set_patience, tls_config, wire_error};
 use mailrook_tests::cluster::{Burst, PORTS, Space, is_excused};
-use mailrook_tests::harness::{Account, wait_until};
+use mailrook_tests::harness::{Account, is_long, wait_until};
 use rustls::ClientConfig;
 
 use super::World;
@@ -18,8 +18,6 @@ use super::World;
 pub const ACCOUNTS: usize = 1 + READERS;
 const SENDERS: usize = 3;
 const READERS: usize = 2;
-/// Pause between two messages of a sender, and between two commands of a mail program.
-const PAUSE: Duration = Duration::from_millis(30);
 /// Time after which the watcher tries again. An answer takes a few milliseconds.
 const WATCHER_PATIENCE: Duration = Duration::from_millis(250);
 /// Time after which the other clients try again. Real ones wait for longer.
@@ -33,6 +31,11 @@ const READ_WITHIN: Duration = Duration::from_secs(300);
 /// Numbers of different flags, by session and by change: a mailbox can have a few hundred.
 const FLAGS_BY_SESSION: usize = 8;
 const FLAGS_BY_CHANGE: usize = 8;
+
+/// Pause between two messages of a sender, two commands of a mail program, and two connections of the watcher.
+fn pause() -> Duration {
+    Duration::from_millis(if is_long() { 30 } else { 120 })
+}
 
 /// Clients at work.
 pub struct Traffic {
@@ -58,7 +61,7 @@ impl Traffic {
         let accounts = world.cluster.accounts();
         let stop = Arc::new(AtomicBool::new(false));
         let commands = Arc::new(AtomicUsize::new(0));
-        let burst = Arc::new(Burst::endless(&accounts[0].user, PAUSE, PATIENCE));
+        let burst = Arc::new(Burst::endless(&accounts[0].user, pause(), PATIENCE));
         let sender = |number| {
             let (burst, clients) = (Arc::clone(&burst), [Arc::clone(&world.clients)]);
             thread::spawn(move || burst.send(number, &clients))
@@ -72,7 +75,7 @@ impl Traffic {
         let traffic = Self {
             senders: (0..SENDERS).map(sender).collect(),
             readers: accounts[1..].iter().map(reader).collect(),
-            watcher: Watcher::start(&world.clients),
+            watcher: Watcher::start(&world.clients, pause()),
             stop: Arc::clone(&stop),
             burst: Arc::clone(&burst),
             commands: Arc::clone(&commands),
@@ -100,6 +103,12 @@ impl Traffic {
     /// Waits until a new connection has been answered by this node.
     pub fn wait_for_answer_of(&self, node: &str) {
         self.watcher.wait_for_answer_of(node);
+    }
+
+    /// Waits until a new connection has been answered by another node than this one.
+    pub fn wait_for_answer_of_another(&self, node: &str) {
+        let what = format!("an answer of another node than {node}");
+        self.watcher.wait_for_answer(&what, |name| name != node);
     }
 
     /// Stops all clients. Checks through each node that every acknowledged message is there once. Returns when which node answered.
@@ -147,7 +156,7 @@ fn read(
         }
         if let Err(error) = session(number, account, trusted, stop, commands) {
             assert!(is_excused(&error), "{}: {error}", account.user);
-            thread::sleep(PAUSE);
+            thread::sleep(pause());
         }
     }
 }
@@ -183,7 +192,7 @@ fn session(
             assert_eq!(flags.contains(&flag), is_set, "{flag} in {flags:?}");
         }
         commands.fetch_add(1, Ordering::Relaxed);
-        thread::sleep(PAUSE);
+        thread::sleep(pause());
     }
     imap.logout()
 }
@@ -196,8 +205,8 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Starts to connect from the clients' network.
-    pub fn start(clients: &Arc<Space>) -> Self {
+    /// Starts to connect from the clients' network, with this pause between two connections.
+    pub fn start(clients: &Arc<Space>, pause: Duration) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let answers = Arc::new(Mutex::new(Vec::new()));
         let shared = (Arc::clone(clients), Arc::clone(&stop), Arc::clone(&answers));
@@ -210,7 +219,7 @@ impl Watcher {
                     let at = Instant::now();
                     answers.lock().unwrap().push(Answer { at, node });
                 }
-                thread::sleep(Duration::from_millis(5));
+                thread::sleep(pause);
             }
         });
         Self {
@@ -222,12 +231,16 @@ impl Watcher {
 
     /// Waits for a new answer of this node. Without one, [`silence`] would count from the node's previous failure.
     pub fn wait_for_answer_of(&self, node: &str) {
+        self.wait_for_answer(&format!("an answer of {node}"), |name| name == node);
+    }
+
+    fn wait_for_answer(&self, what: &str, is_wanted: impl Fn(&str) -> bool) {
         let since = Instant::now();
         let has_answered = || {
             let answers = self.answers.lock().unwrap();
-            (answers.last()).is_some_and(|last| last.at > since && last.node == node)
+            (answers.last()).is_some_and(|last| last.at > since && is_wanted(&last.node))
         };
-        wait_until(BEGIN_WITHIN, &format!("an answer of {node}"), has_answered).unwrap();
+        wait_until(BEGIN_WITHIN, what, has_answered).unwrap();
     }
 
     /// Stops, and returns all answers.
