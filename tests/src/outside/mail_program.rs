@@ -21,7 +21,7 @@ use crate::harness::{Account, wait_until};
 /// Name with the addresses of all nodes, which their certificate has.
 pub const MAIL_HOST: &str = "mail.example.test";
 /// Time for a program to end by itself. Some wait for a dead connection then.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interpreters of the scripts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Output};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,6 +20,8 @@ use serde_json::Value;
 
 /// Messages in the account at the start.
 const MESSAGES: usize = 200;
+/// Pause between two messages during the first backup, so that they add little to the second.
+const PACE: Duration = Duration::from_millis(50);
 
 fn text_of(output: &Output) -> String {
     let (out, error) = (&output.stdout, &output.stderr);
@@ -69,8 +71,15 @@ fn fill(port: u16, account: &Account, messages: std::ops::Range<usize>) {
     imap.append_many("INBOX", &messages).unwrap();
 }
 
-/// Sends messages until told to stop; none may be refused. Returns their number.
-fn send(port: u16, user: &str, stop: &AtomicBool) -> usize {
+/// Waits until this many more messages have been acknowledged.
+fn wait_for_more(count: &AtomicUsize, more: usize) {
+    let wanted = count.load(Ordering::SeqCst) + more;
+    let is_reached = || count.load(Ordering::SeqCst) >= wanted;
+    wait_until(Duration::from_secs(90), "more messages", is_reached).unwrap();
+}
+
+/// Sends and counts messages until told to stop; none may be refused. Returns their number.
+fn send(port: u16, user: &str, count: &AtomicUsize, stop: &AtomicBool) -> usize {
     let mut smtp = Smtp::connect(port).unwrap();
     let hello = smtp.command("EHLO sender.example").unwrap();
     hello.expect(250).unwrap();
@@ -80,6 +89,8 @@ fn send(port: u16, user: &str, stop: &AtomicBool) -> usize {
         let reply = smtp.send_stuffed("a@example.org", &[user], &message);
         reply.unwrap().expect(250).unwrap();
         sent += 1;
+        count.fetch_add(1, Ordering::SeqCst);
+        thread::sleep(PACE);
     }
     smtp.quit().unwrap();
     sent
@@ -100,9 +111,10 @@ fn the_first_backup_is_made_as_the_manual_says() {
     );
     let create = ["backup", "create", "--to", &to, "--recipient", &key];
 
-    let stop = AtomicBool::new(false);
+    let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (first, sent) = thread::scope(|scope| {
-        let sending = scope.spawn(|| send(node.ports().smtp, &account.user, &stop));
+        let sending = scope.spawn(|| send(node.ports().smtp, &account.user, &count, &stop));
+        wait_for_more(&count, 1);
         let first = json(&node, &create);
         stop.store(true, Ordering::SeqCst);
         (first, sending.join().unwrap())
@@ -210,8 +222,8 @@ fn mistakes_are_answered_with_what_would_be_right() {
     );
 }
 
-/// Sends numbered messages until told to stop. Returns the time of each acknowledgement.
-fn send_numbered(port: u16, user: &str, stop: &AtomicBool) -> Vec<SystemTime> {
+/// Sends and counts numbered messages until told to stop. Returns the time of each acknowledgement.
+fn send_numbered(port: u16, user: &str, count: &AtomicUsize, stop: &AtomicBool) -> Vec<SystemTime> {
     let mut smtp = Smtp::connect(port).unwrap();
     let hello = smtp.command("EHLO sender.example").unwrap();
     hello.expect(250).unwrap();
@@ -222,6 +234,7 @@ fn send_numbered(port: u16, user: &str, stop: &AtomicBool) -> Vec<SystemTime> {
         let reply = smtp.send_stuffed("a@example.org", &[user], &dot_stuffed(message.as_bytes()));
         reply.unwrap().expect(250).unwrap();
         acknowledged.push(SystemTime::now());
+        count.fetch_add(1, Ordering::SeqCst);
     }
     smtp.quit().unwrap();
     acknowledged
@@ -289,15 +302,16 @@ fn a_restored_server_has_what_was_acknowledged() {
     let (key, to) = (path("backup.key"), path("backup"));
     said(&node, &["backup", "key", &key]);
 
-    let stop = AtomicBool::new(false);
+    let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (made, acknowledged) = thread::scope(|scope| {
-        let sending = scope.spawn(|| send_numbered(node.ports().smtp, &account.user, &stop));
-        thread::sleep(Duration::from_secs(2));
+        let sending =
+            scope.spawn(|| send_numbered(node.ports().smtp, &account.user, &count, &stop));
+        wait_for_more(&count, 50);
         let made = json(
             &node,
             &["backup", "create", "--to", &to, "--recipient", &key],
         );
-        thread::sleep(Duration::from_secs(2));
+        wait_for_more(&count, 50);
         stop.store(true, Ordering::SeqCst);
         (made, sending.join().unwrap())
     });

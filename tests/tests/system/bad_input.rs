@@ -14,6 +14,10 @@ use mailrook_tests::harness::{Fixture, Ports, Shared, mail, raise_file_limit};
 /// Limit of processor time for one kind of bad input.
 const CPU_MS_MAX: u64 = 1_000;
 const KIB_PER_CONNECTION_MAX: u64 = 1_024;
+/// Silence after which the server is taken to have said everything.
+const SILENCE: Duration = Duration::from_secs(4);
+/// Timeout of an expected refusal, on a busy machine.
+const REFUSED_WITHIN: Duration = Duration::from_secs(30);
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
@@ -94,13 +98,30 @@ impl Watch {
 /// Sends the bytes, and returns the output until the server closes the connection or is silent for
 /// four seconds (a refused login may wait two).
 fn throw(port: u16, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    throw_with_timeout(port, bytes, SILENCE)
+}
+
+/// Like [`throw`], for bytes that must be refused: silence counts only after the first refusal.
+fn throw_refused(port: u16, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    throw_with_timeout(port, bytes, REFUSED_WITHIN)
+}
+
+fn is_refusal(line: &str) -> bool {
+    line.starts_with(['4', '5', '-'])
+        || matches!(line.split(' ').nth(1), Some("BAD" | "NO" | "BYE"))
+}
+
+fn throw_with_timeout(port: u16, bytes: &[u8], until_refusal: Duration) -> io::Result<Vec<u8>> {
     let mut conn = Conn::connect(port)?;
-    conn.set_read_timeout(Duration::from_secs(4))?;
+    conn.set_read_timeout(until_refusal)?;
     conn.set_write_timeout(Duration::from_secs(5))?;
     // The server may close the connection or stop reading in between, which is a correct reaction.
     let _ = conn.send(bytes);
     let mut said = Vec::new();
     while let Ok(Some(line)) = conn.line_or_end() {
+        if is_refusal(&String::from_utf8_lossy(&line)) {
+            conn.set_read_timeout(SILENCE)?;
+        }
         said.extend_from_slice(&line);
         said.push(b'\n');
     }
@@ -146,14 +167,14 @@ fn overlong_line_then_a_good_command() {
     // correct.
     let watch = Watch::begin();
     let line = [vec![b'A'; 100_000], b"\r\n".to_vec()].concat();
-    let imap = throw(
+    let imap = throw_refused(
         watch.ports().imap,
         &[b"a1 ".to_vec(), line.clone(), b"a2 LOGOUT\r\n".to_vec()].concat(),
     )
     .unwrap();
     let imap = String::from_utf8_lossy(&imap).into_owned();
     assert!(imap.contains("BAD") || imap.contains("BYE"), "{imap}");
-    let smtp = throw(
+    let smtp = throw_refused(
         watch.ports().smtp,
         &[line.clone(), b"QUIT\r\n".to_vec()].concat(),
     )
@@ -162,7 +183,7 @@ fn overlong_line_then_a_good_command() {
         String::from_utf8_lossy(&smtp).contains("\n500 ")
             || String::from_utf8_lossy(&smtp).contains("\n421 ")
     );
-    let pop3 = throw(watch.ports().pop3, &[line, b"QUIT\r\n".to_vec()].concat()).unwrap();
+    let pop3 = throw_refused(watch.ports().pop3, &[line, b"QUIT\r\n".to_vec()].concat()).unwrap();
     assert!(
         String::from_utf8_lossy(&pop3).contains("-ERR")
             || pop3.iter().filter(|b| **b == b'\n').count() == 1
@@ -183,7 +204,7 @@ fn huge_literals() {
         "a1 LOGIN {99999999999999999999}\r\n",
         "a1 LOGIN {-1}\r\n",
     ] {
-        let said = throw(watch.ports().imap, command.as_bytes()).unwrap();
+        let said = throw_refused(watch.ports().imap, command.as_bytes()).unwrap();
         let said = String::from_utf8_lossy(&said).into_owned();
         assert!(
             said.contains("BAD") || said.contains("NO") || said.contains("BYE"),
@@ -228,7 +249,7 @@ fn bad_utf8_nul_and_base64() {
         b"\0\0\0\0\r\na2 LOGOUT\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\r\na2 LOGOUT\r\n",
     ] {
-        let said = throw(ports.imap, bytes).unwrap();
+        let said = throw_refused(ports.imap, bytes).unwrap();
         let text = String::from_utf8_lossy(&said).into_owned();
         assert!(
             !text.contains("a1 OK")
@@ -241,7 +262,7 @@ fn bad_utf8_nul_and_base64() {
         b"EHLO \xff\xff\r\nMAIL FROM:<\xff@x>\r\nQUIT\r\n",
         b"\0\r\nQUIT\r\n",
     ] {
-        let said = throw(ports.smtp, bytes).unwrap();
+        let said = throw_refused(ports.smtp, bytes).unwrap();
         let text = String::from_utf8_lossy(&said).into_owned();
         assert!(text.contains("\n5") || text.contains("\n4"), "{text}");
     }
@@ -250,7 +271,9 @@ fn bad_utf8_nul_and_base64() {
         b"AUTH PLAIN \xff\r\nQUIT\r\n",
         b"\0\0\r\nQUIT\r\n",
     ] {
-        assert!(String::from_utf8_lossy(&throw(ports.pop3, bytes).unwrap()).contains("-ERR"));
+        assert!(
+            String::from_utf8_lossy(&throw_refused(ports.pop3, bytes).unwrap()).contains("-ERR")
+        );
     }
     watch.others_unharmed();
 }

@@ -84,7 +84,10 @@ fn programs_go_on_at_another_node_and_miss_nothing() {
         is_killed.store(true, Ordering::Relaxed);
         let sent = sending.join().unwrap();
         for mut program in [imapflow, mbsync, thunderbird] {
-            let complete = || has(&program).len() >= sent.len();
+            let complete = || {
+                let found = has(&program);
+                sent.iter().all(|subject| found.contains(subject))
+            };
             let waited = wait_until(LONG, "the last message", complete);
             program.ask_to_stop().unwrap();
             program.wait().unwrap();

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -100,8 +100,8 @@ fn uidl(node: &Node, account: &Account) -> Vec<(u32, String)> {
 }
 
 /// Appends, marks, reads, searches and expunges until told to stop; no command may fail. Returns
-/// the remaining subjects.
-fn work(mut imap: Imap, stop: &AtomicBool) -> BTreeSet<String> {
+/// the remaining subjects. Adds one to `begun` after its first round.
+fn work(mut imap: Imap, begun: &AtomicUsize, stop: &AtomicBool) -> BTreeSet<String> {
     imap.ok("CREATE Work").unwrap();
     imap.ok("SELECT Work").unwrap();
     let mut stay = BTreeSet::new();
@@ -134,13 +134,15 @@ fn work(mut imap: Imap, stop: &AtomicBool) -> BTreeSet<String> {
         } else {
             stay.insert(subject);
         }
+        begun.fetch_add(usize::from(number == 1), Ordering::SeqCst);
     }
     imap.logout().unwrap();
     stay
 }
 
-/// Sends messages until told to stop; none may be refused. Returns their number.
-fn send(node: &Node, user: &str, stop: &AtomicBool) -> usize {
+/// Sends messages until told to stop; none may be refused. Returns their number. Adds one to
+/// `begun` after the first.
+fn send(node: &Node, user: &str, begun: &AtomicUsize, stop: &AtomicBool) -> usize {
     let mut smtp = Smtp::connect(node.ports().smtp).unwrap();
     smtp.command("EHLO sender.example")
         .unwrap()
@@ -154,6 +156,7 @@ fn send(node: &Node, user: &str, stop: &AtomicBool) -> usize {
             .unwrap();
         reply.expect(250).unwrap();
         sent += 1;
+        begun.fetch_add(usize::from(sent == 1), Ordering::SeqCst);
     }
     smtp.quit().unwrap();
     sent
@@ -174,10 +177,16 @@ fn a_mailbox_moves_under_its_clients() {
         .unwrap();
     let (before, before_uidl) = (identity(&node, &account), uidl(&node, &account));
     assert!(before.len() > MESSAGES, "{}", before.len());
-    let stop = AtomicBool::new(false);
+    let (begun, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (stay, sent, pauses) = thread::scope(|scope| {
-        let working = scope.spawn(|| work(imap(&node, &account), &stop));
-        let sending = scope.spawn(|| send(&node, user, &stop));
+        let working = scope.spawn(|| work(imap(&node, &account), &begun, &stop));
+        let sending = scope.spawn(|| send(&node, user, &begun, &stop));
+        let both_work = || begun.load(Ordering::SeqCst) == 2;
+        if let Err(error) = wait_until(Duration::from_secs(90), "both clients", both_work) {
+            // The other client would go on for ever.
+            stop.store(true, Ordering::SeqCst);
+            panic!("{error}");
+        }
         let mut pauses = Vec::new();
         for _ in 0..MOVES {
             let from = shard_of(&node, user);

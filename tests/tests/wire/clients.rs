@@ -320,7 +320,7 @@ fn mpop(tls: bool) {
 
 /// Waits for mail, as Postfix in the server's place delivers it later than it accepts it.
 fn await_mail(work: &Work, mailbox: &str, count: usize) -> BTreeSet<String> {
-    for _ in 0..100 {
+    for _ in 0..600 {
         let there = work.on_server(mailbox);
         if there.len() >= count {
             return there;

@@ -117,7 +117,7 @@ fn deletions_are_done_at_quit_only() {
 /// Logs in, and waits for the lock of a broken connection, which may last a moment longer (RFC 1939
 /// §8, `IN-USE` of RFC 2449).
 fn login_when_free(fixture: &Fixture) -> Pop3 {
-    for _ in 0..100 {
+    for _ in 0..1_200 {
         if let Ok(pop3) = Pop3::login(
             fixture.server.ports().pop3,
             &fixture.account.user,

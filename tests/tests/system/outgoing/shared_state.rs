@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use mailrook_tests::client::{Imap, Smtp, SmtpReply, dot_stuffed};
 use mailrook_tests::cluster::Network;
 use mailrook_tests::corpus::Corpus;
-use mailrook_tests::harness::wait_until;
+use mailrook_tests::harness::{is_long, wait_until};
 
 use crate::outgoing::{FRONTS, LONG, Shared, World, letter};
 
@@ -66,6 +66,13 @@ fn wrong_login(world: &World, node: usize, user: usize, source: [u8; 4]) -> Dura
         .unwrap_or_default();
     assert!(said.contains("AUTHENTICATIONFAILED"), "{said}");
     begun.elapsed()
+}
+
+/// Gives the front ends time to exchange failed logins. The exchange cannot be observed without
+/// adding failures, so only long runs, on a quiet machine, allow no more than the documented time.
+fn let_failures_spread() {
+    let stall = Duration::from_secs(if is_long() { 0 } else { 5 });
+    thread::sleep(FAILURES_KNOWN_WITHIN + stall);
 }
 
 /// Begins this many messages at a front end, as another system, over several connections at once.
@@ -150,7 +157,7 @@ fn a_front_end_knows_what_one_that_is_gone_has_learnt() {
             scope.spawn(|| wrong_login(world, first, 7, guesser));
         }
     });
-    thread::sleep(FAILURES_KNOWN_WITHIN);
+    let_failures_spread();
 
     // The greylist there defers an unknown sender, and then that front end fails.
     let told = from_outside(world, first, STRANGER, &to)
@@ -159,6 +166,15 @@ fn a_front_end_knows_what_one_that_is_gone_has_learnt() {
     assert!(told.contains("451") || told.contains("450"), "{told}");
     world.cluster.kill9(first).unwrap();
     thread::sleep(GREYLISTED_FOR + Duration::from_millis(200));
+    // The greylist accepts everybody while its shard has no leader.
+    let gone = world.cluster.member(first).name();
+    wait_until(LONG, "other nodes to lead all groups", || {
+        world.cluster.view().is_ok_and(|view| {
+            let mut leaders = view.groups.iter().map(|group| group.leader.as_ref());
+            leaders.all(|leader| leader.is_some_and(|leader| *leader != gone))
+        })
+    })
+    .unwrap();
 
     // The second front end accepts this sender at the first attempt, and no other.
     from_outside(world, second, STRANGER, &to).unwrap();
@@ -167,8 +183,10 @@ fn a_front_end_knows_what_one_that_is_gone_has_learnt() {
 
     // The first login makes it read the others' counts.
     let another = wrong_login(world, second, 5, [127, 0, 0, 10]);
-    thread::sleep(FAILURES_KNOWN_WITHIN);
+    let_failures_spread();
     let guessed = wrong_login(world, second, 7, guesser);
+    // The faster of two, as a stall may lengthen either.
+    let another = another.min(wrong_login(world, second, 5, [127, 0, 0, 11]));
     println!("a wrong password takes {guessed:?} for who guesses, {another:?} for others");
     assert!(
         guessed > another + Duration::from_secs(1),

@@ -68,8 +68,11 @@ fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
         .unwrap();
     let small = world.outside.remote("small.example").unwrap();
     submit_many(world, "large.example", QUEUED);
-    let queued = world.queue()["total"].as_u64().unwrap();
-    assert_eq!(queued, QUEUED as u64);
+    // The total leaves out shards that do not answer in time.
+    let has_all = || world.queue()["total"] == QUEUED;
+    if let Err(error) = wait_until(LONG, "all to be in the queue", has_all) {
+        panic!("{error}: {}", world.queue()["total"]);
+    }
 
     let space = std::sync::Arc::clone(&world.outside.space);
     let large = space.within(|| large.come_back()).unwrap().unwrap();

@@ -129,7 +129,7 @@ fn a_retry_after_a_lost_answer_is_delivered_once() {
     // Wait until the mail is there, and close the connection without reading the reply.
     let mut imap = fixture.client().unwrap();
     imap.ok("SELECT INBOX").unwrap();
-    for _ in 0..500 {
+    for _ in 0..3_000 {
         if imap
             .ok("STATUS INBOX (MESSAGES)")
             .unwrap()

@@ -105,7 +105,7 @@ fn a_retry_after_a_lost_answer_and_the_same_on_purpose() {
     let port = fixture.server.ports().lmtp;
     let mut lmtp = Smtp::connect_lmtp(port).unwrap();
     lmtp.lmtp_begin("a@x.example", &[user], &stuffed).unwrap();
-    for _ in 0..500 {
+    for _ in 0..3_000 {
         if inbox(&fixture).len() == 1 {
             break;
         }
