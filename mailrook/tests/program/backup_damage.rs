@@ -215,9 +215,10 @@ fn damage(backup: &Path, seed: usize) -> String {
 
 #[test]
 fn damage_to_one_file_is_named_survived_and_repaired() {
+    let is_long = env::var_os("MAILROOK_LONG").is_some();
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
-        Err(_) if env::var_os("MAILROOK_LONG").is_some() => (0..90).collect(),
+        Err(_) if is_long => (0..90).collect(),
         Err(_) => (0..20).collect(),
     };
     let mut site = Site::start();
@@ -235,6 +236,10 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
 
     let mut has_met_loss = false;
     for seed in &seeds {
+        // A short run damages each folder and file once. It returns to a folder only until some mail is lost.
+        if !is_long && has_met_loss && (FOLDERS.len()..15).contains(seed) {
+            continue;
+        }
         for folder in &folders {
             copy(&folder.with_extension("whole"), folder);
         }

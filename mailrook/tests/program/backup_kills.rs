@@ -107,6 +107,15 @@ struct Sent {
     acknowledged: Option<DateTime<Utc>>,
 }
 
+/// Tells the clients to stop when it is dropped, so that a failed test does not wait for them forever.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
+
 /// Stores messages at any node that lives, until told to stop.
 fn keep_storing(ports: &[u16], user: &str, stop: &AtomicBool) -> Vec<Sent> {
     let mut ledger = Vec::new();
@@ -219,6 +228,7 @@ fn kill_at_each_step(nodes: &mut [Node], backup: &Path) {
             if creating.try_wait().unwrap().is_some() {
                 creating = create();
             }
+            thread::sleep(Duration::from_millis(1));
         }
         nodes[at].kill();
         // It would wait for its node.
@@ -283,12 +293,13 @@ fn backups_and_restores_outlive_their_processes() {
     let ports: Vec<u16> = nodes.iter().map(|node| node.port("imap")).collect();
     let (ledgers, moment) = thread::scope(|scope| {
         let storing = USERS.map(|user| scope.spawn(|| keep_storing(&ports, user, &stop)));
+        let clients = StopOnDrop(&stop);
         kill_at_each_step(nodes, &backup);
         nodes[0].done(&["backup", "create"]);
         thread::sleep(Duration::from_millis(500));
         let moment = Utc::now().trunc_subsecs(3);
         thread::sleep(Duration::from_millis(500));
-        stop.store(true, Ordering::SeqCst);
+        drop(clients);
         (storing.map(|one| one.join().unwrap()), moment)
     });
     // The archive goes on as soon as a node has it in hand.

@@ -21,10 +21,17 @@ fn run(command: &mut Command) -> String {
 #[test]
 fn the_packages_are_right_and_live_well() {
     let folder = tempfile::tempdir().unwrap();
+    // The package has no debug information, but dwz would optimise all of it before it is removed.
+    let stripped = tempfile::tempdir().unwrap();
+    let program = stripped.path().join("mailrook");
+    run(Command::new("strip")
+        .args(["--strip-debug", "-o"])
+        .arg(&program)
+        .arg(env!("CARGO_BIN_EXE_mailrook")));
     // Relative to the folder where cargo runs tests.
     run(Command::new("dist/package.sh")
         .arg("--trial")
-        .arg(env!("CARGO_BIN_EXE_mailrook"))
+        .arg(&program)
         .arg(folder.path()));
     let entries = folder.path().read_dir().unwrap();
     let packages: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();

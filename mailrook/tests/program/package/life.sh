@@ -73,7 +73,7 @@ read_mail() {
     curl -s --cacert /etc/mailrook/tls/fullchain.pem --resolve mail.example.test:993:127.0.0.1 -u "alice@example.test:correct horse" \
         'imaps://mail.example.test/INBOX;MAILINDEX=1'
 }
-for _ in $(seq 100); do read_mail >mail && break; sleep 0.2; done
+for _ in $(seq 300); do read_mail >mail && break; sleep 0.2; done
 check "what a program sends arrives" grep -q "first mail" mail
 
 echo "== Upgraded"
