@@ -100,6 +100,15 @@ impl Node {
         try_http(self.port("http"), "/readyz")
     }
 
+    /// Waits until startup is complete, whether or not the node is ready for clients. Its replicas
+    /// take part in the cluster earlier, while it still turns away clients and commands.
+    pub fn until_started(&self) {
+        until("the end of startup", || match self.log() {
+            log if log.contains(" ready version") => Ok(()),
+            log => Err(log),
+        });
+    }
+
     /// Waits until the node is ready.
     pub fn until_ready(&self) {
         until("ready", || match self.readiness() {
@@ -181,6 +190,10 @@ impl Node {
 
     /// Stops the node gracefully.
     pub fn stop(&mut self) {
+        if self.child.is_some() {
+            // A stop during startup is reported as a failure.
+            self.until_started();
+        }
         if let Some(mut child) = self.child.take() {
             let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
             kill_process(pid, Signal::TERM).unwrap();
@@ -291,6 +304,7 @@ impl Machines {
         for at in 1..count {
             self.join(at, 0);
         }
+        self.nodes[..count].iter().for_each(Node::until_started);
         let names: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         self.nodes[0].until_copies(&names);

@@ -4,7 +4,7 @@ use std::{
     fs,
     path::Path,
     sync::atomic::{AtomicBool, AtomicU32, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
@@ -48,7 +48,7 @@ pub fn leader_of(dev: &Dev, user: &str) -> usize {
     let mut number = 0;
     until("a leader", || {
         let status = ask(&["status", "--json"]);
-        let groups = status["cluster"]["groups"].as_array().unwrap();
+        let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
         let group = groups.iter().find(|group| group["shard"] == shard);
         let leader = group.unwrap()["leader"].as_str();
         let leader = leader.ok_or_else(|| status.to_string())?;
@@ -86,19 +86,23 @@ fn nobody_notices_that_a_node_dies() {
     assert!(noop.contains("* 4 EXISTS"), "{noop}");
     let stored = imap.tagged("d", "STORE 4 +FLAGS (\\Seen)");
     assert!(stored.contains("d OK"), "{stored}");
-    let (code, status, said) = dev.admin_of(others[0], &["status", "--json"]);
-    assert_eq!(code, 0, "{said}");
-    let status: Value = serde_json::from_str(&status).unwrap();
-    let missing = status["cluster"]["under_replicated"].as_array().unwrap();
-    assert_eq!(missing.len(), 9, "every group lacks a copy: {missing:?}");
-    let (_, text, _) = dev.admin_of(others[0], &["status"]);
+    // The other groups, including the meta group, may still be electing their leaders.
+    until("every group lacks a copy", || {
+        let (code, printed, said) = dev.admin_of(others[0], &["status", "--json"]);
+        assert_eq!(code, 0, "{said}");
+        let status: Value = serde_json::from_str(&printed).unwrap();
+        let missing = status["cluster"]["under_replicated"].as_array();
+        (missing.map(Vec::len) == Some(9))
+            .then_some(())
+            .ok_or(printed)
+    });
     let dead = format!("node{}", leader + 1);
-    assert!(
-        text.contains(&dead) && text.contains(", unreachable"),
-        "{text}"
-    );
     let why = "is unreachable, and no other node can take over its replica";
-    assert!(text.contains(why), "{text}");
+    until("the dead node in the status", || {
+        let (_, text, _) = dev.admin_of(others[0], &["status"]);
+        let is_shown = text.contains(&dead) && text.contains(", unreachable");
+        (is_shown && text.contains(why)).then_some(()).ok_or(text)
+    });
     assert_eq!(dev.end(Signal::TERM), Some(0));
 }
 
@@ -119,23 +123,27 @@ fn copies_are_compared_while_mail_comes_in() {
                 }
             });
         }
-        let compared = (0..3).map(|_| {
+        // Every comparison must succeed, but only one that overlaps enough deliveries counts.
+        let (mut compared, mut under_load) = (Vec::new(), 0);
+        let begun = Instant::now();
+        while under_load < 3 && begun.elapsed() < Duration::from_secs(180) {
             let before = delivered.load(Ordering::Relaxed);
-            let outcome = dev.admin_of(2, &["cluster", "verify", "--json"]);
-            (outcome, delivered.load(Ordering::Relaxed) - before)
-        });
-        let compared: Vec<_> = compared.collect();
+            compared.push(dev.admin_of(2, &["cluster", "verify", "--json"]));
+            if delivered.load(Ordering::Relaxed) - before > 5 {
+                under_load += 1;
+            }
+        }
         // Before the first assertion, as a failure would wait for the threads for ever.
         done.store(true, Ordering::Relaxed);
-        for ((code, printed, said), meanwhile) in compared {
+        for (code, printed, said) in compared {
             assert_eq!(code, 0, "{printed}{said}");
-            assert!(meanwhile > 5, "{meanwhile} messages are no load");
             let printed: Value = serde_json::from_str(&printed).unwrap();
             for shard in printed["shards"].as_array().unwrap() {
                 assert_eq!(shard["verdict"], "equal");
                 assert_eq!(shard["copies"].as_array().unwrap().len(), 3, "{shard}");
             }
         }
+        assert_eq!(under_load, 3, "too few comparisons ran under load");
     });
 }
 
@@ -147,6 +155,19 @@ fn copy(from: &Path, to: &Path) {
         .arg(to)
         .status();
     assert!(status.unwrap().success());
+}
+
+/// Waits until a node is in contact with all others. From then on, it refuses a copy of their data
+/// from before their last start.
+fn until_all_reached(asked: &Node) {
+    until("all are reached", || {
+        let listed = asked.json(&["node", "list", "--json"])?;
+        let all = listed.as_array().ok_or("no list")?;
+        match all.iter().all(|node| node["reachable"] == true) {
+            true => Ok(()),
+            false => Err(listed.to_string()),
+        }
+    });
 }
 
 #[test]
@@ -168,6 +189,7 @@ fn a_data_directory_that_was_put_back_is_refused() {
         });
         std::thread::sleep(Duration::from_millis(1100));
     }
+    nodes[..2].iter().for_each(until_all_reached);
     nodes[2].stop();
     fs::rename(&data, &newer).unwrap();
     copy(&backup, &data);
@@ -322,6 +344,7 @@ fn an_old_copy_of_the_only_voter_serves_nothing() {
         });
         std::thread::sleep(Duration::from_millis(1100));
     }
+    until_all_reached(&nodes[1]);
     nodes[0].stop();
     fs::rename(&data, &newer).unwrap();
     copy(&backup, &data);
@@ -388,9 +411,10 @@ fn nodes_join_are_drained_and_removed() {
     let (token, unused) = (nodes[1].token(), nodes[1].token());
     let typed = nodes[3].run_typing(&["node", "join", "-"], &format!("{token}\n"));
     assert_eq!(typed.0, 0, "{}", typed.2);
-    nodes[3].serve();
+    // The first node keeps its replicas until the fourth runs.
     let (code, _, said) = nodes[1].run(&["node", "remove", "n1"]);
     assert_eq!(code, 1, "{said}");
+    nodes[3].serve();
     nodes[1].until_copies(&["n2", "n3", "n4"]);
     until("nothing is left", || {
         let (code, _, said) = nodes[1].run(&["node", "remove", "n1"]);

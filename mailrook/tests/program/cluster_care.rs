@@ -110,6 +110,7 @@ fn the_ca_is_rotated_while_a_node_is_away() {
     for node in &mut nodes[..3] {
         node.serve();
     }
+    nodes[..3].iter().for_each(Node::until_started);
     nodes[1].until_copies(&["n1", "n2", "n3"]);
     let said = nodes[3].refused(&["node", "join", &old_token]);
     assert!(said.contains("token"), "{said}");
@@ -132,6 +133,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
     for at in 1..3 {
         machines.join(at, 0);
     }
+    let member_list = machines.data("n1").join("cluster/nodes");
     let nodes = &mut machines.nodes;
     nodes[1].until_copies(&["n1", "n2", "n3"]);
     nodes[1].done(&["domain", "add", "example.test"]);
@@ -167,7 +169,14 @@ fn a_version_is_used_once_all_nodes_run_it() {
     });
 
     // Downgrade one: it reports the reason itself if it can, and so do the others.
-    std::thread::sleep(std::time::Duration::from_secs(3));
+    until("the level is saved", || {
+        let saved = fs::read(&member_list).map_err(|error| error.to_string())?;
+        // The level is the record's last field.
+        match saved.last() {
+            Some(2) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     nodes[0].stop();
     let (code, _, said) = nodes[0].run_with(&["serve", "--keep-root"], &[OLDER]);
     assert_eq!(code, 1, "{said}");
@@ -304,6 +313,7 @@ fn what_lost_its_quorum_is_brought_back_from_one_copy() {
     until("equal copies", || {
         nodes[1].json(&["cluster", "verify", "--json"]).map(drop)
     });
+    nodes[2].until_started();
     let domains = nodes[2].done(&["domain", "list"]);
     assert!(domains.contains("after.test"), "{domains}");
 }
@@ -357,7 +367,7 @@ fn damage_is_mended_from_the_other_nodes() {
     nodes[2].kill();
     damage_log(&data);
     nodes[2].serve();
-    until_logged(&nodes[2], " ready version");
+    nodes[2].until_started();
     nodes[0].until_copies(&all);
     until_copies_are_equal(&nodes[2]);
     assert!(quarantine(&data).contains(&"log-1".to_owned()));

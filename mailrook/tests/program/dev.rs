@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::{Dev, HeldPorts, Session, http, mailrook, outcome, wait};
+use crate::harness::{Dev, HeldPorts, Session, hold, http, mailrook, outcome, wait};
 
 #[test]
 fn keeps_its_contract_and_leaves_nothing_behind() {
@@ -139,6 +139,8 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
     let ports: Vec<_> = (0..3).map(|node| first.port_of(node, "imaps")).collect();
     let managesieve = first.port_of(0, "managesieve");
     assert_eq!(first.end(Signal::TERM), Some(0));
+    // Keep other tests from getting the ports that the first node must find free.
+    let _held = [ports[0], managesieve].map(hold);
 
     // Another program takes one of its ports meanwhile.
     let taken = std::net::TcpListener::bind(("127.0.0.1", ports[1])).unwrap();

@@ -70,7 +70,13 @@ fn a_node_without_a_store_serves_all_mail_whoever_dies() {
     until_exists(&mut imap, 4);
     deliver(dev.port_of(FRONT, "smtp"), user, "and through it");
     until_exists(&mut imap, 5);
-    assert_eq!(http(dev.port_of(FRONT, "http"), "/readyz").0, 200);
+    // Other shards may still be electing their leaders.
+    until("ready", || {
+        match http(dev.port_of(FRONT, "http"), "/readyz") {
+            (200, _) => Ok(()),
+            (status, said) => Err(format!("{status} {said}")),
+        }
+    });
     // Without a majority the node reports that it is not ready.
     dev.kill_node(left);
     until("balancers hear of it", || {

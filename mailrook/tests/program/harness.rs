@@ -227,7 +227,7 @@ impl HeldPorts {
 
 /// Binds without SO_REUSEADDR, so that only one process can, and then sets it, so that a server can
 /// bind, too. As the socket does not listen, clients are refused until the server does.
-fn hold(port: u16) -> Option<Socket> {
+pub fn hold(port: u16) -> Option<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).ok()?;
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     socket.bind(&address.into()).ok()?;

@@ -97,6 +97,7 @@ impl Cluster {
     fn restart_healthy(&mut self) {
         self.patient().environment = vec![KEEP_USER];
         self.restart_with(|config| config);
+        self.patient().until_started();
     }
 
     fn submit(&self, recipient: &str) {
@@ -144,19 +145,22 @@ impl Cluster {
                 .then_some(())
                 .ok_or(status["problems"].to_string())
         });
-        let (code, printed, _) = node.run(&["status", "--check"]);
-        assert_eq!(code, 1, "{subsystem}: {printed}");
-        assert!(
-            printed.contains(says) && !printed.contains("all is well"),
-            "{subsystem}: {printed}"
-        );
+        // Each command asks the other nodes again, and lists a late report as missing.
+        until(&format!("{subsystem}: status --check"), || {
+            let (code, printed, _) = node.run(&["status", "--check"]);
+            assert_eq!(code, 1, "{subsystem}: {printed}");
+            assert!(!printed.contains("all is well"), "{subsystem}: {printed}");
+            printed.contains(says).then_some(()).ok_or(printed)
+        });
 
-        let (code, printed, said) = node.run(&["doctor", "--json"]);
-        let diagnosis: Value = serde_json::from_str(&printed).expect(&said);
-        assert!(
-            code == 1 && lists_it(&diagnosis["findings"]),
-            "{subsystem}: {printed}"
-        );
+        until(&format!("{subsystem}: doctor"), || {
+            let (code, printed, said) = node.run(&["doctor", "--json"]);
+            let diagnosis: Value = serde_json::from_str(&printed).expect(&said);
+            assert_eq!(code, 1, "{subsystem}: {printed}");
+            lists_it(&diagnosis["findings"])
+                .then_some(())
+                .ok_or(printed)
+        });
 
         let series = format!("mailrook_problems{{subsystem=\"{subsystem}\",");
         let mut metrics = String::new();

@@ -96,7 +96,12 @@ fn root_is_given_up() {
     let mut child = serve(&config).stderr(Stdio::piped()).spawn().unwrap();
     wait_until_it_answers(&mut child, &config);
     for thread in fs::read_dir(format!("/proc/{}/task", child.id())).unwrap() {
-        let status = fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
+        let path = thread.unwrap().path();
+        let status = match fs::read_to_string(path.join("status")) {
+            // The thread has ended since it was listed.
+            Err(_) if !path.exists() => continue,
+            status => status.unwrap(),
+        };
         let ids: Vec<&str> = status
             .lines()
             .filter(|l| l.starts_with("Uid:") || l.starts_with("Gid:"))
@@ -232,7 +237,7 @@ fn sockets_come_from_systemd() {
         .args(["serve", "--config"])
         .arg(&config)
         .stdin(Stdio::null())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     // The first connection starts the server, and waits in the socket meanwhile.
@@ -241,6 +246,8 @@ fn sockets_come_from_systemd() {
         assert!(begin.elapsed() < Duration::from_secs(60));
         std::thread::sleep(Duration::from_millis(20));
     }
+    // During a slow start, clients are turned away.
+    wait_until_it_answers(&mut child, &config);
     let (mut session, greeting) = crate::harness::Session::open(port);
     assert!(greeting.starts_with("220 m.test"), "{greeting}");
     assert!(session.ask("NOOP").starts_with("250 "));

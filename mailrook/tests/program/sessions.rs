@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::{
+    by_hand::until,
     cluster::leader_of,
     harness::{Dev, Session, http},
 };
@@ -19,6 +20,19 @@ fn ask(dev: &Dev, node: usize, arguments: &[&str]) -> Value {
     let (code, printed, said) = dev.admin_of(node, &arguments);
     assert_eq!(code, 0, "{arguments:?}: {said}");
     serde_json::from_str(&printed).unwrap()
+}
+
+/// Waits until `session list` has at least `count` sessions, and returns it. The list leaves out
+/// those of a node that responds late.
+fn list_sessions(dev: &Dev, node: usize, options: &[&str], count: usize) -> Value {
+    let arguments = [&["session", "list"][..], options].concat();
+    let mut list = Value::Null;
+    until("the sessions", || {
+        list = ask(dev, node, &arguments);
+        let is_complete = list["sessions"].as_array().unwrap().len() >= count;
+        is_complete.then_some(()).ok_or_else(|| list.to_string())
+    });
+    list
 }
 
 fn logged_in(dev: &Dev, node: usize, account: &Value) -> Session {
@@ -46,7 +60,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     let _bystander = logged_in(&dev, leader, second);
 
     // Any node lists the sessions of all.
-    let list = ask(&dev, asked, &["session", "list"]);
+    let list = list_sessions(&dev, asked, &[], 2);
     let sessions = list["sessions"].as_array().unwrap();
     let mut listed: Vec<_> = (sessions.iter())
         .map(|session| (session["user"].as_str(), session["node"].as_str().unwrap()))
@@ -65,7 +79,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     dev.kill_node(leader);
     let status = imap.tagged("b", "STATUS INBOX (MESSAGES)");
     assert!(status.contains("b OK"), "{status}");
-    let list = ask(&dev, asked, &["session", "list", "--user", owner]);
+    let list = list_sessions(&dev, asked, &["--user", owner], 1);
     let session = &list["sessions"][0];
     assert_eq!(session["mailbox"], "INBOX", "{list}");
     let id = session["id"].as_str().unwrap();
@@ -120,7 +134,7 @@ fn revoked_access_ends_on_another_node() {
     }
     sieve.send(&format!("AUTHENTICATE \"PLAIN\" \"{plain}\""));
     assert!(sieve.line().starts_with("OK"));
-    let listed = ask(&dev, 0, &["session", "list", "--protocol", "managesieve"]);
+    let listed = list_sessions(&dev, 0, &["--protocol", "managesieve"], 1);
     assert_eq!(listed["sessions"].as_array().unwrap().len(), 1, "{listed}");
     assert_eq!(listed["sessions"][0]["user"], user.as_str());
     let probe = dev.port_of(1, "http");
