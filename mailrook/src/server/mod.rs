@@ -348,8 +348,9 @@ impl Server {
             acme: acme::port_router(&running.config.read(), orders),
         };
         accept::serve_mail(&running, &routers, ports.mail, &shutdown, &mut tasks);
-        probed.runs(&running);
+        // In this order, so that a node that is ready also accepts admin commands.
         desk.open(admin.clone());
+        probed.runs(&running);
         Ok(Server {
             running,
             admin,
