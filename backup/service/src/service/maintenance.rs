@@ -48,6 +48,8 @@ pub struct MaintenanceState {
     /// run.
     needs_repair: bool,
     repaired_at: Option<Instant>,
+    /// Duration of the last check.
+    check_took: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -184,7 +186,10 @@ impl BackupService {
                 {
                     warn!(problems, "the backup is damaged; a new snapshot repairs it");
                 }
-                let pause = (begun.elapsed() * CHECK_PAUSE_FACTOR).clamp(least, CHECK_PAUSE_MAX);
+                // The faster of two checks counts, so that one stall does not suspend them.
+                let before = std::mem::replace(&mut state.check_took, begun.elapsed());
+                let took = before.min(state.check_took);
+                let pause = (took * CHECK_PAUSE_FACTOR).clamp(least, CHECK_PAUSE_MAX);
                 state.check.end(damage, pause);
             }
             Err(cause) => state.check.end(Some(cause), ARCHIVE_EVERY),
