@@ -93,6 +93,11 @@ impl ExternalBackends {
         probes.await;
     }
 
+    /// True if the back end was in use when the list of back ends was last read.
+    pub fn is_watched(&self, name: &str) -> bool {
+        self.health.0.lock().contains_key(name)
+    }
+
     /// Lists the failing servers of back ends, for the status of the node `host`.
     pub fn problems(&self, host: &Domain) -> Vec<Finding> {
         let mut problems = Vec::new();

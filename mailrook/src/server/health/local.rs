@@ -56,6 +56,7 @@ impl RunningServer {
         problems.extend(self.acceptors.backends.problems(host));
         let transport = self.backend_transport.iter();
         let denials = transport.flat_map(BackendTransport::relay_denials);
+        let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
@@ -96,8 +97,8 @@ fn relay_denied(host: &Domain, denial: &RelayDenial) -> Finding {
         reply,
     } = denial;
     let found = format!("Back end {backend} does not accept mail for {domain}: {reply}.");
-    let advice = "That mail is deferred or bounces. Add the domain to the server's local or relay \
-                  domains. This clears when it accepts a new recipient, or after an hour.";
+    let advice = "That mail is deferred. Add the domain to the server's local or relay domains, \
+                  then run `mailrook queue retry --to DOMAIN`.";
     let finding = Finding::new(Severity::Warning, "node", host, found);
     finding.with_advice(advice).in_subsystem(Subsystem::Backend)
 }

@@ -6,9 +6,11 @@
 //! - `server`: a back end's LMTP or SMTP server, and connections to it.
 //! - `verification`: asks the server whether a recipient exists.
 //! - `session`: sends queued messages.
+//! - `relay_denials`: remembers servers that do not accept a domain.
 //! - `loops`: detects mail that a back end has sent back.
 
 mod loops;
+mod relay_denials;
 mod server;
 mod session;
 mod verification;
@@ -24,10 +26,9 @@ use mailrook_types::{Address, Domain, LocalPart};
 use moka::sync::Cache;
 
 pub use self::{
-    loops::was_routed_to,
-    verification::{RelayDenial, VerifiedResolution},
+    loops::was_routed_to, relay_denials::RelayDenial, verification::VerifiedResolution,
 };
-use self::{server::DeliveryServer, verification::VerificationCache};
+use self::{relay_denials::RelayDenials, server::DeliveryServer, verification::VerificationCache};
 use crate::{DeliveryDiagnostic, SmtpTransport};
 pub(crate) use session::BackendSession;
 
@@ -43,6 +44,7 @@ pub struct BackendTransport {
     /// Servers by the name and epoch of their back end.
     servers: Cache<(String, u64), Arc<DeliveryServer>>,
     verified: VerificationCache,
+    denials: RelayDenials,
 }
 
 /// Recipient as its back end knows it.
@@ -67,7 +69,13 @@ impl BackendTransport {
             internet,
             servers: servers.time_to_idle(SERVER_IDLE_MAX).build(),
             verified: VerificationCache::new(),
+            denials: RelayDenials::new(),
         }
+    }
+
+    /// Lists the relay denials of the last hour that no accepted recipient has followed.
+    pub fn relay_denials(&self) -> Vec<RelayDenial> {
+        self.denials.list()
     }
 
     /// Finds a recipient's server, and its name there. All errors are temporary. Spam loses an

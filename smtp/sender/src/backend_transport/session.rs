@@ -88,6 +88,7 @@ impl BackendSession {
             .collect();
         for copies in transactions {
             for (copy, result) in copies.iter().zip(self.send(attempt, copies).await) {
+                let result = self.check_relay_denial(copy, result);
                 for place in &copy.places {
                     results[*place] = result.clone();
                 }
@@ -100,6 +101,24 @@ impl BackendSession {
         if let Some(open) = self.open {
             Box::new(open.smtp).close().await;
         }
+    }
+
+    /// Records or clears a relay denial. A denied message is deferred, whatever the reply code.
+    fn check_relay_denial(&self, copy: &BackendCopy<'_>, result: DeliveryResult) -> DeliveryResult {
+        let (backend, domain) = (&copy.target.server.backend.name, &copy.address.domain);
+        let denials = &self.transport.denials;
+        match &result {
+            DeliveryResult::Delivered { .. } => denials.clear(backend, domain),
+            DeliveryResult::Refused(status) | DeliveryResult::Deferred(status) => {
+                if let Some(reply) = &status.reply
+                    && denials.record(backend, domain, reply)
+                {
+                    return DeliveryResult::Deferred(status.as_temporary());
+                }
+            }
+            DeliveryResult::NotAttempted => {}
+        }
+        result
     }
 
     /// Sends copies, at least one, that have the same server.

@@ -18,7 +18,9 @@ use mailrook_types::{Address, Domain};
 use moka::sync::Cache;
 use tokio::time::{Instant, timeout};
 
-use super::{BackendTarget, BackendTransport, server::ConnectionOptions};
+use super::{
+    BackendTarget, BackendTransport, relay_denials::RelayDenials, server::ConnectionOptions,
+};
 use crate::TransportConnection as _;
 
 /// Time for which RCPT waits for a probe. The probe goes on, for the sender's next attempt.
@@ -40,19 +42,6 @@ const EXISTING_LIFETIME: Duration = Duration::from_secs(31 * 86_400);
 /// Maximum number of entries in each cache: some tens of megabytes.
 const ENTRIES_MAX: u64 = 100_000;
 
-/// Maximum number of relay denials that are remembered.
-const DENIALS_MAX: u64 = 100;
-
-/// Texts with which Postfix, Exim, Exchange, Sendmail and Gmail deny relaying. Their status codes
-/// vary, and Exim sends none.
-const RELAY_DENIAL_TEXTS: [&str; 5] = [
-    "relay access denied",
-    "relay not permitted",
-    "unable to relay",
-    "relaying denied",
-    "relay denied",
-];
-
 /// Limit on the log lines about failed probes, which any client can trigger.
 static LOG_LIMITER: LogLineLimiter = LogLineLimiter::new();
 
@@ -63,17 +52,6 @@ pub struct VerifiedResolution {
     pub resolution: RecipientResolution,
     /// True if only the back end can know whether the user exists, and it gave no answer.
     pub is_unverified: bool,
-}
-
-/// A back end's refusal to relay mail for a domain that is assigned to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RelayDenial {
-    /// Name of the back end.
-    pub backend: String,
-    /// Domain of the recipient.
-    pub domain: Domain,
-    /// The back end's reply.
-    pub reply: String,
 }
 
 /// Answer to a probe: true if the recipient exists; `None` if that is unknown.
@@ -89,8 +67,6 @@ pub(super) struct VerificationCache {
     probes: Cache<Key, Shared<BoxFuture<'static, Verdict>>>,
     /// Time at which each existing recipient was last accepted.
     existing: Cache<Key, Instant>,
-    /// Replies that denied relaying, by back end and domain.
-    denials: Cache<(String, Domain), String>,
 }
 
 impl BackendTransport {
@@ -110,20 +86,6 @@ impl BackendTransport {
         }
     }
 
-    /// Lists the relay denials of the last hour that no later probe has contradicted.
-    pub fn relay_denials(&self) -> Vec<RelayDenial> {
-        let denials = self.verified.denials.iter();
-        let mut denials: Vec<_> = denials
-            .map(|(key, reply)| RelayDenial {
-                backend: key.0.clone(),
-                domain: key.1.clone(),
-                reply,
-            })
-            .collect();
-        denials.sort_by_cached_key(|denial| (denial.backend.clone(), denial.domain.to_string()));
-        denials
-    }
-
     async fn exists(&self, recipient: &ExternalRecipient) -> Verdict {
         let target = self.locate(recipient, false).await.ok()?;
         let server = &target.server;
@@ -136,7 +98,8 @@ impl BackendTransport {
         if accepted.is_some_and(|accepted| accepted.elapsed() < REFRESH_AFTER) {
             return Some(true);
         }
-        let verdict = timeout(WAIT_MAX, self.verified.probe(key, target)).await;
+        let probe = self.verified.probe(key, target, self.denials.clone());
+        let verdict = timeout(WAIT_MAX, probe).await;
         verdict.ok().flatten().or(accepted.map(|_| true))
     }
 }
@@ -145,36 +108,26 @@ impl VerificationCache {
     pub(super) fn new() -> VerificationCache {
         let probes = Cache::builder().max_capacity(ENTRIES_MAX);
         let existing = Cache::builder().max_capacity(ENTRIES_MAX);
-        let denials = Cache::builder().max_capacity(DENIALS_MAX);
         VerificationCache {
-            denials: denials.time_to_live(REFRESH_AFTER).build(),
             probes: probes.time_to_live(PROBE_LIFETIME).build(),
             existing: existing.time_to_live(EXISTING_LIFETIME).build(),
         }
     }
 
     /// Starts a probe, or joins a recent one.
-    async fn probe(&self, key: Key, target: BackendTarget) -> Verdict {
-        let (existing, denials) = (self.existing.clone(), self.denials.clone());
+    async fn probe(&self, key: Key, target: BackendTarget, denials: RelayDenials) -> Verdict {
+        let existing = self.existing.clone();
         let probe = self.probes.get_with(key.clone(), || {
             let key = key.clone();
             let task = tokio::spawn(async move {
-                let route = (key.1.clone(), key.2.domain.clone());
-                match timeout(PROBE_TIMEOUT, ask(target)).await.ok()?? {
-                    ProbeReply::RelayDenied(reply) => {
-                        denials.insert(route, reply);
-                        None
-                    }
-                    ProbeReply::Accepted => {
-                        denials.invalidate(&route);
-                        existing.insert(key, Instant::now());
-                        Some(true)
-                    }
-                    ProbeReply::NoSuchUser => {
-                        existing.invalidate(&key);
-                        Some(false)
-                    }
+                let asking = ask(target, &key.2.domain, &denials);
+                let verdict = timeout(PROBE_TIMEOUT, asking).await.ok().flatten();
+                match verdict {
+                    Some(true) => existing.insert(key, Instant::now()),
+                    Some(false) => existing.invalidate(&key),
+                    None => {}
                 }
+                verdict
             });
             task.map(|verdict| verdict.ok().flatten()).boxed().shared()
         });
@@ -197,14 +150,7 @@ fn only_external(resolution: &RecipientResolution) -> Option<&ExternalRecipient>
     }
 }
 
-/// Reply to a probe that has a known meaning.
-enum ProbeReply {
-    Accepted,
-    NoSuchUser,
-    RelayDenied(String),
-}
-
-async fn ask(target: BackendTarget) -> Option<ProbeReply> {
+async fn ask(target: BackendTarget, domain: &Domain, denials: &RelayDenials) -> Verdict {
     let BackendTarget { server, path } = target;
     let _turn = server.probes.acquire().await.ok()?;
     let options = ConnectionOptions {
@@ -219,28 +165,25 @@ async fn ask(target: BackendTarget) -> Option<ProbeReply> {
         }
         Err(failure) => Err(failure),
     };
-    let (reason, is_denial) = match refusal {
-        Ok(None) => return Some(ProbeReply::Accepted),
-        Ok(Some(reply)) if denies_relaying(&reply) => (reply.to_string(), true),
-        Ok(Some(reply)) if means_no_such_user(&reply) => return Some(ProbeReply::NoSuchUser),
-        Ok(Some(reply)) => (reply.to_string(), false),
-        Err(failure) => (failure.to_string(), false),
-    };
     let backend = &server.backend.name;
+    let reason = match refusal {
+        Ok(None) => {
+            denials.clear(backend, domain);
+            return Some(true);
+        }
+        Ok(Some(reply)) => {
+            let text = reply.to_string();
+            if !denials.record(backend, domain, &text) && means_no_such_user(&reply) {
+                return Some(false);
+            }
+            text
+        }
+        Err(failure) => failure.to_string(),
+    };
     if let Some(suppressed) = LOG_LIMITER.try_take(Instant::now().into_std()) {
         tracing::warn!(backend, reason, suppressed, "cannot verify a recipient");
     }
-    is_denial.then_some(ProbeReply::RelayDenied(reason))
-}
-
-/// True if the server does not accept the recipient's domain from this node. A reply about the
-/// address (RFC 3463 §3.2) does not count: it may quote any text that the client put there.
-fn denies_relaying(reply: &RemoteReply) -> bool {
-    let text = reply.text.to_ascii_lowercase();
-    reply.enhanced.is_none_or(|code| code.subject != 1)
-        && RELAY_DENIAL_TEXTS
-            .iter()
-            .any(|denial| text.contains(denial))
+    None
 }
 
 /// True for a permanent rejection of the address itself (RFC 3463 §3.2, §3.3). Microsoft 365 uses

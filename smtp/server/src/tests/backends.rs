@@ -7,7 +7,6 @@ use mailrook_filter_api::{
     DeliveryInstructions, FilterResult, FilterSession, MessageVerdict, ReceivedMessage,
     SmtpConnectionInfo, SmtpFilter,
 };
-use mailrook_sender::BackendTransport;
 use mailrook_smtp_proto::{
     MailCommand,
     SmtpServiceKind::{self, Lmtp, Mx},
@@ -36,7 +35,7 @@ use super::{
 const TEXT: &str = "Subject: x\nC:\ntext";
 
 /// Starts an LMTP server that knows the users of `known`, defers those whose name begins with `down`,
-/// denies relaying for `exim` and `postfix` as those do, and takes no message. Returns its port.
+/// and takes no message. Returns its port.
 async fn old_server(known: &'static [&'static str]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -50,8 +49,6 @@ async fn old_server(known: &'static [&'static str]) -> u16 {
             {
                 reply = match line.strip_prefix("RCPT TO:<") {
                     Some(to) if to.starts_with("down") => "451 4.3.0 later\r\n",
-                    Some(to) if to.starts_with("exim") => "550 relay not permitted\r\n",
-                    Some(to) if to.starts_with("postfix") => "454 4.7.1 Relay access denied\r\n",
                     Some(to) if !known.iter().any(|user| to.starts_with(user)) => {
                         "550 5.1.1 unknown\r\n"
                     }
@@ -215,33 +212,6 @@ async fn unverified_recipient_is_accepted_only_if_a_bounce_is_no_backscatter() {
         envelopes(&rig).await,
         ["<user1@example.test> down@example.test"]
     );
-}
-
-#[tokio::test]
-async fn relay_denial_is_no_unknown_user_and_is_reported_until_a_recipient_is_accepted() {
-    let rig = Rig::open().await;
-    split(&rig).await;
-    let hostname = Domain::parse("mx.example.test").unwrap();
-    let transport = BackendTransport::new(Arc::new(rig.twin.clone()), hostname, None);
-    for (user, is_unverified, denial) in [
-        ("exim", true, Some("relay not permitted")),
-        ("postfix", true, Some("Relay access denied")),
-        ("carol", false, None),
-        ("down", true, None),
-    ] {
-        let address = Address::parse(&format!("{user}@example.test")).unwrap();
-        let resolution = rig.twin.resolve(&address).await.unwrap();
-        let verified = transport.verify(resolution).await;
-        assert_eq!(verified.is_unverified, is_unverified, "{user}");
-        let denials = transport.relay_denials();
-        assert_eq!(denials.len(), usize::from(denial.is_some()), "{user}");
-        for (found, text) in denials.iter().zip(denial) {
-            assert!(
-                found.backend == "old" && found.reply.contains(text),
-                "{found:?}"
-            );
-        }
-    }
 }
 
 #[tokio::test]

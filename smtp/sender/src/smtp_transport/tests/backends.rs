@@ -220,6 +220,42 @@ async fn smtp_gets_addresses_and_no_client_address() {
 }
 
 #[tokio::test]
+async fn relay_denial_defers_mail_and_is_reported_until_a_recipient_is_accepted() {
+    let mut world = World::new().await;
+    let replies = [
+        ("RCPT", "550 5.1.1 <\"relay denied\"@example.test>: unknown"),
+        ("RCPT", "550 relay not permitted"),
+        ("RCPT", "250 ok"),
+        ("RCPT", "554 5.7.1 Relay access denied"),
+        ("RCPT", "250 ok"),
+    ];
+    world.host(1, saying(&replies)).await;
+    let mut site = Site::new(&world, backend(&world, DeliveryProtocol::Smtp)).await;
+    let denied = |site: &Site| -> Vec<String> {
+        let denials = site.backends.relay_denials().into_iter();
+        denials
+            .map(|it| format!("{} {}: {}", it.backend, it.domain, it.reply))
+            .collect()
+    };
+    assert_eq!(site.verify("nobody@example.test").await, "rejected");
+    assert!(denied(&site).is_empty());
+    assert_eq!(site.verify("carol@example.test").await, "unverified");
+    assert_eq!(denied(&site), ["old example.test: 550 relay not permitted"]);
+    assert_eq!(site.verify("carol@example.test").await, "accepted");
+    assert!(denied(&site).is_empty());
+
+    let to = ["carol@example.test"];
+    let result = site.send(envelope(), TEXT, &to).await;
+    assert!(result.starts_with("deferred"), "{result}");
+    assert_eq!(
+        denied(&site),
+        ["old example.test: 554 5.7.1 Relay access denied"]
+    );
+    assert_eq!(site.send(envelope(), TEXT, &to).await, DELIVERED);
+    assert!(denied(&site).is_empty());
+}
+
+#[tokio::test]
 async fn proxy_header_precedes_the_session() {
     let world = World::new().await;
     let listener = TcpListener::bind(("127.0.0.1", world.port)).await.unwrap();
