@@ -31,7 +31,11 @@ pub struct AccountMail(Arc<Target>);
 
 enum Target {
     Local(LocalAccount),
-    Remote { client: AdminClient, user: Address },
+    Remote {
+        client: AdminClient,
+        user: Address,
+        reads_local_copy: bool,
+    },
 }
 
 /// Sends a request, and unpacks the expected variant of the response.
@@ -54,7 +58,21 @@ impl AccountMail {
     /// Opens an account through the admin API, for import and export. All calls are refused unless
     /// the account's home is here.
     pub fn connect(client: AdminClient, user: Address) -> AccountMail {
-        AccountMail(Arc::new(Target::Remote { client, user }))
+        AccountMail(Arc::new(Target::Remote {
+            client,
+            user,
+            reads_local_copy: false,
+        }))
+    }
+
+    /// Like [`AccountMail::connect`], but also reads the hidden copy of an account that lives at a
+    /// back end.
+    pub fn connect_to_local_copy(client: AdminClient, user: Address) -> AccountMail {
+        AccountMail(Arc::new(Target::Remote {
+            client,
+            user,
+            reads_local_copy: true,
+        }))
     }
 
     /// Opens an account in the store without a fencing token, for reading, or for writing
@@ -245,9 +263,18 @@ impl AccountMail {
     async fn call(&self, request: Request) -> Result<Response, MailError> {
         match &*self.0 {
             Target::Local(local) => local.execute(request).await,
-            Target::Remote { client, user } => {
-                let user = user.clone();
-                let body = WireRequest { user, request }.encode();
+            Target::Remote {
+                client,
+                user,
+                reads_local_copy,
+            } => {
+                let (user, reads_local_copy) = (user.clone(), *reads_local_copy);
+                let body = WireRequest {
+                    user,
+                    request,
+                    reads_local_copy,
+                }
+                .encode();
                 let response = WireResponse::decode(&client.mail(body).await?);
                 response.map_err(|_| wrong_response())?.0
             }
@@ -259,7 +286,11 @@ impl AccountMail {
 /// of the response.
 pub async fn serve_request(stores: Stores, body: &[u8]) -> Vec<u8> {
     let response = async {
-        let WireRequest { user, request } = WireRequest::decode(body).map_err(|error| {
+        let WireRequest {
+            user,
+            request,
+            reads_local_copy,
+        } = WireRequest::decode(body).map_err(|error| {
             MailError::Refused(format!(
                 "{error}; is the server running a different version?"
             ))
@@ -267,9 +298,10 @@ pub async fn serve_request(stores: Stores, body: &[u8]) -> Vec<u8> {
         let account = stores.directory.account_by_address(&user).await?;
         let account = account.ok_or(MailError::NoSuchAccount)?;
         // An import would be invisible, and an export incomplete.
-        if !account.home.is_here() {
+        let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
+        if !is_allowed {
             return Err(MailError::Refused(format!(
-                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first"
+                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first, or `mailrook export --local-copy` for mail that a migration left here"
             )));
         }
         let local = LocalAccount::new(stores, account.id, None);

@@ -55,11 +55,23 @@ pub(crate) enum Response {
     DroppedKeywords(Vec<Keyword>),
 }
 
+impl Request {
+    pub fn is_read_only(&self) -> bool {
+        use Request::{Acl, Fence, Folders, Index, Origins, Read, Uidls, Uids};
+        matches!(
+            self,
+            Fence | Folders | Uids(_) | Index(..) | Read(..) | Origins(..) | Uidls(..) | Acl(_)
+        )
+    }
+}
+
 /// Body of a request to the admin API.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WireRequest {
     pub user: Address,
     pub request: Request,
+    /// True to read the copy here even if the account lives at a back end.
+    pub reads_local_copy: bool,
 }
 
 /// Body of its response.

@@ -194,7 +194,7 @@ impl MigrationService {
         {
             return refused(
                 "a forced rollback left mail that exists only here, and a new migration would \
-                 delete it; `mailrook migrate status` names it. To go on, pass --force",
+                 delete it; save it with `mailrook export --local-copy`, then pass --force",
             );
         }
         let known = known.filter(|record| !record.has_ended());

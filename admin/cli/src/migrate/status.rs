@@ -135,6 +135,11 @@ fn details(migration: &MigrationInfo) -> String {
     if unnamed > 0 {
         lines.push(format!("not copied: {unnamed} more"));
     }
+    if migration.state == MigrationState::RolledBack && migration.failed > 0 {
+        let text = "what was not copied exists only here, hidden from the user; save it with \
+                    `mailrook export --local-copy`";
+        lines.push(text.to_owned());
+    }
     lines.extend(migration.notes.iter().map(|note| format!("note: {note}")));
     let user = &migration.user;
     lines

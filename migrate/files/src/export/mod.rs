@@ -40,6 +40,9 @@ pub struct ExportArguments {
     /// CA certificates for the IMAP server, in PEM, instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    /// For an account that lives at a back end, export the copy that its migration left here
+    #[arg(long)]
+    local_copy: bool,
 }
 
 /// Runs `mailrook export`.
@@ -60,7 +63,10 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
     let mut report = Report::default();
     let result = context.ask_all(|client| async {
         let address = &arguments.address;
-        let mail = AccountMail::connect(client, address.clone());
+        let mail = match arguments.local_copy {
+            true => AccountMail::connect_to_local_copy(client, address.clone()),
+            false => AccountMail::connect(client, address.clone()),
+        };
         let account = mail
             .folders()
             .await
