@@ -72,13 +72,21 @@ impl Pass<'_> {
             can_remove &= self.settle(self.item(at), result)?.is_some();
         }
         if can_remove {
-            for &(at, folder) in &live {
+            // Number of folders that were checked before the last expunge.
+            let mut stale = 0;
+            for (index, &(at, folder)) in live.iter().enumerate() {
+                if self.report.removed > 0 {
+                    let result = self.restore_missing(&plan, at, folder, &mut refused).await;
+                    self.settle(self.item(at), result)?;
+                }
+                let removed = self.report.removed;
                 let result = self.remove_obsolete(&plan, at, folder, &refused).await;
                 self.settle(self.item(at), result)?;
+                if self.report.removed > removed {
+                    stale = index;
+                }
             }
-        }
-        if self.report.removed > 0 {
-            for &(at, folder) in &live {
+            for &(at, folder) in &live[..stale] {
                 let result = self.restore_missing(&plan, at, folder, &mut refused).await;
                 self.settle(self.item(at), result)?;
             }
@@ -398,10 +406,11 @@ impl Pass<'_> {
                     .filter(|message| message.date.is_some_and(is_safe));
                 window = safe.map(|message| message.uid).collect();
             }
+            // Counted first: a failed command may have removed some.
+            self.report.removed += window.len();
             imap!(self.remote, client => client.expunge(&window))?;
             removed = removed.union(&window);
         }
-        self.report.removed += removed.len();
         if !removed.is_empty() {
             let left = imap!(self.remote, client => client.uids())?
                 .intersection(&removed)

@@ -333,7 +333,11 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
 async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() {
     let views = tempfile::tempdir().unwrap();
     fs::create_dir(views.path().join("View")).unwrap();
-    fs::write(views.path().join("View/dovecot-virtual"), "A\n  all\n").unwrap();
+    fs::write(
+        views.path().join("View/dovecot-virtual"),
+        "A\nWork\n  all\n",
+    )
+    .unwrap();
     fs::set_permissions(&views, fs::Permissions::from_mode(0o755)).unwrap();
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = format!(
@@ -345,20 +349,25 @@ async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() 
     let server = Server::start(options).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
     let mut client = rig.old_client().await;
-    client.create(b"A", None).await.unwrap();
-    append(&mut client, "A", 1..=2).await;
+    // One folder is returned before the view, and one after it.
+    for (folder, first) in [("A", 1), ("Work", 3)] {
+        client.create(folder.as_bytes(), None).await.unwrap();
+        append(&mut client, folder, [first, first + 1]).await;
+    }
     let mut worker = rig.worker();
-    assert_eq!(complete(worker.final_delta().await).copied, 4);
+    assert_eq!(complete(worker.final_delta().await).copied, 8);
     worker.release().await.unwrap();
-    let (mailbox, uids) = (rig.folder("Virtual/View").await.id, uids(&[1]));
+    let (mailbox, uids) = (rig.folder("Virtual/View").await.id, uids(&[1, 2, 3]));
     rig.execute(AccountOperation::Remove { mailbox, uids })
         .await
         .unwrap();
 
     complete(worker.sync_back().await);
     let (here, there) = (rig.here().await, rig.there().await);
-    assert_eq!(contents(&there)["A"], contents(&here)["A"]);
-    assert_eq!(there["A"].messages.len(), 2);
+    for folder in ["A", "Work"] {
+        assert_eq!(there[folder].messages.len(), 2, "{folder}");
+        assert_eq!(contents(&there)[folder], contents(&here)[folder]);
+    }
 }
 
 #[tokio::test]
