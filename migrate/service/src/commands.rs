@@ -193,8 +193,8 @@ impl MigrationService {
         if !force && !account.home.is_here() && known.as_ref().is_some_and(Migration::has_leftovers)
         {
             return refused(
-                "a forced rollback left mail that exists only here, and a new migration would \
-                 delete it; save it with `mailrook export --local-copy`, then pass --force",
+                "a forced rollback left items that may exist only here, and a new migration would \
+                 delete them; see `mailrook migrate status`, save them, then pass --force",
             );
         }
         let known = known.filter(|record| !record.has_ended());

@@ -132,7 +132,7 @@ impl Migration {
         self.phase.is_final() && self.request.is_none()
     }
 
-    /// True if a forced rollback has left items that exist only here.
+    /// True if a forced rollback has left items that may exist only here.
     pub fn has_leftovers(&self) -> bool {
         self.phase == Phase::RolledBack && self.failed > 0
     }

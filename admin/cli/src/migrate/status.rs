@@ -136,8 +136,8 @@ fn details(migration: &MigrationInfo) -> String {
         lines.push(format!("not copied: {unnamed} more"));
     }
     if migration.state == MigrationState::RolledBack && migration.failed > 0 {
-        let text = "what was not copied exists only here, hidden from the user; save it with \
-                    `mailrook export --local-copy`";
+        let text = "these items may exist only here, hidden from the user; save mail with \
+                    `mailrook export --local-copy`, and scripts with `mailrook sieve get`";
         lines.push(text.to_owned());
     }
     lines.extend(migration.notes.iter().map(|note| format!("note: {note}")));

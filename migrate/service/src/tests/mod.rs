@@ -146,7 +146,7 @@ async fn start_after_an_incomplete_rollback_needs_force() {
     let info = world.change(forced).await;
     assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 1));
     let refusal = world.start().await.error.unwrap();
-    assert!(refusal.contains("exists only here"), "{refusal}");
+    assert!(refusal.contains("may exist only here"), "{refusal}");
     assert_eq!(world.info().await.failures, ["UID 7 in \"INBOX\": no body"]);
     let start = world.request_start(&world.user, Some(PASSWORD), true);
     assert_eq!(start.await.error, None);
