@@ -17,9 +17,10 @@ use crate::{
     request::{Request, Response, WireRequest, WireResponse},
 };
 
-/// Size at which a batch of messages is full: large enough that parsing overlaps with commits. A
-/// single message may be larger, up to 1 GiB.
-pub const BATCH_BYTES: usize = 8 << 20;
+/// Size at which a batch of messages is full: large enough that parsing overlaps with commits, and
+/// small enough that its buffers stay below 8 MiB, from where jemalloc returns them to the kernel at
+/// once. A single message may be larger, up to 1 GiB.
+pub const BATCH_BYTES: usize = 3 << 20;
 
 /// Number of messages at which a batch is full.
 pub const BATCH_MESSAGES: usize = 2_000;

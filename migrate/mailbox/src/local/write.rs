@@ -1,8 +1,7 @@
 //! Writing messages, flags and UIDLs, in commands that fit into an entry of the Raft log.
 
-use std::{collections::BTreeMap, mem, sync::Arc};
+use std::{collections::BTreeMap, iter, mem, sync::Arc};
 
-use futures::{StreamExt, stream};
 use mailrook_store_api::{
     AdoptionRequest, AppendRequest, PreparedMessage, StoreError,
     shard::{
@@ -12,7 +11,8 @@ use mailrook_store_api::{
     unexpected_reply,
 };
 use mailrook_types::{Flags, Keyword, MailboxId, Timestamp, Uid, UidSet};
-use tokio::task::{JoinHandle, spawn_blocking};
+use parking_lot::Mutex;
+use tokio::{sync::oneshot, task::spawn_blocking};
 
 use super::LocalAccount;
 use crate::{AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date};
@@ -24,10 +24,10 @@ const COMMAND_BYTES: usize = 360 << 10;
 /// Maximum number of UIDLs or UID ranges in a command: 260 KB at most.
 const COMMAND_ITEMS: usize = 1_000;
 
-/// Size of the messages that one task parses and compresses.
-const PREPARED_BYTES: usize = 1 << 20;
+/// Size of a run of messages that are parsed and compressed together.
+const PREPARED_BYTES: usize = 128 << 10;
 
-/// Number of such tasks that run while earlier messages are being committed.
+/// Number of threads that do so while earlier messages are being committed.
 const PREPARED_AT_ONCE: usize = 2;
 
 type Prepared = (UidChoice, Arc<PreparedMessage>, Flags, Timestamp);
@@ -74,12 +74,10 @@ impl LocalAccount {
         messages: Vec<ForeignMessage>,
     ) -> Result<AddedMessages, MailError> {
         let runs = split_by_size(messages, PREPARED_BYTES, |message| message.content.len());
-        let mut prepared = stream::iter(runs)
-            .map(spawn_prepare)
-            .buffered(PREPARED_AT_ONCE);
         let mut added = AddedMessages::default();
         let (mut command, mut bytes) = (Vec::new(), 0);
-        while let Some(run) = prepared.next().await {
+        for run in prepare_in_background(runs) {
+            let run = run.await;
             for message in run.map_err(|error| StoreError::Internal(error.to_string()))? {
                 let len = message.as_ref().ok().map(|(_, message, flags, _)| {
                     message.stored_len() + AppendRequest::message_metadata_len(message, flags)
@@ -180,8 +178,23 @@ impl LocalAccount {
     }
 }
 
-fn spawn_prepare(run: Vec<ForeignMessage>) -> JoinHandle<Vec<Result<Prepared, StoreError>>> {
-    spawn_blocking(move || run.into_iter().map(prepare).collect())
+/// Prepares the runs in order, without waiting for the caller. Returns a receiver for each.
+fn prepare_in_background(
+    runs: Vec<Vec<ForeignMessage>>,
+) -> Vec<oneshot::Receiver<Vec<Result<Prepared, StoreError>>>> {
+    let (senders, receivers): (Vec<_>, Vec<_>) = runs.iter().map(|_| oneshot::channel()).unzip();
+    let queue = Arc::new(Mutex::new(runs.into_iter().zip(senders)));
+    for _ in 0..PREPARED_AT_ONCE.min(receivers.len()) {
+        let queue = Arc::clone(&queue);
+        spawn_blocking(move || {
+            for (run, sender) in iter::from_fn(|| queue.lock().next()) {
+                if sender.send(run.into_iter().map(prepare).collect()).is_err() {
+                    break;
+                }
+            }
+        });
+    }
+    receivers
 }
 
 /// Groups messages by their flags, and the groups into commands. The last entry for a UID counts.
