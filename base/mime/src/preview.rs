@@ -226,11 +226,13 @@ fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
 
 /// True if the line looks like a header field, `Name: value`, in any language.
 fn is_field(line: &str) -> bool {
-    let Some((name, _)) = line.split_once([':', '：']) else {
-        return false;
-    };
+    const NAME_CHARS_MAX: usize = 24;
     let is_of_name = |c: char| c.is_alphabetic() || matches!(c, ' ' | '\u{a0}' | '-' | '*');
-    !name.is_empty() && name.chars().count() <= 24 && name.chars().all(is_of_name)
+    let mut start = line.chars().take(NAME_CHARS_MAX + 1).enumerate();
+    matches!(
+        start.find(|(_, c)| !is_of_name(*c)),
+        Some((1.., ':' | '：'))
+    )
 }
 
 /// True if the line has a time such as `10:30`.
