@@ -202,7 +202,7 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
                 problems.contains(&named) && problems.contains(&format!("Losing {relay} stops"))
             });
             assert!(!problems_at(cluster, node).contains("node replace"));
-            cluster.wait_until_ready(node).unwrap();
+            assert_eq!(cluster.member(node).not_ready_because(), None);
         }
         cluster.heal().unwrap();
         until(|| !problems_at(cluster, leader).contains("The link"));
@@ -242,7 +242,7 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     observed(&mut cluster, &fault, far, SILENT);
     for node in [leader, bridge, other] {
         takes_mail(&cluster, node);
-        cluster.wait_until_ready(node).unwrap();
+        assert_eq!(cluster.member(node).not_ready_because(), None);
     }
     until(|| cluster.member(alone).not_ready_because().is_some());
     // Without a quorum, a single query of the directory would wait for 30 seconds.
@@ -272,7 +272,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
         reason.is_some_and(|reason| reason.contains("the leader of"))
     });
     takes_mail(&cluster, others[1]);
-    cluster.wait_until_ready(others[1]).unwrap();
+    assert_eq!(cluster.member(others[1]).not_ready_because(), None);
 }
 
 #[test]

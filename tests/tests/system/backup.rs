@@ -71,11 +71,13 @@ fn fill(port: u16, account: &Account, messages: std::ops::Range<usize>) {
     imap.append_many("INBOX", &messages).unwrap();
 }
 
-/// Waits until this many more messages have been acknowledged.
-fn wait_for_more(count: &AtomicUsize, more: usize) {
+/// Waits until this many more messages have been acknowledged. A timeout stops the sender.
+fn wait_for_more(count: &AtomicUsize, more: usize, stop: &AtomicBool) {
     let wanted = count.load(Ordering::SeqCst) + more;
     let is_reached = || count.load(Ordering::SeqCst) >= wanted;
-    wait_until(Duration::from_secs(90), "more messages", is_reached).unwrap();
+    let waited = wait_until(Duration::from_secs(90), "more messages", is_reached);
+    stop.fetch_or(waited.is_err(), Ordering::SeqCst);
+    waited.unwrap();
 }
 
 /// Sends and counts messages until told to stop; none may be refused. Returns their number.
@@ -114,7 +116,7 @@ fn the_first_backup_is_made_as_the_manual_says() {
     let (count, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (first, sent) = thread::scope(|scope| {
         let sending = scope.spawn(|| send(node.ports().smtp, &account.user, &count, &stop));
-        wait_for_more(&count, 1);
+        wait_for_more(&count, 1, &stop);
         let first = json(&node, &create);
         stop.store(true, Ordering::SeqCst);
         (first, sending.join().unwrap())
@@ -306,12 +308,12 @@ fn a_restored_server_has_what_was_acknowledged() {
     let (made, acknowledged) = thread::scope(|scope| {
         let sending =
             scope.spawn(|| send_numbered(node.ports().smtp, &account.user, &count, &stop));
-        wait_for_more(&count, 50);
+        wait_for_more(&count, 50, &stop);
         let made = json(
             &node,
             &["backup", "create", "--to", &to, "--recipient", &key],
         );
-        wait_for_more(&count, 50);
+        wait_for_more(&count, 50, &stop);
         stop.store(true, Ordering::SeqCst);
         (made, sending.join().unwrap())
     });
