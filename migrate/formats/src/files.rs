@@ -3,7 +3,7 @@
 use std::{
     ffi::OsString,
     fs::{self, DirBuilder, File, FileType, OpenOptions},
-    io::{self, Read},
+    io::{self, BufRead, BufReader, Read},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
@@ -19,6 +19,9 @@ use crate::{MESSAGE_BYTES_MAX, Problem};
 /// Reason for not reading a symbolic link.
 pub(crate) const SYMLINK: &str =
     "symbolic links are not followed; import the target itself, or copy it here";
+
+/// Maximum length of a line of metadata. Real ones have a few hundred bytes.
+const LINE_BYTES_MAX: u64 = 1 << 20;
 
 /// Resolves the path that the administrator named. A link in it must belong to root or to the owner
 /// of its target: a user could replace `~/Maildir` by a link to another user's.
@@ -61,14 +64,17 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 
 /// Reads a whole file that is no larger than a message may be.
 pub(crate) fn read(file: &File) -> io::Result<Vec<u8>> {
-    let len = file.metadata()?.len();
-    if len > MESSAGE_BYTES_MAX as u64 {
-        return Err(io::Error::other("the file is larger than 1 GiB"));
-    }
-    let mut content = Vec::with_capacity(len as usize);
+    let mut content = Vec::with_capacity(checked_len(file)?);
     file.take(MESSAGE_BYTES_MAX as u64)
         .read_to_end(&mut content)?;
     Ok(content)
+}
+
+fn checked_len(file: &File) -> io::Result<usize> {
+    match usize::try_from(file.metadata()?.len()) {
+        Ok(len) if len <= MESSAGE_BYTES_MAX => Ok(len),
+        _ => Err(io::Error::other("the file is larger than 1 GiB")),
+    }
 }
 
 /// Reads a file of metadata, without a byte order mark; `None` if it does not exist.
@@ -88,26 +94,64 @@ pub(crate) fn read_text(path: &Path) -> Result<Option<String>, Problem> {
     Ok(read_optional(path)?.map(|content| String::from_utf8_lossy(&content).into_owned()))
 }
 
+/// Like [`read_text`], line by line, for files that have a line for each message.
+pub(crate) fn read_lines(
+    path: &Path,
+) -> Result<Option<impl Iterator<Item = Result<String, Problem>> + use<>>, Problem> {
+    let mut reader = match open(path).and_then(|file| checked_len(&file).map(|_| file)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => BufReader::new(file.map_err(|error| Problem::at(path, error))?),
+    };
+    let path = path.to_owned();
+    Ok(Some(std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        match (&mut reader)
+            .take(LINE_BYTES_MAX)
+            .read_until(b'\n', &mut line)
+        {
+            Ok(0) => None,
+            Ok(_) => {
+                let line = String::from_utf8_lossy(&line);
+                let line = line.trim_start_matches('\u{feff}');
+                Some(Ok(line.trim_end_matches(['\r', '\n']).to_owned()))
+            }
+            Err(error) => Some(Err(Problem::at(&path, error))),
+        }
+    })))
+}
+
 /// Lists a directory, ascending by name; empty if it does not exist.
 pub(crate) fn list(directory: &Path) -> Result<Vec<(OsString, FileType)>, Problem> {
+    let mut listed = Vec::new();
+    visit(directory, |name, kind| {
+        listed.push((name, kind));
+        Ok(())
+    })?;
+    listed.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    Ok(listed)
+}
+
+/// Calls `each` with the entries of a directory, if it exists, in no particular order.
+pub(crate) fn visit(
+    directory: &Path,
+    mut each: impl FnMut(OsString, FileType) -> Result<(), Problem>,
+) -> Result<(), Problem> {
     if directory.is_symlink() {
         return Err(Problem::at(directory, SYMLINK));
     }
     let failed = |error| Problem::at(directory, error);
     let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(failed)?,
     };
-    let mut listed = Vec::new();
     for entry in entries {
         let entry = entry.map_err(failed)?;
         match entry.file_type() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            kind => listed.push((entry.file_name(), kind.map_err(failed)?)),
+            kind => each(entry.file_name(), kind.map_err(failed)?)?,
         }
     }
-    listed.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-    Ok(listed)
+    Ok(())
 }
 
 /// Decodes one level of a folder's name. Dovecot, Thunderbird's IMAP cache and Courier before

@@ -4,12 +4,12 @@
 //! [`Source`] finds the folders, and reads each as a stream of [`Entry`] values, in which a message
 //! that cannot be read is one entry among the others. [`Export`] writes an account so that
 //! [`Source`] reads back exactly the same. Only one message is in memory at a time; a Maildir's
-//! reader also holds the file names of one folder.
+//! reader keeps the names and numbers of the others in [`SpillMap`]s.
 //!
 //! The files may belong to a user while the reader runs as root, so no symbolic link below the
 //! given path is followed.
 //!
-//! *Architecture Invariant:* this crate knows files only: no store, no socket and no async runtime.
+//! *Architecture Invariant:* this crate knows files only: no mail store, no socket and no async runtime.
 
 mod compression;
 mod export;
@@ -20,6 +20,7 @@ mod manifest;
 pub mod mbox;
 mod message;
 mod source;
+mod spill_map;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ pub use compression::read_decompressed;
 pub use export::{Export, FolderWriter, Format};
 pub use message::{AclEntry, Entry, Folder, Label, Levels, Message, Problem};
 pub use source::{FolderReader, Source, SourceFolder};
+pub use spill_map::SpillMap;
 
 /// Maximum size of a message: the most that the store accepts.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 30;

@@ -1,8 +1,10 @@
 //! Reads a folder on a thread of its own, so that reading overlaps with the server's work.
 
-use std::{collections::HashMap, mem};
+use std::mem;
 
-use mailrook_migrate_formats::{Entry, Folder, MESSAGE_BYTES_MAX, Message, Problem, SourceFolder};
+use mailrook_migrate_formats::{
+    Entry, Folder, MESSAGE_BYTES_MAX, Message, Problem, SourceFolder, SpillMap,
+};
 use mailrook_migrate_mailbox::{BATCH_BYTES, BATCH_MESSAGES, MessageOrigin, internal_date};
 use mailrook_types::Timestamp;
 use tokio::sync::{mpsc, oneshot};
@@ -63,12 +65,18 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
                 {
                     message.date = message.fallback_date;
                 }
-                let origin = origins.next(&message.content);
-                batch.messages.push(Pending {
-                    location,
-                    origin,
-                    message,
-                });
+                match origins.next(&message.content) {
+                    Ok(origin) => batch.messages.push(Pending {
+                        location,
+                        origin,
+                        message,
+                    }),
+                    Err(mut problem) => {
+                        problem.reason += "; the rest of the folder was not read";
+                        batch.failures.push(problem);
+                        break;
+                    }
+                }
             }
             Entry::Deleted => batch.deleted += 1,
             Entry::Failed(problem) => batch.failures.push(problem),
@@ -82,14 +90,16 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
 /// Identifies messages by their content, which survives a compaction, a renumbering and a change of
 /// format. Identical messages are told apart by counting them.
 #[derive(Default)]
-struct Origins(HashMap<MessageOrigin, u32>);
+struct Origins(SpillMap<u32>);
 
 impl Origins {
-    fn next(&mut self, content: &[u8]) -> MessageOrigin {
-        let digest = MessageOrigin::new(content);
-        let count = self.0.entry(digest).or_default();
-        *count += 1;
-        MessageOrigin::new(&[&digest.0[..], &count.to_be_bytes()].concat())
+    fn next(&mut self, content: &[u8]) -> Result<MessageOrigin, Problem> {
+        let digest = MessageOrigin::new(content).0;
+        let count = self.0.get(&digest)?.unwrap_or(0) + 1;
+        self.0.insert(&digest, count)?;
+        Ok(MessageOrigin::new(
+            &[&digest[..], &count.to_be_bytes()].concat(),
+        ))
     }
 }
 

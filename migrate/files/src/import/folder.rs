@@ -1,12 +1,14 @@
 //! Imports one folder or mbox file. The messages of a Takeout file go to the folders of their
 //! labels instead.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
-use mailrook_migrate_formats::{self as formats, AclEntry, Message, Problem, SourceFolder};
+use mailrook_migrate_formats::{
+    self as formats, AclEntry, Message, Problem, SourceFolder, SpillMap,
+};
 use mailrook_migrate_mailbox::{
     AddOutcome, Folder, ForeignMessage, ForeignNumbers, Grantee, MailError, MappedFolder,
-    MessageOrigin, OpenedFolder, StoredUidl, UidChoice, Uidl, map_flags,
+    OpenedFolder, StoredUidl, UidChoice, Uidl, map_flags,
 };
 use mailrook_types::{Address, MailboxName, ModSeq, Rights, Uid};
 
@@ -21,8 +23,8 @@ pub(super) struct FolderImport<'a, 'b> {
     subscribes: bool,
     /// Folders that have been opened; `None` in a dry run, for one that does not exist.
     opened: HashMap<MailboxName, Option<OpenedFolder>>,
-    /// Digests of the UIDLs so far. A client would skip a message that repeats one.
-    uidls: HashSet<MessageOrigin>,
+    /// UIDLs so far. A client would skip a message that repeats one.
+    uidls: SpillMap<()>,
 }
 
 impl FolderImport<'_, '_> {
@@ -44,7 +46,7 @@ impl FolderImport<'_, '_> {
             import,
             subscribes,
             opened: HashMap::new(),
-            uidls: HashSet::new(),
+            uidls: SpillMap::default(),
         };
         loop {
             let report = &mut *this.import.report;
@@ -257,8 +259,16 @@ impl FolderImport<'_, '_> {
         location: &str,
     ) -> Option<StoredUidl> {
         let text = message.uidl.as_ref()?.as_bytes();
-        let Some(uidl) = Uidl::parse(text).filter(|_| self.uidls.insert(MessageOrigin::new(text)))
-        else {
+        let is_new = self.uidls.get(text).and_then(|known| {
+            self.uidls.insert(text, ())?;
+            Ok(known.is_none())
+        });
+        // If that is unknown, the UIDL is kept: a repeated one is far less likely than a good one.
+        let is_new = is_new.unwrap_or_else(|problem| {
+            self.import.report.warn(problem);
+            true
+        });
+        let Some(uidl) = Uidl::parse(text).filter(|_| is_new) else {
             let reason = "the POP3 UIDL is invalid or not unique, so the message gets a new one";
             self.import.report.warn(Problem::new(location, reason));
             return None;

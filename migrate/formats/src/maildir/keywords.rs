@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, path::Path};
 
-use crate::{Problem, files};
+use crate::{Problem, SpillMap, files};
 
 /// Dovecot's names of the letters `a` to `z`: a line `0 name` for each.
 pub(super) const DOVECOT_FILE: &str = "dovecot-keywords";
@@ -22,35 +22,41 @@ pub(super) fn read_dovecot(folder: &Path) -> Result<HashMap<char, String>, Probl
 /// The file `:list` has the keywords, an empty line, and a line `name:0 1` for each message. Other
 /// files hold one message's later keywords: `.N.name`, where the highest N is the latest, and
 /// `name`, which is later still.
-pub(super) fn read_courier(folder: &Path) -> Result<HashMap<String, Vec<String>>, Problem> {
+pub(super) fn read_courier(folder: &Path) -> Result<SpillMap<Vec<String>>, Problem> {
     let directory = folder.join("courierimapkeywords");
-    let mut updates = Vec::new();
-    for (file, _) in files::list(&directory)? {
+    // The updates come first: Courier merges them into the list, and then deletes them.
+    let mut updates = SpillMap::default();
+    files::visit(&directory, |file, _| {
         let name = file.to_string_lossy().into_owned();
         let (age, unique) = match name.strip_prefix('.').and_then(|rest| rest.split_once('.')) {
             Some((number, unique)) => (number.parse().unwrap_or(0), unique),
             None => (u64::MAX, name.as_str()),
         };
-        if unique != ":list" {
-            updates.push((age, unique.to_owned(), file));
+        if unique == ":list" {
+            return Ok(());
+        }
+        let key = [&age.to_be_bytes(), name.as_bytes()].concat();
+        updates.insert(&key, (unique.to_owned(), file))
+    })?;
+
+    let mut keywords = SpillMap::default();
+    let mut lines = files::read_lines(&directory.join(":list"))?
+        .into_iter()
+        .flatten();
+    let is_name = |line: &Result<String, Problem>| !line.as_ref().is_ok_and(String::is_empty);
+    let names = lines.by_ref().take_while(is_name);
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let name = |index: &str| names.get(index.parse::<usize>().ok()?).cloned();
+    for line in lines {
+        if let Some((unique, indexes)) = line?.rsplit_once(':') {
+            let listed = indexes.split(' ').filter_map(name).collect();
+            keywords.insert(unique.as_bytes(), listed)?;
         }
     }
-    updates.sort_unstable();
-
-    let list = files::read_text(&directory.join(":list"))?.unwrap_or_default();
-    let mut lines = list.lines();
-    let names: Vec<&str> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
-    let name = |index: &str| Some((*names.get(index.parse::<usize>().ok()?)?).to_owned());
-    let mut keywords: HashMap<String, Vec<String>> = HashMap::new();
-    for (unique, indexes) in lines.filter_map(|line| line.rsplit_once(':')) {
-        keywords.insert(
-            unique.to_owned(),
-            indexes.split(' ').filter_map(name).collect(),
-        );
-    }
-    for (_, unique, file) in updates {
+    while let Some((_, (unique, file))) = updates.pop_first()? {
         if let Some(text) = files::read_text(&directory.join(file))? {
-            keywords.insert(unique, text.split_whitespace().map(str::to_owned).collect());
+            let latest = text.split_whitespace().map(str::to_owned).collect();
+            keywords.insert(unique.as_bytes(), latest)?;
         }
     }
     Ok(keywords)

@@ -2,15 +2,15 @@
 
 use std::{
     collections::HashMap,
+    ffi::{OsStr, OsString},
     fs::File,
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
-    vec,
 };
 
-use mailrook_types::{Timestamp, UidValidity};
+use mailrook_types::{Timestamp, Uid, UidValidity};
 
 use super::{
     DETAILS_FILE, acl,
@@ -19,7 +19,7 @@ use super::{
     uid_list::{Numbers, UidList},
 };
 use crate::{
-    Entry, Folder, FolderReader, Message, Problem, files, line_endings::to_crlf,
+    Entry, Folder, FolderReader, Message, Problem, SpillMap, files, line_endings::to_crlf,
     manifest::MessageDetails, message::dovecot_uidl, read_decompressed,
 };
 
@@ -33,26 +33,28 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// Paths of message files relative to their folder, by unique name. Careless copies leave several
 /// files with one unique name.
-type Listing = HashMap<String, Vec<PathBuf>>;
+type Listing = SpillMap<Vec<OsString>>;
 
 struct Reader {
     directory: PathBuf,
-    pending: vec::IntoIter<(Numbers, String, PathBuf)>,
+    /// Numbers, unique name and path of the unread messages, by [`reading_order`].
+    pending: SpillMap<(Numbers, String, OsString)>,
     /// Listing that was made when a file turned out to be renamed.
     relisted: Option<Listing>,
     /// UIDVALIDITY, if Dovecot derives UIDLs from it.
     uidl_validity: Option<UidValidity>,
     letters: HashMap<char, String>,
-    courier_keywords: HashMap<String, Vec<String>>,
-    details: HashMap<String, MessageDetails>,
+    courier_keywords: SpillMap<Vec<String>>,
+    /// [`MessageDetails`] in JSON.
+    details: SpillMap<String>,
 }
 
 /// Opens the folder in `directory`.
 pub(crate) fn open_folder(directory: &Path) -> Result<FolderReader, Problem> {
     let mut warnings = Vec::new();
     // The files come first, so that the UID list has every file that the server has seen.
-    let listing = list(directory)?;
-    let mut uids = UidList::read(directory, &mut warnings)?;
+    let mut listing = list(directory)?;
+    let uids = UidList::read(directory, &mut warnings)?;
     let letters = keywords::read_dovecot(directory)?;
     let details = read_details(directory)?;
     let acl = acl::read(directory, &mut warnings).unwrap_or_else(|problem| {
@@ -66,29 +68,28 @@ pub(crate) fn open_folder(directory: &Path) -> Result<FolderReader, Problem> {
         ));
     }
 
-    let mut pending = Vec::with_capacity(listing.len());
+    let mut pending = SpillMap::default();
     let mut has_unknown_letters = false;
-    for (unique, paths) in listing {
-        let mut numbers = uids.messages.remove(&unique);
+    while let Some((unique, paths)) = listing.pop_first()? {
+        let mut numbers = uids.messages.get(&unique)?;
+        let unique = String::from_utf8_lossy(&unique);
         for path in paths {
             let is_unknown =
                 |letter: char| letter.is_ascii_lowercase() && !letters.contains_key(&letter);
-            has_unknown_letters |= flag_letters(&path).contains(is_unknown);
-            pending.push((numbers.take().unwrap_or_default(), unique.clone(), path));
+            has_unknown_letters |= flag_letters(path.as_ref()).contains(is_unknown);
+            let numbers = numbers.take().unwrap_or_default();
+            let key = reading_order(numbers.uid, &unique, &path);
+            pending.insert(&key, (numbers, unique.to_string(), path))?;
         }
     }
     if has_unknown_letters {
         let reason = "some keyword letters in the file names are not listed here, and are skipped";
         warnings.push(Problem::at(&directory.join(keywords::DOVECOT_FILE), reason));
     }
-    pending.sort_by_cached_key(|(numbers, unique, _)| {
-        let unnumbered = || (file_name::creation_time(unique), unique.clone());
-        (numbers.uid.is_none().then(unnumbered), numbers.uid)
-    });
 
     let reader = Reader {
         directory: directory.to_owned(),
-        pending: pending.into_iter(),
+        pending,
         relisted: None,
         uidl_validity: uids
             .validity
@@ -108,11 +109,29 @@ pub(crate) fn open_folder(directory: &Path) -> Result<FolderReader, Problem> {
     })
 }
 
+/// Sort key of a file: by UID, and then those without one by their creation time and name.
+fn reading_order(uid: Option<Uid>, unique: &str, path: &OsStr) -> Vec<u8> {
+    if let Some(uid) = uid {
+        return [&[0][..], &uid.get().to_be_bytes()].concat();
+    }
+    let created = file_name::creation_time(unique).map_or(0, Timestamp::as_secs);
+    let (unique, path) = (unique.as_bytes(), path.as_encoded_bytes());
+    [&[1][..], &created.to_be_bytes(), unique, &[0], path].concat()
+}
+
 impl Iterator for Reader {
     type Item = Entry;
 
     fn next(&mut self) -> Option<Entry> {
-        let (numbers, unique, mut path) = self.pending.next()?;
+        let (numbers, unique, path) = match self.pending.pop_first() {
+            Ok(first) => first?.1,
+            Err(mut problem) => {
+                self.pending = SpillMap::default();
+                problem.reason += "; the rest of the folder was not read";
+                return Some(Entry::Failed(problem));
+            }
+        };
+        let mut path = PathBuf::from(path);
         let file = self.open(&unique, &mut path);
         let message =
             file.and_then(|file| self.read(&file, numbers, &unique, &flag_letters(&path)));
@@ -138,18 +157,14 @@ impl Reader {
                 opened => return opened,
             };
             // One listing serves for all files that were renamed or deleted before it.
-            let known = self
-                .relisted
-                .as_ref()
-                .map(|listing| listing.get(unique)?.first());
-            match known {
+            let known = (self.relisted.as_ref()).map(|listing| listing.get(unique.as_bytes()));
+            let known = known.transpose().map_err(io_error)?;
+            match known.map(|paths| paths?.into_iter().next()) {
                 Some(None) => return Err(error),
-                Some(Some(current)) if current != path => path.clone_from(current),
+                Some(Some(current)) if current != path.as_os_str() => *path = current.into(),
                 _ if listings_left == 0 => return Err(error),
                 _ => {
-                    let listing = list(&self.directory);
-                    self.relisted =
-                        Some(listing.map_err(|problem| io::Error::other(problem.reason))?);
+                    self.relisted = Some(list(&self.directory).map_err(io_error)?);
                     listings_left -= 1;
                 }
             }
@@ -157,13 +172,17 @@ impl Reader {
     }
 
     fn read(
-        &mut self,
+        &self,
         file: &File,
         numbers: Numbers,
         unique: &str,
         letters: &str,
     ) -> io::Result<Message> {
-        let details = self.details.remove(unique).unwrap_or_default();
+        let details = match self.details.get(unique.as_bytes()).map_err(io_error)? {
+            Some(json) => serde_json::from_str(&json)?,
+            None => MessageDetails::default(),
+        };
+        let keywords = self.courier_keywords.get(unique.as_bytes());
         // The sizes in the file's name are often wrong, and are ignored.
         let mut content = files::read(file)?;
         if !details.verbatim {
@@ -179,7 +198,7 @@ impl Reader {
         let derived_uidl = || Some(dovecot_uidl(numbers.uid?, self.uidl_validity?));
         let mut message = Message {
             uid: numbers.uid,
-            keywords: self.courier_keywords.remove(unique).unwrap_or_default(),
+            keywords: keywords.map_err(io_error)?.unwrap_or_default(),
             date: details.date.or((!is_copy).then_some(modified)),
             fallback_date: created,
             uidl: numbers.uidl.or_else(derived_uidl),
@@ -201,24 +220,31 @@ impl Reader {
 
 /// Lists `new` and `cur` twice, because a rename can hide a file from a listing in progress.
 fn list(directory: &Path) -> Result<Listing, Problem> {
-    let mut listing = Listing::new();
+    let mut listing = Listing::default();
     for subdirectory in ["new", "cur", "new", "cur"] {
-        for (name, kind) in files::list(&directory.join(subdirectory))? {
+        files::visit(&directory.join(subdirectory), |name, kind| {
             let text = name.to_string_lossy();
             if text.starts_with('.') || kind.is_dir() {
-                continue;
+                return Ok(());
             }
-            let paths = listing
-                .entry(file_name::split(&text).0.to_owned())
-                .or_default();
-            let path = Path::new(subdirectory).join(&name);
-            if !paths.contains(&path) {
-                paths.retain(|earlier| directory.join(earlier).symlink_metadata().is_ok());
-                paths.push(path);
+            let unique = file_name::split(&text).0.as_bytes();
+            let mut paths = listing.get(unique)?.unwrap_or_default();
+            let path = Path::new(subdirectory).join(&name).into_os_string();
+            if paths.contains(&path) {
+                return Ok(());
             }
-        }
+            paths.retain(|earlier| directory.join(earlier).symlink_metadata().is_ok());
+            paths.push(path);
+            // The first file gets the UID, so the order must not depend on the file system.
+            paths.sort_by_key(|path| (Path::new(path).starts_with("cur"), path.clone()));
+            listing.insert(unique, paths)
+        })?;
     }
     Ok(listing)
+}
+
+fn io_error(problem: Problem) -> io::Error {
+    io::Error::other(problem.to_string())
 }
 
 fn flag_letters(path: &Path) -> String {
@@ -227,19 +253,20 @@ fn flag_letters(path: &Path) -> String {
 }
 
 /// Reads the details of an export's messages; `None` if the folder is not from an export.
-fn read_details(directory: &Path) -> Result<Option<HashMap<String, MessageDetails>>, Problem> {
+fn read_details(directory: &Path) -> Result<Option<SpillMap<String>>, Problem> {
     let path = directory.join(DETAILS_FILE);
-    let parse = |(index, line): (usize, &str)| {
-        let (unique, json) = line.split_once(' ').unwrap_or((line, ""));
-        match serde_json::from_str(json) {
-            Ok(details) => Ok((unique.to_owned(), details)),
-            Err(_) => Err(Problem::at(
-                &path,
-                format!("line {} is invalid; correct or remove it", index + 1),
-            )),
-        }
+    let Some(lines) = files::read_lines(&path)? else {
+        return Ok(None);
     };
-    let text = files::read_text(&path)?;
-    text.map(|text| text.lines().enumerate().map(parse).collect())
-        .transpose()
+    let mut details = SpillMap::default();
+    for (number, line) in (1..).zip(lines) {
+        let line = line?;
+        let (unique, json) = line.split_once(' ').unwrap_or((&line, ""));
+        if serde_json::from_str::<MessageDetails>(json).is_err() {
+            let reason = format!("line {number} is invalid; correct or remove it");
+            return Err(Problem::at(&path, reason));
+        }
+        details.insert(unique.as_bytes(), json.to_owned())?;
+    }
+    Ok(Some(details))
 }

@@ -6,12 +6,13 @@
 //! | `courierimapuiddb`, and Dovecot's version 1 | `1 <validity> <next>` | `<uid> <name>` |
 //! | `courierpop3dsizelist` | `/3 <next> <validity>` | `<name> <size> <number>:<validity>…` |
 
-use std::{collections::HashMap, path::Path};
+use std::path::Path;
 
 use mailrook_types::{Uid, UidValidity};
+use serde::{Deserialize, Serialize};
 
 use super::file_name;
-use crate::{Problem, files};
+use crate::{Problem, SpillMap, files};
 
 pub(super) const DOVECOT_FILE: &str = "dovecot-uidlist";
 
@@ -23,11 +24,11 @@ pub(super) struct UidList {
     /// True if the list is Dovecot's, which derives the UIDLs that it does not list.
     pub(super) is_dovecot: bool,
     /// Messages by their unique name.
-    pub(super) messages: HashMap<String, Numbers>,
+    pub(super) messages: SpillMap<Numbers>,
 }
 
 /// Numbers of a message.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Numbers {
     pub(super) uid: Option<Uid>,
     pub(super) uidl: Option<String>,
@@ -40,9 +41,9 @@ impl UidList {
         let mut list = UidList::default();
         for file in [DOVECOT_FILE, "courierimapuiddb"] {
             let path = folder.join(file);
-            if let Some(text) = files::read_text(&path)? {
+            if let Some(lines) = files::read_lines(&path)? {
                 list.is_dovecot = file == DOVECOT_FILE;
-                if let Err(reason) = list.parse(&text) {
+                if let Some(reason) = list.parse(lines)? {
                     warnings.push(Problem::at(&path, reason));
                 }
                 break;
@@ -50,40 +51,55 @@ impl UidList {
         }
         // After a move to Dovecot, clients have the UIDLs that Dovecot served.
         if !list.is_dovecot
-            && let Some(text) = files::read_text(&folder.join("courierpop3dsizelist"))?
+            && let Some(lines) = files::read_lines(&folder.join("courierpop3dsizelist"))?
         {
-            list.add_courier_uidls(&text);
+            list.add_courier_uidls(lines)?;
         }
         Ok(list)
     }
 
     /// Takes all lines that are valid, and describes the first that is not.
-    fn parse(&mut self, text: &str) -> Result<(), String> {
-        let lines = (1..).zip(text.lines().map(str::trim));
-        let mut lines = lines.filter(|(_, line)| !line.is_empty());
-        let header = lines.next().and_then(|(_, line)| parse_header(line));
-        let (validity, next) =
-            header.ok_or("the first line is invalid, so all messages get new UIDs")?;
-        let (mut last, mut result) = (None, Ok(()));
+    fn parse(
+        &mut self,
+        lines: impl Iterator<Item = Result<String, Problem>>,
+    ) -> Result<Option<String>, Problem> {
+        let is_blank = |line: &String| line.trim().is_empty();
+        let mut lines = (1..)
+            .zip(lines)
+            .filter(|(_, line)| !line.as_ref().is_ok_and(is_blank));
+        let header = lines.next().map(|(_, line)| line).transpose()?;
+        let Some((validity, next)) = header.as_deref().and_then(parse_header) else {
+            let reason = "the first line is invalid, so all messages get new UIDs";
+            return Ok(Some(reason.to_owned()));
+        };
+        let (mut last, mut invalid) = (None, None);
         for (number, line) in lines {
             let is_valid = |(_, of): &(&str, Numbers)| of.uid > last && of.uid < Some(Uid::MAX);
-            if let Some((unique, numbers)) = parse_line(line).filter(is_valid) {
+            if let Some((unique, numbers)) = parse_line(line?.trim()).filter(is_valid) {
                 last = numbers.uid;
-                self.messages.insert(unique.to_owned(), numbers);
-            } else if result.is_ok() {
-                result = Err(format!(
-                    "line {number} is invalid, so its message gets a new UID"
-                ));
+                self.messages.insert(unique.as_bytes(), numbers)?;
+            } else {
+                invalid.get_or_insert(number);
             }
         }
         self.validity = Some(validity);
         // Dovecot appends lines without updating the header.
         self.next = next.max(last.and_then(Uid::next));
-        result
+        Ok(
+            invalid
+                .map(|number| format!("line {number} is invalid, so its message gets a new UID")),
+        )
     }
 
-    fn add_courier_uidls(&mut self, text: &str) {
-        for line in text.lines().skip(1) {
+    fn add_courier_uidls(
+        &mut self,
+        lines: impl Iterator<Item = Result<String, Problem>>,
+    ) -> Result<(), Problem> {
+        for (index, line) in lines.enumerate() {
+            let line = line?;
+            if index == 0 {
+                continue;
+            }
             let mut words = line.split_whitespace();
             let (Some(name), Some(numbers)) = (words.next(), words.nth(1)) else {
                 continue;
@@ -95,8 +111,11 @@ impl UidList {
                 (Some(number), Some("0") | None) => format!("UID{number}"),
                 (Some(number), Some(validity)) => format!("UID{number}-{validity}"),
             };
-            self.messages.entry(unique.to_owned()).or_default().uidl = Some(uidl);
+            let mut numbers = self.messages.get(unique.as_bytes())?.unwrap_or_default();
+            numbers.uidl = Some(uidl);
+            self.messages.insert(unique.as_bytes(), numbers)?;
         }
+        Ok(())
     }
 }
 
