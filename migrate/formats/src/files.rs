@@ -110,6 +110,10 @@ pub(crate) fn read_lines(
             .read_until(b'\n', &mut line)
         {
             Ok(0) => None,
+            Ok(len) if len as u64 == LINE_BYTES_MAX => {
+                let reason = "a line is longer than 1 MiB; correct or remove the file";
+                Some(Err(Problem::at(&path, reason)))
+            }
             Ok(_) => {
                 let line = String::from_utf8_lossy(&line);
                 let line = line.trim_start_matches('\u{feff}');

@@ -77,6 +77,8 @@ pub enum Entry {
     Failed(Problem),
     /// Metadata that cannot be read. No message is lost.
     Warning(Problem),
+    /// Failure that leaves the rest of the folder unread. No message follows.
+    Aborted(Problem),
 }
 
 /// Problem with a file, a folder or a message.
@@ -102,6 +104,8 @@ impl Problem {
         }
     }
 }
+
+impl std::error::Error for Problem {}
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -23,6 +23,8 @@ pub struct SpillMap<V> {
     /// All entries, until there is a file.
     memory: BTreeMap<Vec<u8>, V>,
     file: Option<SpillFile>,
+    /// Reason why the file could not be created. The map then takes no more entries.
+    failure: Option<Problem>,
 }
 
 /// Database in a file without a name. Its only transaction is never committed.
@@ -36,6 +38,7 @@ impl<V> Default for SpillMap<V> {
         SpillMap {
             memory: BTreeMap::new(),
             file: None,
+            failure: None,
         }
     }
 }
@@ -62,14 +65,14 @@ impl<V: Clone + Serialize + DeserializeOwned> SpillMap<V> {
         if let Some(file) = &self.file {
             return file.insert(key, &value);
         }
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
         self.memory.insert(key.to_vec(), value);
         if self.memory.len() > MEMORY_ENTRIES_MAX {
-            let file = SpillFile::create()?;
-            for (key, value) in &self.memory {
-                file.insert(key, value)?;
-            }
+            let file = SpillFile::create(&self.memory);
+            self.file = Some(file.inspect_err(|problem| self.failure = Some(problem.clone()))?);
             self.memory.clear();
-            self.file = Some(file);
         }
         Ok(())
     }
@@ -87,17 +90,21 @@ impl<V: Clone + Serialize + DeserializeOwned> SpillMap<V> {
 }
 
 impl SpillFile {
-    fn create() -> Result<SpillFile, Problem> {
+    fn create(entries: &BTreeMap<Vec<u8>, impl Serialize>) -> Result<SpillFile, Problem> {
         let file = tempfile::tempfile().map_err(failed)?;
         let mut builder = Database::builder();
         let database = builder
             .set_cache_size(CACHE_BYTES)
             .create_with_backend(FileBackend::new(file));
         let database = database.map_err(failed)?;
-        Ok(SpillFile {
+        let file = SpillFile {
             transaction: database.begin_write().map_err(failed)?,
             _database: database,
-        })
+        };
+        for (key, value) in entries {
+            file.insert(key, value)?;
+        }
+        Ok(file)
     }
 
     fn table(&self) -> Result<Table<'_, &'static [u8], &'static [u8]>, Problem> {

@@ -18,6 +18,8 @@ pub(super) struct Batch {
     pub(super) deleted: u64,
     /// True for the last batch. Without it, the reader has died.
     pub(super) is_last: bool,
+    /// In the last batch, the reason why the rest of the folder was not read.
+    pub(super) aborted: Option<Problem>,
 }
 
 /// Message that is ready to be sent.
@@ -71,16 +73,16 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
                         origin,
                         message,
                     }),
-                    Err(mut problem) => {
-                        problem.reason += "; the rest of the folder was not read";
-                        batch.failures.push(problem);
-                        break;
-                    }
+                    Err(problem) => batch.aborted = Some(problem),
                 }
             }
             Entry::Deleted => batch.deleted += 1,
             Entry::Failed(problem) => batch.failures.push(problem),
             Entry::Warning(problem) => batch.warnings.push(problem),
+            Entry::Aborted(problem) => batch.aborted = Some(problem),
+        }
+        if batch.aborted.is_some() {
+            break;
         }
     }
     batch.is_last = true;

@@ -74,6 +74,12 @@ impl FolderImport<'_, '_> {
                 this.add(&target, &metadata, own).await?;
             }
             this.add_labelled(&labelled).await?;
+            // UIDNEXT is not raised, so that the next run can keep the remaining UIDs.
+            if let Some(problem) = batch.aborted {
+                let reason = format!("the rest of the folder was not read: {problem}");
+                this.import.report.fail(Problem::at(&path, reason));
+                return Ok(());
+            }
             if batch.is_last {
                 break;
             }
@@ -259,9 +265,9 @@ impl FolderImport<'_, '_> {
         location: &str,
     ) -> Option<StoredUidl> {
         let text = message.uidl.as_ref()?.as_bytes();
-        let is_new = self.uidls.get(text).and_then(|known| {
-            self.uidls.insert(text, ())?;
-            Ok(known.is_none())
+        let is_new = self.uidls.get(text).and_then(|known| match known {
+            Some(()) => Ok(false),
+            None => self.uidls.insert(text, ()).map(|()| true),
         });
         // If that is unknown, the UIDL is kept: a repeated one is far less likely than a good one.
         let is_new = is_new.unwrap_or_else(|problem| {

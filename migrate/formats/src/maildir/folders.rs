@@ -53,6 +53,8 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
             let (path, name) = (directory.join(&name), name.as_encoded_bytes());
             if matches!(name, b"cur" | b"new" | b"tmp") && !is_folder(&path) {
                 has_messages |= name != b"tmp";
+            } else if name == b"courierimapkeywords" && !is_folder(&path) {
+                // It may have a file for each message, and holds no folder.
             } else if kind.is_dir() || (kind.is_symlink() && is_folder(&path)) {
                 let own = match name.strip_prefix(b".") {
                     Some(dotted) => split(dotted, b'.'),

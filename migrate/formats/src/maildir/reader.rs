@@ -125,11 +125,7 @@ impl Iterator for Reader {
     fn next(&mut self) -> Option<Entry> {
         let (numbers, unique, path) = match self.pending.pop_first() {
             Ok(first) => first?.1,
-            Err(mut problem) => {
-                self.pending = SpillMap::default();
-                problem.reason += "; the rest of the folder was not read";
-                return Some(Entry::Failed(problem));
-            }
+            Err(problem) => return Some(self.abort(problem)),
         };
         let mut path = PathBuf::from(path);
         let file = self.open(&unique, &mut path);
@@ -142,12 +138,21 @@ impl Iterator for Reader {
                 &path,
                 "the message was moved or deleted during the import",
             )),
-            Err(error) => Entry::Failed(Problem::at(&path, error)),
+            // The listing or an index has failed, as it would for the other messages.
+            Err(error) => match error.downcast() {
+                Ok(problem) => self.abort(problem),
+                Err(error) => Entry::Failed(Problem::at(&path, error)),
+            },
         })
     }
 }
 
 impl Reader {
+    fn abort(&mut self, problem: Problem) -> Entry {
+        self.pending = SpillMap::default();
+        Entry::Aborted(problem)
+    }
+
     /// Opens a message's file, and updates `path` if a change of flags has renamed it.
     fn open(&mut self, unique: &str, path: &mut PathBuf) -> io::Result<File> {
         let mut listings_left = 2;
@@ -158,13 +163,13 @@ impl Reader {
             };
             // One listing serves for all files that were renamed or deleted before it.
             let known = (self.relisted.as_ref()).map(|listing| listing.get(unique.as_bytes()));
-            let known = known.transpose().map_err(io_error)?;
+            let known = known.transpose().map_err(io::Error::other)?;
             match known.map(|paths| paths?.into_iter().next()) {
                 Some(None) => return Err(error),
                 Some(Some(current)) if current != path.as_os_str() => *path = current.into(),
                 _ if listings_left == 0 => return Err(error),
                 _ => {
-                    self.relisted = Some(list(&self.directory).map_err(io_error)?);
+                    self.relisted = Some(list(&self.directory).map_err(io::Error::other)?);
                     listings_left -= 1;
                 }
             }
@@ -178,7 +183,11 @@ impl Reader {
         unique: &str,
         letters: &str,
     ) -> io::Result<Message> {
-        let details = match self.details.get(unique.as_bytes()).map_err(io_error)? {
+        let details = match self
+            .details
+            .get(unique.as_bytes())
+            .map_err(io::Error::other)?
+        {
             Some(json) => serde_json::from_str(&json)?,
             None => MessageDetails::default(),
         };
@@ -198,7 +207,7 @@ impl Reader {
         let derived_uidl = || Some(dovecot_uidl(numbers.uid?, self.uidl_validity?));
         let mut message = Message {
             uid: numbers.uid,
-            keywords: keywords.map_err(io_error)?.unwrap_or_default(),
+            keywords: keywords.map_err(io::Error::other)?.unwrap_or_default(),
             date: details.date.or((!is_copy).then_some(modified)),
             fallback_date: created,
             uidl: numbers.uidl.or_else(derived_uidl),
@@ -241,10 +250,6 @@ fn list(directory: &Path) -> Result<Listing, Problem> {
         })?;
     }
     Ok(listing)
-}
-
-fn io_error(problem: Problem) -> io::Error {
-    io::Error::other(problem.to_string())
 }
 
 fn flag_letters(path: &Path) -> String {

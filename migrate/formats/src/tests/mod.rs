@@ -28,7 +28,7 @@ impl Found {
             match entry {
                 Entry::Message(_, message) => found.messages.push(message),
                 Entry::Deleted => found.deleted += 1,
-                Entry::Failed(problem) => found.failures.push(problem),
+                Entry::Failed(problem) | Entry::Aborted(problem) => found.failures.push(problem),
                 Entry::Warning(problem) => found.warnings.push(problem),
             }
         }
