@@ -1,0 +1,303 @@
+//! Audit log: one table entry for each administrative change.
+//!
+//! The key is the time at which the command began, the node and a serial number. An entry is written
+//! when the command begins and again with its outcome, so that a crash in between leaves a record.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use mailrook_store_api::{SharedTables, StoreError, table_ids::AUDIT_LOG};
+use mailrook_types::Timestamp;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+use tracing::{error, warn};
+
+use crate::{
+    event::shorten,
+    layout::{NodeHash, decode, encode},
+    search::before,
+    time_scan::{TimeScan, time_digits},
+    writer::put,
+};
+
+/// Time for which an entry is kept: two years, so that an annual audit sees its whole period. It is
+/// no setting, which an intruder could lower.
+pub const AUDIT_RETENTION: Duration = Duration::from_secs(731 * 86_400);
+
+/// Maximum number of entries that wait for the store, at 3 KB each at most.
+const UNWRITTEN_MAX: usize = 50_000;
+
+/// Maximum number of entries in one request, which then fits in a Raft log entry.
+const BATCH_MAX: usize = 100;
+
+/// Maximum length of an entry's subject, and of its error.
+const TEXT_BYTES_MAX: usize = 1_200;
+
+/// Maximum time that a command waits for its entry. A command must also work without a quorum.
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Time after which an unwritten entry is a problem; longer than a failover.
+const OVERDUE_AFTER: Duration = Duration::from_secs(10);
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Number of table scans after which a page ends.
+const SCANS_PER_PAGE_MAX: u32 = 100;
+
+/// Allowance for entries from a node whose clock is ahead.
+const CLOCK_MARGIN: Duration = Duration::from_secs(86_400);
+
+/// Record of one command. This is a stored format: a change needs a new variant of the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditEntry {
+    /// Time at which the command began.
+    pub at: Timestamp,
+    /// Name of the node that received the command.
+    pub node: String,
+    /// Orders a node's entries of the same millisecond.
+    serial: u64,
+    /// Originator of the command.
+    pub actor: Actor,
+    /// Name of the command, such as `account-add`.
+    pub command: String,
+    /// Object of the command and its new value, without secrets.
+    pub subject: Option<String>,
+    /// Result of the command.
+    pub outcome: AuditOutcome,
+}
+
+/// Originator of a command. Append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Actor {
+    /// A process on the Unix socket.
+    Unix {
+        /// Effective user, according to the kernel.
+        user: String,
+        /// User who logged in and then became `user`, for example with sudo.
+        login: Option<String>,
+        /// True if `login` is known from the kernel, false if the process named it.
+        is_login_verified: bool,
+    },
+    /// A client with the admin token, at this address.
+    Token(IpAddr),
+}
+
+/// Result of a command. Append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuditOutcome {
+    /// The command is still running, or its client or node went away. It may have taken effect.
+    Started,
+    /// The command succeeded.
+    Done,
+    /// The command was refused, for this reason.
+    Refused(String),
+    /// The command failed with this error. It may have taken effect.
+    Failed(String),
+}
+
+#[derive(Serialize, Deserialize)]
+enum Row {
+    V1(AuditEntry),
+}
+
+/// Entries of a span of time.
+#[derive(Debug, Default)]
+pub struct AuditPage {
+    /// Entries, the newest first.
+    pub entries: Vec<AuditEntry>,
+    /// End of the span that is yet to be read; `None` on the last page.
+    pub unread_until: Option<Timestamp>,
+}
+
+/// Handle through which a node records commands. Clones share their state.
+#[derive(Clone)]
+pub struct AuditLog(Arc<Shared>);
+
+struct Shared {
+    node: String,
+    serial: AtomicU64,
+    /// Entries that wait for the store, by serial number, each with the time since when.
+    unwritten: Mutex<BTreeMap<u64, (AuditEntry, Instant)>>,
+    added: Notify,
+    written: Notify,
+}
+
+impl AuditLog {
+    pub(crate) fn new(node: &str) -> AuditLog {
+        AuditLog(Arc::new(Shared {
+            node: node.to_owned(),
+            serial: AtomicU64::new(0),
+            unwritten: Mutex::default(),
+            added: Notify::new(),
+            written: Notify::new(),
+        }))
+    }
+
+    /// Records that a command begins, and returns its entry for [`AuditLog::finish`].
+    pub fn begin(&self, actor: Actor, command: &str, mut subject: Option<String>) -> AuditEntry {
+        if let Some(subject) = &mut subject {
+            shorten(subject, TEXT_BYTES_MAX);
+        }
+        let entry = AuditEntry {
+            at: Timestamp::now(),
+            node: self.0.node.clone(),
+            serial: self.0.serial.fetch_add(1, Ordering::Relaxed),
+            actor,
+            command: command.to_owned(),
+            subject,
+            outcome: AuditOutcome::Started,
+        };
+        self.add(entry.clone());
+        entry
+    }
+
+    /// Records the outcome of a command, and waits briefly until it is stored. After that, it is
+    /// stored in the background.
+    pub async fn finish(&self, entry: AuditEntry, mut outcome: AuditOutcome) {
+        if let AuditOutcome::Refused(text) | AuditOutcome::Failed(text) = &mut outcome {
+            shorten(text, TEXT_BYTES_MAX);
+        }
+        let serial = entry.serial;
+        self.add(AuditEntry { outcome, ..entry });
+        if self.oldest_wait() >= WRITE_WAIT_MAX {
+            return;
+        }
+        let stored = async {
+            loop {
+                let written = self.0.written.notified();
+                if !self.0.unwritten.lock().contains_key(&serial) {
+                    return;
+                }
+                written.await;
+            }
+        };
+        // The entry stays queued, and `is_overdue` reports it.
+        let _ = timeout(WRITE_WAIT_MAX, stored).await;
+    }
+
+    /// Number of entries that are not stored yet.
+    pub fn unwritten(&self) -> usize {
+        self.0.unwritten.lock().len()
+    }
+
+    /// True if an entry has waited for the store for too long.
+    pub fn is_overdue(&self) -> bool {
+        self.oldest_wait() >= OVERDUE_AFTER
+    }
+
+    fn oldest_wait(&self) -> Duration {
+        let unwritten = self.0.unwritten.lock();
+        let since = unwritten.values().map(|(_, since)| *since).min();
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn add(&self, entry: AuditEntry) {
+        let mut unwritten = self.0.unwritten.lock();
+        let since = unwritten.get(&entry.serial).map(|(_, since)| *since);
+        if since.is_none() && unwritten.len() >= UNWRITTEN_MAX {
+            error!("an audit entry is lost: too many are waiting for the store");
+            return;
+        }
+        unwritten.insert(entry.serial, (entry, since.unwrap_or_else(Instant::now)));
+        self.0.added.notify_one();
+    }
+
+    /// Writes entries as they come, until it is cancelled.
+    pub(crate) async fn run(&self, tables: &dyn SharedTables) {
+        loop {
+            self.0.added.notified().await;
+            if let Err(error) = self.write(tables).await {
+                warn!(%error, "cannot store audit entries, will retry");
+                sleep(RETRY_DELAY).await;
+                while self.write(tables).await.is_err() {
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Writes all waiting entries.
+    pub(crate) async fn write(&self, tables: &dyn SharedTables) -> Result<(), StoreError> {
+        loop {
+            let batch = self.next_batch();
+            if batch.is_empty() {
+                return Ok(());
+            }
+            let changes = batch.iter().map(|entry| {
+                let mut key = time_digits(entry.at);
+                key.extend_from_slice(NodeHash::of(&entry.node).bytes());
+                key.extend_from_slice(&entry.serial.to_be_bytes());
+                let expires = entry.at.saturating_add(AUDIT_RETENTION);
+                put(AUDIT_LOG, key, encode(&Row::V1(entry.clone())), expires)
+            });
+            let changes: Vec<_> = changes.collect();
+            tables.update(changes).await?;
+            self.mark_written(&batch);
+        }
+    }
+
+    fn next_batch(&self) -> Vec<AuditEntry> {
+        let unwritten = self.0.unwritten.lock();
+        let oldest = unwritten.values().take(BATCH_MAX);
+        oldest.map(|(entry, _)| entry.clone()).collect()
+    }
+
+    fn mark_written(&self, batch: &[AuditEntry]) {
+        let mut unwritten = self.0.unwritten.lock();
+        for entry in batch {
+            // The command may have ended during the write.
+            if (unwritten.get(&entry.serial)).is_some_and(|(current, _)| current == entry) {
+                unwritten.remove(&entry.serial);
+            }
+        }
+        self.0.written.notify_waiters();
+    }
+}
+
+/// Reads the latest entries between two times that `select` accepts. The page ends once it has at
+/// least `enough` entries, or earlier if the search takes long.
+///
+/// # Errors
+/// Fails if any part of the table is unavailable, or an entry cannot be decoded.
+pub async fn read_audit(
+    tables: &dyn SharedTables,
+    since: Option<Timestamp>,
+    until: Option<Timestamp>,
+    enough: usize,
+    select: impl Fn(&AuditEntry) -> bool,
+) -> Result<AuditPage, StoreError> {
+    let now = Timestamp::now();
+    let oldest = before(now, AUDIT_RETENTION + CLOCK_MARGIN);
+    let since = since.map_or(oldest, |since| since.max(oldest));
+    let until = until.unwrap_or(now.saturating_add(CLOCK_MARGIN));
+    let mut scan = TimeScan::new(tables, AUDIT_LOG, Vec::new(), since, until);
+    let mut entries = Vec::new();
+    while let Some(page) = scan.next_page().await? {
+        for value in page {
+            let unreadable = || StoreError::Internal("cannot decode an audit entry".to_owned());
+            let Row::V1(entry) = decode(&value).ok_or_else(unreadable)?;
+            if (since..=until).contains(&entry.at) && select(&entry) {
+                entries.push(entry);
+            }
+        }
+        if entries.len() >= enough || scan.scans() >= SCANS_PER_PAGE_MAX {
+            break;
+        }
+    }
+    entries.sort_by_key(|entry| std::cmp::Reverse((entry.at, entry.serial)));
+    Ok(AuditPage {
+        entries,
+        unread_until: scan.unread_until(),
+    })
+}

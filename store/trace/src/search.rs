@@ -1,0 +1,278 @@
+//! Finds messages by a term, and gathers all their events.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    table_ids::{TRACE_INDEX, TRACE_SEGMENTS},
+};
+use mailrook_types::{Timestamp, millis};
+
+use crate::{
+    RETENTION_DAYS_MAX, TraceEvent,
+    event::original_id,
+    layout::{
+        Pending, Postings, RECENT_ENTRIES_MAX, RECENT_PREFIX, SEGMENT_SPAN_MAX, Segment, SegmentId,
+        TermHash, decode, parse_drops, postings_prefix,
+    },
+    time_scan::TimeScan,
+};
+
+/// Number of concurrent requests to the store.
+const READ_AHEAD: usize = 8;
+
+/// Maximum number of table scans for one term. Each covers up to 20 million messages.
+const SCANS_PER_TERM_MAX: u32 = 200;
+
+/// Maximum number of segments that each of the two passes reads.
+const SEGMENTS_MAX: usize = 10_000;
+
+/// Maximum number of steps in a result.
+const STEPS_MAX: usize = 100_000;
+
+/// Allowance for the clocks of other nodes, and for the length of an SMTP transaction.
+const TIME_MARGIN: Duration = Duration::from_secs(2 * 3_600);
+
+/// Request for the traces of messages.
+#[derive(Clone, Debug, Default)]
+pub struct TraceQuery {
+    /// Addresses, domains, IP addresses or ids, in any letter case. A message needs one of them.
+    pub terms: Vec<String>,
+    /// Earliest time of the event that has the term.
+    pub since: Option<Timestamp>,
+    /// Latest time of the event that has the term.
+    pub until: Option<Timestamp>,
+    /// Maximum number of messages; the latest ones are chosen.
+    pub limit: usize,
+}
+
+/// Result of a search.
+#[derive(Debug, Default)]
+pub struct SearchResult {
+    /// Messages, the oldest first.
+    pub messages: Vec<TracedMessage>,
+    /// True if more messages match than the limit allows.
+    pub has_more: bool,
+    /// True if the search reached one of its own limits, or met an unreadable segment.
+    pub is_incomplete: bool,
+    /// Numbers of events that were dropped in the hours searched, indexed by
+    /// [`EventClass`](crate::EventClass).
+    pub dropped: [u64; 2],
+}
+
+/// Events of one message, with those of the bounces and automatic replies that it caused.
+#[derive(Debug)]
+pub struct TracedMessage {
+    /// Log id.
+    pub id: String,
+    /// Events in the order of time, each with the name of its node.
+    pub events: Vec<(String, TraceEvent)>,
+}
+
+struct Search<'a> {
+    tables: &'a dyn SharedTables,
+    pending: Vec<Pending>,
+    oldest: Timestamp,
+    newest: Timestamp,
+    result: SearchResult,
+}
+
+/// Finds the latest messages that match, each with its whole trace.
+///
+/// # Errors
+/// Fails if any part of the tables is unavailable.
+pub async fn search(
+    tables: &dyn SharedTables,
+    query: &TraceQuery,
+) -> Result<SearchResult, StoreError> {
+    let now = Timestamp::now();
+    let mut search = Search {
+        tables,
+        pending: Vec::new(),
+        oldest: before(
+            now,
+            Duration::from_secs(86_400) * RETENTION_DAYS_MAX + TIME_MARGIN,
+        ),
+        newest: now.saturating_add(TIME_MARGIN),
+        result: SearchResult::default(),
+    };
+    let since = query.since.unwrap_or(search.oldest).max(search.oldest);
+    let until = query.until.unwrap_or(search.newest);
+    search.read_recent(since, until).await?;
+    let terms: BTreeSet<String> = query.terms.iter().map(|term| term.to_lowercase()).collect();
+    let terms = terms.iter().map(|term| original_id(term).to_owned());
+    let ids = search.find_ids(terms.collect(), since, until, query.limit);
+    let ids = ids.await?;
+    search.gather(&ids).await?;
+    Ok(search.result)
+}
+
+impl Search<'_> {
+    async fn read_recent(&mut self, since: Timestamp, until: Timestamp) -> Result<(), StoreError> {
+        let prefix = RECENT_PREFIX.to_vec();
+        let found = self.tables.scan(TRACE_INDEX, prefix, RECENT_ENTRIES_MAX);
+        let found = found.await?;
+        self.result.is_incomplete |= found.len() >= RECENT_ENTRIES_MAX as usize;
+        for (key, value) in found {
+            match parse_drops(&key, &value) {
+                Some((class, [start, end], count)) => {
+                    let total = self.result.dropped.get_mut(usize::from(class));
+                    if let Some(total) = total.filter(|_| start <= until && end >= since) {
+                        *total += count;
+                    }
+                }
+                None => self.pending.extend(decode::<Pending>(&value)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the ids of the latest matching messages, each with the time at which its trace may
+    /// begin.
+    async fn find_ids(
+        &mut self,
+        terms: BTreeSet<String>,
+        since: Timestamp,
+        until: Timestamp,
+        limit: usize,
+    ) -> Result<BTreeMap<String, Timestamp>, StoreError> {
+        let last = until.saturating_add(2 * SEGMENT_SPAN_MAX);
+        let lookups: Vec<_> = (terms.iter())
+            .map(|term| self.look_up(term, since, last))
+            .collect();
+        let (segments, is_cut) = merge(try_join_all(lookups).await?);
+        let mut ids = BTreeMap::new();
+        for chunk in segments.chunks(READ_AHEAD) {
+            let oldest_first: Vec<SegmentId> = chunk.iter().rev().copied().collect();
+            let mut events = self.read_segments(&oldest_first).await?;
+            events.retain(|(_, event)| (since..=until).contains(&event.at));
+            events.sort_by_key(|(_, event)| event.at);
+            for (_, event) in events.iter().rev() {
+                let mut matches = false;
+                event.visit_terms(|term| matches |= terms.contains(term));
+                if !matches {
+                    continue;
+                }
+                if ids.len() >= limit && !ids.contains_key(event.original_id()) {
+                    self.result.has_more = true;
+                    return Ok(ids);
+                }
+                let begin = match event.client {
+                    Some(_) => before(event.at, TIME_MARGIN),
+                    None => self.oldest,
+                };
+                ids.insert(event.original_id().to_owned(), begin);
+            }
+        }
+        self.result.is_incomplete |= is_cut;
+        Ok(ids)
+    }
+
+    /// Reads all events of these messages into the result.
+    async fn gather(&mut self, ids: &BTreeMap<String, Timestamp>) -> Result<(), StoreError> {
+        let lookups: Vec<_> = (ids.iter())
+            .map(|(id, begin)| self.look_up(id, *begin, self.newest))
+            .collect();
+        let found = stream::iter(lookups).buffered(READ_AHEAD).try_collect();
+        let (segments, is_cut) = merge(found.await?);
+        self.result.is_incomplete |= is_cut;
+        let mut messages: BTreeMap<String, Vec<(String, TraceEvent)>> = BTreeMap::new();
+        let mut steps = 0;
+        let oldest_first: Vec<SegmentId> = segments.into_iter().rev().collect();
+        for chunk in oldest_first.chunks(READ_AHEAD) {
+            if steps > STEPS_MAX {
+                self.result.is_incomplete = true;
+                break;
+            }
+            for (node, event) in self.read_segments(chunk).await? {
+                if ids.contains_key(event.original_id()) {
+                    steps += event.steps.len();
+                    let events = messages.entry(event.original_id().to_owned());
+                    events.or_default().push((node, event));
+                }
+            }
+        }
+        for (id, mut events) in messages {
+            // The queue may deliver a message before its session has replied.
+            events.sort_by_key(|(_, event)| (event.client.is_none(), event.at));
+            self.result.messages.push(TracedMessage { id, events });
+        }
+        let begin = |message: &TracedMessage| message.events.first().map(|(_, event)| event.at);
+        self.result.messages.sort_by_key(begin);
+        Ok(())
+    }
+
+    /// Returns the segments between these times that may have the term, and true if older ones are
+    /// left out.
+    async fn look_up(
+        &self,
+        term: &str,
+        since: Timestamp,
+        until: Timestamp,
+    ) -> Result<(Vec<SegmentId>, bool), StoreError> {
+        let hash = TermHash::of(&term.to_lowercase());
+        let mut found = Vec::new();
+        let mut add = |segment: SegmentId| {
+            if (since..=until).contains(&segment.at) {
+                found.push(segment);
+            }
+            found.len()
+        };
+        for Pending::V1 { segment, terms, .. } in &self.pending {
+            if terms.binary_search(&hash).is_ok() {
+                add(*segment);
+            }
+        }
+        // Postings are stored under the time of their last segment, which may be much later.
+        let prefix = postings_prefix(hash.bucket());
+        let mut scan = TimeScan::new(self.tables, TRACE_INDEX, prefix, since, self.newest);
+        let mut count = 0;
+        while count < SEGMENTS_MAX
+            && scan.scans() < SCANS_PER_TERM_MAX
+            && let Some(page) = scan.next_page().await?
+        {
+            for Postings::V1 { node, postings } in page.iter().filter_map(|value| decode(value)) {
+                for (_, at) in postings.into_iter().filter(|(term, _)| *term == hash) {
+                    count = add(SegmentId { at, node });
+                }
+            }
+        }
+        Ok((found, scan.unread_until().is_some()))
+    }
+
+    /// Returns the events of those segments that have not expired, each with its node.
+    async fn read_segments(
+        &mut self,
+        segments: &[SegmentId],
+    ) -> Result<Vec<(String, TraceEvent)>, StoreError> {
+        let reads: Vec<_> = (segments.iter())
+            .map(|segment| self.tables.get(TRACE_SEGMENTS, segment.key()))
+            .collect();
+        let mut all = Vec::new();
+        for stored in try_join_all(reads).await?.into_iter().flatten() {
+            match Segment::decompress(&stored) {
+                Some(Segment::V1 { node, events }) => {
+                    all.extend(events.into_iter().map(|event| (node.clone(), event)));
+                }
+                None => self.result.is_incomplete = true,
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Merges the results of lookups into a list of distinct segments, the newest first.
+fn merge(lookups: Vec<(Vec<SegmentId>, bool)>) -> (Vec<SegmentId>, bool) {
+    let is_cut = lookups.iter().any(|(_, is_cut)| *is_cut);
+    let all: BTreeSet<SegmentId> = lookups.into_iter().flat_map(|(found, _)| found).collect();
+    let is_cut = is_cut || all.len() > SEGMENTS_MAX;
+    (all.into_iter().rev().take(SEGMENTS_MAX).collect(), is_cut)
+}
+
+pub(crate) fn before(time: Timestamp, span: Duration) -> Timestamp {
+    Timestamp(time.0.saturating_sub(millis(span)))
+}
