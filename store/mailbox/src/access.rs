@@ -24,6 +24,9 @@ pub enum AclGrantee {
     Account(AccountId),
     /// All users of the owner's domain. The caller determines who belongs to the domain.
     Anyone,
+    /// Members of a group. The directory maps the number to an alias, and the caller determines who
+    /// is a member. Needs feature level 13, as that mapping does.
+    Group(u64),
 }
 
 /// Rights that an access control list grants.

@@ -6,8 +6,10 @@ use mailrook_kv::{KvError, ReadView};
 use mailrook_types::{Address, Timestamp};
 
 use crate::{
-    AccountRecord, LoginAccount, MetaAnswer, MetaQuery, NodeRecord, key,
-    resolve::{ExpansionError, FallbackRules, domain_backend_of, expand, resolve},
+    AccountRecord, LoginAccount, MetaAnswer, MetaQuery, NodeRecord, PolicyKind, PolicySubject, key,
+    resolve::{
+        ExpansionError, FallbackRules, domain_backend_of, expand, resolve, traversed_aliases,
+    },
     revocations,
     tables::{NodeRow, ReferrerKind, Tables},
 };
@@ -16,7 +18,8 @@ use crate::{
 /// returned if the records are long. The next query returns further records.
 pub const LIST_MAX: u32 = 1000;
 
-/// Maximum number of sender addresses of a login, and of aliases examined to find them.
+/// Maximum number of a login's own sender addresses, of aliases examined to find them, and of
+/// sender addresses granted to it.
 pub const SENDERS_MAX: usize = 200;
 
 /// Feature level from which nodes read the directory under a lease.
@@ -125,6 +128,14 @@ pub fn answer_query(
         }
         MetaQuery::Backend(name) => MetaAnswer::Backend(tables.backend(name)?.map(Box::new)),
         MetaQuery::Backends { after } => MetaAnswer::Backends(tables.backends(after.as_deref())?),
+        MetaQuery::Policies { selection, after } => {
+            MetaAnswer::Policies(tables.policies(selection, after.as_ref())?)
+        }
+        MetaQuery::Domain(name) => {
+            MetaAnswer::Domains(Vec::from_iter(tables.domain(name)?.map(|row| row.record)))
+        }
+        MetaQuery::CanonicalAddress(of) => MetaAnswer::Address(tables.canonical_address(of)?),
+        MetaQuery::TraversedAliases(of) => MetaAnswer::Addresses(traversed_aliases(tables, of)?),
         MetaQuery::Revocations { after } => {
             MetaAnswer::Revocations(revocations::read(tables, *after)?)
         }
@@ -143,6 +154,7 @@ fn login(tables: Tables<'_>, name: &str) -> Result<MetaAnswer, KvError> {
     let Ok(address) = Address::parse(name) else {
         return Ok(MetaAnswer::Login(None));
     };
+    let address = tables.canonical_address(&address)?;
     let Some(record) = tables.account_by_address(&address)? else {
         // A back end may take an alias or a subaddress for its account, which may be disabled or
         // have moved here.
@@ -151,7 +163,9 @@ fn login(tables: Tables<'_>, name: &str) -> Result<MetaAnswer, KvError> {
             None => MetaAnswer::Login(None),
         });
     };
-    let senders = senders(tables, &record)?;
+    let mut senders = senders(tables, &record)?;
+    add_delegated_senders(tables, &record, &mut senders)?;
+    let senders = tables.with_alias_domains(senders)?;
     Ok(MetaAnswer::Login(Some(Box::new(LoginAccount {
         record,
         senders,
@@ -166,7 +180,7 @@ fn senders(tables: Tables<'_>, record: &AccountRecord) -> Result<Vec<Address>, K
     let mut next = 0;
     while let Some(target) = senders.get(next).cloned() {
         next += 1;
-        for referrer in tables.referrers(&target, SENDERS_MAX)? {
+        for referrer in tables.referrers_in_all_domains(&target, SENDERS_MAX)? {
             let ReferrerKind::Alias(alias) = referrer.from else {
                 continue;
             };
@@ -186,4 +200,27 @@ fn senders(tables: Tables<'_>, record: &AccountRecord) -> Result<Vec<Address>, K
         }
     }
     Ok(senders)
+}
+
+/// Adds the addresses that were granted to the account or its groups. A grant covers one address,
+/// and not the aliases or grants of that address.
+fn add_delegated_senders(
+    tables: Tables<'_>,
+    record: &AccountRecord,
+    senders: &mut Vec<Address>,
+) -> Result<(), KvError> {
+    let grants = tables.grants_to(PolicyKind::SEND_AS, &PolicySubject::Account(record.id))?;
+    if grants.is_empty() {
+        return Ok(());
+    }
+    let mut seen: HashSet<_> = senders.iter().map(key::folded).collect();
+    let full = senders.len() + SENDERS_MAX;
+    for grant in grants {
+        if senders.len() == full {
+            break;
+        }
+        let address = tables.subject_address(&grant.owner)?;
+        senders.extend(address.filter(|address| seen.insert(key::folded(address))));
+    }
+    Ok(())
 }
