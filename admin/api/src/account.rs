@@ -30,6 +30,12 @@ pub enum PasswordScope {
 pub struct DomainInfo {
     pub domain: Domain,
     pub catch_all: Option<Address>,
+    /// Primary domain, if this is an alias domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alias_of: Option<Domain>,
+    /// Old name of the domain, while its rename is incomplete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renaming_from: Option<Domain>,
     /// External back end of the unknown users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backend: Option<String>,
@@ -44,8 +50,14 @@ pub struct AccountInfo {
     pub id: String,
     pub shard: u32,
     pub enabled: bool,
+    /// The account's own storage limit; `None` if it is unlimited or follows a default.
     pub quota_bytes: Option<u64>,
+    /// The account's own message limit, likewise.
     pub quota_messages: Option<u64>,
+    /// Limits in force, including defaults. Only in replies to `account-add`, `account-show`,
+    /// `account-quota` and `quota` requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub effective_quota: Option<crate::EffectiveQuota>,
     pub passwords: usize,
     /// True if browser logins require a second factor and mail clients require an app password.
     #[serde(default)]
@@ -104,6 +116,9 @@ pub struct AppPasswordUse {
 pub struct AliasInfo {
     pub alias: Address,
     pub targets: Vec<Address>,
+    /// Senders who may write to the alias; `None` for anyone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub senders: Option<Vec<String>>,
 }
 
 /// A mailbox.

@@ -2,7 +2,7 @@
 
 use chrono::Local;
 use clap::Subcommand;
-use mailrook_admin_api::{AccountInfo, AccountUsage, AdminReply, AdminRequest};
+use mailrook_admin_api::{AccountInfo, AccountUsage, AdminReply, AdminRequest, LimitSetting};
 use mailrook_config::ByteSize;
 use mailrook_types::{Address, Domain};
 use serde_json::json;
@@ -10,15 +10,16 @@ use serde_json::json;
 use super::{
     CliError, Context,
     account_import::{self, ImportArguments},
+    account_list::{self, ListArguments},
     app_password,
     confirm::confirm,
     dependents::Dependents,
     forward,
     lockout::{self, LockoutArguments},
     new_address,
-    output::{bound, human_bytes, table},
+    output::human_bytes,
     password::{self, NewPassword, PasswordSource},
-    unexpected_reply, vacation,
+    quota, unexpected_reply, vacation,
 };
 
 /// Subcommands of `mailrook account`.
@@ -52,15 +53,11 @@ pub enum Command {
          --backend old\n\nThe import can be repeated. It exits with status 1 if any row failed."
     )]
     Import(ImportArguments),
-    /// List the accounts
+    /// List the accounts with their usage
     #[command(
-        after_help = "Examples:\n  mailrook account list\n  mailrook account list --domain example.org --json"
+        after_help = "Examples:\n  mailrook account list\n  mailrook account list --fullest 10\n  mailrook account list --domain example.org --json"
     )]
-    List {
-        /// Filter by domain
-        #[arg(long, value_parser = Domain::parse)]
-        domain: Option<Domain>,
-    },
+    List(ListArguments),
     /// Show an account and its usage
     #[command(after_help = "Example:\n  mailrook account show alice@example.org")]
     Show {
@@ -81,7 +78,7 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Change an account's address; its mail is kept, and aliases are updated
+    /// Change an account's address; its mail is kept, and the old address stays as an alias
     #[command(
         after_help = "Example:\n  mailrook account rename alice@example.org alice.smith@example.org"
     )]
@@ -92,6 +89,9 @@ pub enum Command {
         /// New address
         #[arg(value_parser = new_address::parse)]
         to: Address,
+        /// Do not keep the old address as an alias
+        #[arg(long)]
+        drop_old_address: bool,
     },
     /// Allow a disabled account to log in again
     #[command(after_help = "Example:\n  mailrook account enable alice@example.org")]
@@ -114,20 +114,28 @@ pub enum Command {
          it to the account's owner."
     )]
     Lockout(LockoutArguments),
+    /// Retire the account of a user who has left: end all logins, and pass the mail on
+    #[command(
+        after_help = "Example:\n  mailrook account offboard alice@example.org --forward-to bob@example.org \\\n    \
+         --auto-reply 'Alice has left. Bob will answer you.' --hand-over-to bob@example.org\n\nThe user's own \
+         forwarding, Sieve script and vacation reply are turned off. The command can be repeated."
+    )]
+    Offboard(super::offboard::OffboardArguments),
     /// Set an account's quota
     #[command(
-        after_help = "Examples:\n  mailrook account quota alice@example.org 5GB\n  mailrook account quota alice@example.org 5GB --messages 100000\n  mailrook account quota alice@example.org none"
+        after_help = "Examples:\n  mailrook account quota alice@example.org 5GB\n  mailrook account quota alice@example.org 5GB --messages 100000\n  mailrook account quota alice@example.org none\n  mailrook account quota alice@example.org default"
     )]
     Quota {
         /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// Storage quota, such as 5GB, or "none" for no limit; unchanged if omitted
-        #[arg(required_unless_present = "messages")]
-        size: Option<String>,
-        /// Maximum number of messages, or "none" for no limit; unchanged if omitted
-        #[arg(long, value_name = "N")]
-        messages: Option<String>,
+        /// Storage quota, such as 5GB; "none" for no limit; "default" for the domain's or site's;
+        /// unchanged if omitted
+        #[arg(required_unless_present = "messages", value_parser = quota::parse_size)]
+        size: Option<LimitSetting>,
+        /// Maximum number of messages, "none" or "default"; unchanged if omitted
+        #[arg(long, value_name = "N", value_parser = quota::parse_count)]
+        messages: Option<LimitSetting>,
     },
     /// Manage an account's vacation (out-of-office) reply
     #[command(subcommand)]
@@ -135,6 +143,9 @@ pub enum Command {
     /// Forward an account's mail to other addresses
     #[command(subcommand)]
     Forward(forward::Command),
+    /// Send-as grants, shares and team mailboxes
+    #[command(flatten)]
+    Delegation(super::delegation::Command),
     /// Manage an account's passwords
     #[command(subcommand)]
     Password(password::Command),
@@ -186,13 +197,15 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             add(context, &request, chosen)
         }
         Command::Import(arguments) => account_import::run(&arguments, context),
-        Command::List { domain } => list(domain, context),
+        Command::List(arguments) => account_list::run(&arguments, context),
         Command::Show { address } => show(address, context),
         Command::Remove { address, yes } => remove(address, yes, context),
-        Command::Rename { from, to } => {
-            let said = format!("Renamed {from} to {to}.");
-            change(context, AdminRequest::AccountRename { from, to }, |_| said)
-        }
+        Command::Rename {
+            from,
+            to,
+            drop_old_address,
+        } => super::offboard::rename(&from, to, !drop_old_address, context),
+        Command::Offboard(arguments) => super::offboard::run(arguments, context),
         Command::Enable { address } => change(
             context,
             AdminRequest::AccountEnable {
@@ -219,9 +232,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             size,
             messages,
-        } => set_quota(context, address, size.as_deref(), messages.as_deref()),
+        } => quota::set_for_account(context, address, size, messages),
         Command::Vacation(command) => vacation::run(command, context),
         Command::Forward(command) => forward::run(command, context),
+        Command::Delegation(command) => super::delegation::run(command, context),
         Command::Password(command) => password::run(command, context),
         Command::AppPassword(command) => app_password::run(command, context),
         Command::SecondFactor(SecondFactorCommand::Off { address }) => {
@@ -254,52 +268,6 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
         .output
         .print(&result, || format!("Removed {}.{effects}", account.user));
     Ok(())
-}
-
-fn set_quota(
-    context: &Context,
-    address: Address,
-    size: Option<&str>,
-    messages: Option<&str>,
-) -> Result<(), CliError> {
-    let current = || -> Result<AccountInfo, CliError> {
-        let address = address.clone();
-        Ok(one(context.ask(&AdminRequest::AccountShow { address })?)?.0)
-    };
-    let invalid_size = |why: String| CliError::Usage(format!("{why}; \"none\" removes the limit"));
-    let quota_bytes = match size {
-        Some("none") => None,
-        Some(size) => Some(ByteSize::parse(size).map_err(invalid_size)?.0),
-        None => current()?.quota_bytes,
-    };
-    let quota_messages = match messages {
-        Some("none") => None,
-        Some(count) => Some(count.parse().map_err(|_| {
-            CliError::Usage(format!(
-                "--messages takes a number or \"none\", not {count:?}"
-            ))
-        })?),
-        None => current()?.quota_messages,
-    };
-    change(
-        context,
-        AdminRequest::AccountQuota {
-            address,
-            quota_bytes,
-            quota_messages,
-        },
-        |account| {
-            let unlimited = || "unlimited".to_owned();
-            let size = account.quota_bytes.map_or_else(unlimited, human_bytes);
-            let messages = account
-                .quota_messages
-                .map_or_else(unlimited, |n| n.to_string());
-            format!(
-                "Quota of {}: size {size}, messages {messages}.",
-                account.user
-            )
-        },
-    )
 }
 
 fn add(
@@ -350,7 +318,9 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
         } => (account, usage, sieve),
         other => return Err(unexpected_reply(&other)),
     };
+    let logins = super::trace::logins(&account.user, context);
     let text = || {
+        let limits = quota::effective(&account);
         let used = |show: fn(&AccountUsage) -> String| usage.as_ref().map_or("-".to_owned(), show);
         let mut rows = vec![
             ("address", account.user.to_string()),
@@ -366,11 +336,14 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
                 if account.second_factor { "yes" } else { "no" }.to_owned(),
             ),
             ("storage used", used(|usage| human_bytes(usage.bytes))),
-            ("storage quota", bound(account.quota_bytes, human_bytes)),
+            (
+                "storage quota",
+                quota::limit_with_source(limits.bytes, human_bytes),
+            ),
             ("messages", used(|usage| usage.messages.to_string())),
             (
                 "message quota",
-                bound(account.quota_messages, |n| n.to_string()),
+                quota::limit_with_source(limits.messages, |n| n.to_string()),
             ),
             ("since", account.created.clone()),
         ];
@@ -388,13 +361,14 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
                     .map(|name| ("Sieve script", name.to_owned())),
             );
         }
+        rows.extend(logins.iter().flat_map(super::trace::login_rows));
         let lines = rows
             .iter()
             .map(|(name, value)| format!("{name:<18}{value}"));
         lines.collect::<Vec<_>>().join("\n")
     };
     context.output.print(
-        &json!({"account": account, "usage": usage, "sieve": sieve}),
+        &json!({"account": account, "usage": usage, "sieve": sieve, "logins": logins}),
         text,
     );
     Ok(())
@@ -427,45 +401,9 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Accou
 }
 
 /// Number of passwords, with the form of one that no login has upgraded yet.
-fn passwords(account: &AccountInfo) -> String {
+pub(super) fn passwords(account: &AccountInfo) -> String {
     match &account.imported_password {
         Some(form) => format!("{} ({form})", account.passwords),
         None => account.passwords.to_string(),
     }
-}
-
-fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
-    let accounts = all(domain, context)?;
-    let row = |account: &AccountInfo| {
-        vec![
-            account.user.to_string(),
-            if account.enabled { "yes" } else { "no" }.to_owned(),
-            passwords(account),
-            bound(account.quota_bytes, human_bytes),
-            account.shard.to_string(),
-            account.created.clone(),
-        ]
-    };
-    let text = || {
-        let mut rows: Vec<_> = accounts.iter().map(row).collect();
-        let mut heads = vec!["USER", "LOGIN", "PASSWORDS", "QUOTA", "SHARD", "SINCE"];
-        if accounts.iter().any(|account| account.home.is_some()) {
-            heads.push("HOME");
-            for (row, account) in rows.iter_mut().zip(&accounts) {
-                row.push(
-                    account
-                        .home
-                        .as_ref()
-                        .map_or("here".to_owned(), ToString::to_string),
-                );
-            }
-        }
-        table(
-            &heads,
-            &rows,
-            "There are no accounts yet. Add one: mailrook account add alice@example.org",
-        )
-    };
-    context.output.print(&accounts, text);
-    Ok(())
 }

@@ -6,9 +6,14 @@ use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
     QuotaLimit, ShardCommand, ShardReply,
 };
-use mailrook_meta::{AccountRecord, LEVEL_ACCOUNT_MOVES, MetaAnswer, MetaQuery};
-use mailrook_store_api::{StoreError, default_mailboxes};
-use mailrook_types::{AccountId, ShardId};
+use mailrook_meta::{
+    AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery,
+};
+use mailrook_store_api::{
+    StoreError, default_mailboxes,
+    quota::{UNLIMITED, effective_limit},
+};
+use mailrook_types::{AccountId, Domain, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -128,7 +133,7 @@ impl StoreClient {
     pub(crate) async fn create_on_shard(&self, record: &AccountRecord) -> Result<bool, StoreError> {
         let change = AccountAdminOperation::Create {
             mailboxes: default_mailboxes(),
-            quota: quota_of(record),
+            quota: effective_limit(self, record).await?,
         };
         match self.change_whole(record.id, record.shard, change).await? {
             Ok(_) => {
@@ -140,25 +145,70 @@ impl StoreClient {
         }
     }
 
-    /// Applies the quota from the account's directory record to its shard, and creates the account
-    /// there if it is missing. With concurrent changes, the last writer finds a newer record and
-    /// sets the quota again.
+    /// Applies the account's quota, or else the default, to its shard, and creates the account there
+    /// if it is missing. With concurrent changes, the last writer finds newer limits and sets the
+    /// quota again.
     pub(crate) async fn set_quota_on_shard(
         &self,
         record: &AccountRecord,
     ) -> Result<(), StoreError> {
-        let mut record = record.clone();
+        let (mut record, mut written) = (record.clone(), None);
         loop {
-            self.set_quota_once(&record).await?;
+            let limit = effective_limit(self, &record).await?;
+            if written.replace(limit) == Some(limit) {
+                return Ok(());
+            }
+            self.set_quota_once(&record, limit).await?;
             match self.account_record(record.id).await? {
-                Some(now) if quota_of(&now) != quota_of(&record) => record = *now,
-                _ => return Ok(()),
+                Some(now) => record = *now,
+                None => return Ok(()),
             }
         }
     }
 
-    async fn set_quota_once(&self, record: &AccountRecord) -> Result<(), StoreError> {
-        let set = || AccountAdminOperation::SetQuota(quota_of(record));
+    /// Applies the default quota of a renamed account's new domain. The rename has taken effect, so
+    /// a failure is left to the quota sweep.
+    pub(crate) async fn follow_domain_quota(&self, old_domain: &Domain, record: &AccountRecord) {
+        if *old_domain != record.address.domain
+            && let Err(error) = self.set_quota_on_shard(record).await
+        {
+            let user = &record.address;
+            tracing::warn!(%user, %error, "the new domain's default quota is applied later");
+        }
+    }
+
+    /// Replaces an explicit "unlimited" below the level of default quotas, where no value means the
+    /// same, and older nodes would take it for a limit.
+    pub(crate) async fn downgrade_quota(
+        &self,
+        mut command: MetaCommand,
+    ) -> Result<MetaCommand, StoreError> {
+        let limits = match &mut command {
+            MetaCommand::SetQuota {
+                storage_bytes,
+                messages,
+                ..
+            } => [storage_bytes, messages],
+            MetaCommand::AddAccount(account) | MetaCommand::AddAccountWithHome { account, .. } => [
+                &mut account.quota_storage_bytes,
+                &mut account.quota_messages,
+            ],
+            _ => return Ok(command),
+        };
+        for limit in limits {
+            if *limit == Some(UNLIMITED) && !self.is_at_level(LEVEL_POLICIES).await? {
+                *limit = None;
+            }
+        }
+        Ok(command)
+    }
+
+    async fn set_quota_once(
+        &self,
+        record: &AccountRecord,
+        limit: QuotaLimit,
+    ) -> Result<(), StoreError> {
+        let set = || AccountAdminOperation::SetQuota(limit);
         for _ in 0..QUOTA_TRIES {
             match self.change_whole(record.id, record.shard, set()).await? {
                 Ok(_) => return Ok(()),
@@ -261,10 +311,3 @@ impl StoreClient {
 
 /// Attempts to set a quota: one, and a retry after creating a missing account.
 const QUOTA_TRIES: usize = 2;
-
-fn quota_of(record: &AccountRecord) -> QuotaLimit {
-    QuotaLimit {
-        storage_bytes: record.quota_storage_bytes,
-        messages: record.quota_messages,
-    }
-}

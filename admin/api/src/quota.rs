@@ -1,0 +1,224 @@
+//! Default quotas, usage of accounts, and expiry of Trash and Junk.
+
+use std::fmt;
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+use crate::{AccountInfo, AccountUsage};
+
+/// Limit in `account-quota` that exempts an account from the default. With `null`, the account
+/// follows the default.
+pub const QUOTA_UNLIMITED: u64 = u64::MAX;
+
+/// Request about quotas or autoexpunge. A setting that is left out stays as it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum QuotaRequest {
+    /// Lists the default quotas of the site and of all domains, or of the site and one domain.
+    DefaultList { domain: Option<Domain> },
+    /// Changes the default quota of a domain, or of the site. It reaches the accounts with `apply`,
+    /// or else in the background.
+    DefaultSet {
+        domain: Option<Domain>,
+        bytes: Option<LimitSetting>,
+        messages: Option<LimitSetting>,
+    },
+    /// Lists a page of accounts with their usage.
+    Usage {
+        domain: Option<Domain>,
+        after: Option<Address>,
+    },
+    /// Like `usage`, and makes the shards enforce the current quotas of these accounts.
+    Apply {
+        domain: Option<Domain>,
+        after: Option<Address>,
+    },
+    /// Lists the autoexpunge settings.
+    AutoexpungeList,
+    /// Changes the autoexpunge setting of an account, of a domain, or of the site.
+    AutoexpungeSet {
+        domain: Option<Domain>,
+        account: Option<Address>,
+        trash_days: Option<LimitSetting>,
+        junk_days: Option<LimitSetting>,
+    },
+}
+
+impl QuotaRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            QuotaRequest::DefaultList { .. } => "quota-default-list",
+            QuotaRequest::DefaultSet { .. } => "quota-default-set",
+            QuotaRequest::Usage { .. } => "quota-usage",
+            QuotaRequest::Apply { .. } => "quota-apply",
+            QuotaRequest::AutoexpungeList => "autoexpunge-list",
+            QuotaRequest::AutoexpungeSet { .. } => "autoexpunge-set",
+        }
+    }
+
+    /// Describes the target and the new values for the log.
+    pub fn subject(&self) -> Option<String> {
+        let (domain, account, values) = match self {
+            QuotaRequest::DefaultSet {
+                domain,
+                bytes,
+                messages,
+            } => (domain, None, [("bytes", bytes), ("messages", messages)]),
+            QuotaRequest::AutoexpungeSet {
+                domain,
+                account,
+                trash_days,
+                junk_days,
+            } => {
+                let values = [("trash days", trash_days), ("junk days", junk_days)];
+                (domain, account.as_ref(), values)
+            }
+            _ => return None,
+        };
+        let owner = account.map(Address::to_string);
+        let owner = owner.or_else(|| domain.as_ref().map(Domain::to_string));
+        let values: Vec<String> = (values.into_iter())
+            .filter_map(|(name, value)| value.map(|value| format!("{name} {value}")))
+            .collect();
+        let owner = owner.as_deref().unwrap_or("site");
+        Some(format!("{owner}: {}", values.join(", ")))
+    }
+
+    /// True if the request changes a setting.
+    pub fn is_audited(&self) -> bool {
+        matches!(
+            self,
+            QuotaRequest::DefaultSet { .. } | QuotaRequest::AutoexpungeSet { .. }
+        )
+    }
+}
+
+/// Reply to a [`QuotaRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaReply {
+    /// Default quotas, the site's first.
+    Defaults(Vec<DefaultQuotaInfo>),
+    /// Default quota after a change.
+    DefaultSet {
+        default: DefaultQuotaInfo,
+        changed: bool,
+    },
+    /// Page of accounts. More follow after `next`, if it is set.
+    Usage {
+        accounts: Vec<AccountWithUsage>,
+        next: Option<Address>,
+    },
+    /// Autoexpunge settings: the site's, then those of domains, then those of accounts.
+    Autoexpunge(Vec<AutoexpungeInfo>),
+    /// Autoexpunge setting after a change.
+    AutoexpungeSet {
+        setting: AutoexpungeInfo,
+        changed: bool,
+    },
+}
+
+/// Limit as set for an account, a domain or the site. In JSON: `"default"`, `"none"` or a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LimitSetting {
+    /// The domain's or the site's value applies.
+    #[serde(rename = "default")]
+    Inherited,
+    /// No limit, regardless of defaults.
+    #[serde(rename = "none")]
+    Unlimited,
+    /// This limit.
+    #[serde(untagged)]
+    Value(u64),
+}
+
+impl LimitSetting {
+    /// Converts from the form that `account-quota` and the directory use.
+    pub fn from_stored(stored: Option<u64>) -> LimitSetting {
+        match stored {
+            None => LimitSetting::Inherited,
+            Some(QUOTA_UNLIMITED) => LimitSetting::Unlimited,
+            Some(value) => LimitSetting::Value(value),
+        }
+    }
+
+    /// Converts to the form that `account-quota` and the directory use.
+    pub fn to_stored(self) -> Option<u64> {
+        match self {
+            LimitSetting::Inherited => None,
+            LimitSetting::Unlimited => Some(QUOTA_UNLIMITED),
+            LimitSetting::Value(value) => Some(value),
+        }
+    }
+}
+
+impl fmt::Display for LimitSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LimitSetting::Inherited => f.write_str("default"),
+            LimitSetting::Unlimited => f.write_str("none"),
+            LimitSetting::Value(value) => write!(f, "{value}"),
+        }
+    }
+}
+
+/// Default quota of a domain, or of the site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultQuotaInfo {
+    pub domain: Option<Domain>,
+    pub bytes: LimitSetting,
+    pub messages: LimitSetting,
+}
+
+/// Autoexpunge setting of an account, of a domain, or of the site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoexpungeInfo {
+    pub domain: Option<Domain>,
+    pub account: Option<Address>,
+    pub trash_days: LimitSetting,
+    pub junk_days: LimitSetting,
+}
+
+/// Limits that apply to an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EffectiveQuota {
+    pub bytes: EffectiveLimit,
+    pub messages: EffectiveLimit,
+}
+
+/// Limit that applies to an account, with its origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EffectiveLimit {
+    /// `None` is unlimited.
+    pub limit: Option<u64>,
+    /// `None` if the limit is set nowhere.
+    pub source: Option<QuotaSource>,
+}
+
+/// Level at which a limit is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum QuotaSource {
+    /// The account itself.
+    Account,
+    /// The default of the account's domain.
+    Domain,
+    /// The default of the site.
+    Site,
+}
+
+/// Account in a list with usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountWithUsage {
+    #[serde(flatten)]
+    pub account: AccountInfo,
+    /// `None` if the account lives at a back end, or after an error.
+    pub usage: Option<AccountUsage>,
+    /// Used part of the storage or message limit, whichever is higher, rounded down.
+    pub used_percent: Option<u64>,
+    /// Reason why the account's shard did not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage_error: Option<String>,
+}

@@ -1,0 +1,99 @@
+//! `mailrook account list`
+
+use std::cmp::Reverse;
+
+use clap::Args;
+use mailrook_admin_api::{AccountWithUsage, QuotaRequest, QuotaSource};
+use mailrook_types::Domain;
+
+use super::{
+    CliError, Context,
+    account::passwords,
+    output::{bound, counted, human_bytes, table},
+    quota::{effective, for_each_account},
+};
+
+/// Arguments of `mailrook account list`.
+#[derive(Debug, Args)]
+pub struct ListArguments {
+    /// Filter by domain
+    #[arg(long, value_parser = Domain::parse)]
+    domain: Option<Domain>,
+    /// List only the N fullest accounts (20 without N): by the used part of their quota, then by
+    /// size
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "20", value_parser = clap::value_parser!(u32).range(1..))]
+    fullest: Option<u32>,
+}
+
+/// Runs the command.
+pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError> {
+    let request = |after| QuotaRequest::Usage {
+        domain: arguments.domain.clone(),
+        after,
+    };
+    let mut accounts = Vec::new();
+    for_each_account(context, request, |listed| accounts.push(listed))?;
+    let mut errors = accounts.iter().filter_map(|of| of.usage_error.as_ref());
+    if let Some(first) = errors.next() {
+        let unknown = counted(errors.count() as u64 + 1, "account", "accounts");
+        (context.output).warn(&format!("the usage of {unknown} is unknown: {first}"));
+    }
+    if let Some(count) = arguments.fullest {
+        accounts.sort_by_key(|of| Reverse((of.used_percent, of.usage.as_ref().map(|u| u.bytes))));
+        accounts.truncate(count as usize);
+    }
+    context.output.print(&accounts, || {
+        let mut heads = vec![
+            "USER",
+            "LOGIN",
+            "PASSWORDS",
+            "USED",
+            "USE%",
+            "QUOTA",
+            "QUOTA FROM",
+            "SHARD",
+            "SINCE",
+        ];
+        let mut rows: Vec<_> = accounts.iter().map(row).collect();
+        if accounts.iter().any(|listed| listed.account.home.is_some()) {
+            heads.push("HOME");
+            for (row, listed) in rows.iter_mut().zip(&accounts) {
+                let home = listed.account.home.as_ref();
+                row.push(home.map_or("here".to_owned(), ToString::to_string));
+            }
+        }
+        let empty = "There are no accounts yet. Add one: mailrook account add alice@example.org";
+        table(&heads, &rows, empty)
+    });
+    Ok(())
+}
+
+fn row(listed: &AccountWithUsage) -> Vec<String> {
+    let account = &listed.account;
+    let quota = effective(account);
+    let used = match listed.usage_error {
+        Some(_) => "unknown".to_owned(),
+        None => bound(listed.usage.as_ref().map(|usage| usage.bytes), human_bytes),
+    };
+    let (limit, source) = match (quota.bytes.limit, quota.messages.limit) {
+        (None, Some(count)) => (counted(count, "message", "messages"), quota.messages.source),
+        (bytes, _) => (bound(bytes, human_bytes), quota.bytes.source),
+    };
+    let source = match source {
+        Some(QuotaSource::Account) => "account",
+        Some(QuotaSource::Domain) => "domain",
+        Some(QuotaSource::Site) => "site",
+        None => "-",
+    };
+    vec![
+        account.user.to_string(),
+        if account.enabled { "yes" } else { "no" }.to_owned(),
+        passwords(account),
+        used,
+        bound(listed.used_percent, |percent| format!("{percent}%")),
+        limit,
+        source.to_owned(),
+        account.shard.to_string(),
+        account.created.clone(),
+    ]
+}

@@ -1,0 +1,142 @@
+//! Clock for the age of mail, which counts only time that the cluster has seen pass.
+//!
+//! The sweep records the time every few minutes. A much longer step is downtime or a clock that
+//! jumped. The two cannot be told apart, so neither counts towards any message's age.
+
+use std::time::Duration;
+
+use mailrook_store_api::SharedTables;
+use mailrook_types::{Timestamp, millis};
+use serde::{Deserialize, Serialize};
+
+use super::{encode, load, save};
+use crate::request_handler::AdminError;
+
+const KEY: &[u8] = b"expiry-clock";
+
+/// Interval at which the time is recorded.
+const RECORD_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Longest step between two records that counts as elapsed time.
+const STEP_MAX: Duration = Duration::from_secs(3_600);
+/// Maximum number of gaps. Beyond it, the oldest two are merged, which only delays expiry.
+const GAPS_MAX: usize = 256;
+
+/// Last recorded time, and the periods that do not count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ExpiryClock {
+    seen: Timestamp,
+    /// Start and end of each gap, ascending.
+    gaps: Vec<(Timestamp, Timestamp)>,
+}
+
+impl ExpiryClock {
+    /// Reads the clock, and advances it to `now`.
+    pub(super) async fn advance(
+        tables: &dyn SharedTables,
+        now: Timestamp,
+    ) -> Result<ExpiryClock, AdminError> {
+        let mut clock = match load::<ExpiryClock>(tables, KEY).await? {
+            Some(clock) if now.distance(clock.seen) < RECORD_INTERVAL => return Ok(clock),
+            Some(clock) => clock,
+            None => ExpiryClock {
+                seen: now,
+                gaps: Vec::new(),
+            },
+        };
+        clock.observe(now);
+        save(tables, KEY, Some(encode(&clock))).await?;
+        Ok(clock)
+    }
+
+    /// Deletes the clock while nothing expires, so that this period does not become a gap.
+    pub(super) async fn stop(tables: &dyn SharedTables) -> Result<(), AdminError> {
+        match load::<ExpiryClock>(tables, KEY).await? {
+            Some(_) => save(tables, KEY, None).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Last recorded time.
+    pub(super) fn now(&self) -> Timestamp {
+        self.seen
+    }
+
+    /// Returns the time before which a message must have been saved to have reached `age`.
+    pub(super) fn cutoff(&self, age: Duration) -> Timestamp {
+        // This covers a jump before the first record.
+        let age = age.saturating_add(Timestamp::unconfirmed_jump());
+        let mut cutoff = self.seen.0.saturating_sub(millis(age));
+        for (start, end) in self.gaps.iter().rev() {
+            if cutoff < end.0 {
+                cutoff = cutoff.saturating_sub(millis(end.saturating_since(*start)));
+            }
+        }
+        Timestamp(cutoff)
+    }
+
+    fn observe(&mut self, now: Timestamp) {
+        // After a clock was set back, gaps may lie in the future.
+        self.gaps.retain(|(start, _)| *start < now);
+        if let Some((_, end)) = self.gaps.last_mut() {
+            *end = now.min(*end);
+        }
+        if now.saturating_since(self.seen) > STEP_MAX {
+            self.gaps.push((self.seen, now));
+        }
+        if self.gaps.len() > GAPS_MAX {
+            let (start, _) = self.gaps.remove(0);
+            self.gaps[0].0 = start;
+        }
+        self.seen = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    fn day(number: i64) -> Timestamp {
+        Timestamp::from_secs(number * 86_400)
+    }
+
+    fn run_until(clock: &mut ExpiryClock, end: Timestamp) {
+        while clock.seen < end {
+            clock.observe(clock.seen.saturating_add(STEP_MAX));
+        }
+    }
+
+    #[test]
+    fn jumps_do_not_count_whether_or_not_they_are_corrected() {
+        let mut clock = ExpiryClock {
+            seen: day(100),
+            gaps: Vec::new(),
+        };
+        assert_eq!(clock.cutoff(DAY * 30), day(70));
+        clock.observe(day(500));
+        assert_eq!(clock.cutoff(DAY * 30), day(70));
+        run_until(&mut clock, day(510));
+        assert_eq!(clock.cutoff(DAY * 30), day(80));
+
+        let mut corrected = clock.clone();
+        corrected.observe(day(110));
+        assert_eq!(corrected.cutoff(DAY * 30), day(70));
+        run_until(&mut corrected, day(141));
+        assert_eq!(corrected.cutoff(DAY * 30), day(111));
+
+        run_until(&mut clock, day(531));
+        assert_eq!(clock.cutoff(DAY * 30), day(501));
+    }
+
+    #[test]
+    fn gaps_are_bounded_and_stay_excluded() {
+        let mut clock = ExpiryClock {
+            seen: day(100),
+            gaps: Vec::new(),
+        };
+        (101..1000).for_each(|number| clock.observe(day(number)));
+        assert_eq!(clock.gaps.len(), GAPS_MAX);
+        assert_eq!(clock.cutoff(DAY), day(99));
+    }
+}

@@ -1,0 +1,153 @@
+//! Default quotas, usage, quota warnings, and expiry of Trash and Junk.
+//!
+//! The directory holds the settings, and each shard enforces the limits that it was last given.
+//! Commands pass a change on at once; the [`QuotaSweeper`] repairs what they missed.
+
+mod autoexpunge;
+mod defaults;
+mod expiry_clock;
+mod sweep;
+mod usage;
+mod warnings;
+
+use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
+use mailrook_store_api::{
+    SharedTables,
+    meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject},
+    policies::{self, Policy},
+    shard::SharedTableOp,
+    table_ids::QUOTA_SWEEP,
+};
+use mailrook_types::Domain;
+use serde::{Serialize, de::DeserializeOwned};
+
+pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
+
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Attempts at a change that races with other changes of the same setting.
+const ATTEMPTS_MAX: usize = 5;
+
+/// Maximum number of concurrent requests to the store.
+const CONCURRENCY: usize = 32;
+
+impl RequestHandler {
+    pub(super) async fn handle_quota(&self, request: QuotaRequest) -> AdminResult {
+        let reply = match request {
+            QuotaRequest::DefaultList { domain } => self.list_default_quotas(domain).await?,
+            QuotaRequest::DefaultSet {
+                domain,
+                bytes,
+                messages,
+            } => self.set_default_quota(domain, bytes, messages).await?,
+            QuotaRequest::Usage { domain, after } => self.usage_page(domain, after, false).await?,
+            QuotaRequest::Apply { domain, after } => self.usage_page(domain, after, true).await?,
+            QuotaRequest::AutoexpungeList => self.list_autoexpunge().await?,
+            QuotaRequest::AutoexpungeSet {
+                domain,
+                account,
+                trash_days,
+                junk_days,
+            } => {
+                self.set_autoexpunge(domain, account, trash_days, junk_days)
+                    .await?
+            }
+        };
+        let quota_reply = Box::new(reply);
+        Ok(AdminReply::Quota { quota_reply })
+    }
+
+    /// Edits an owner's record, and deletes it if nothing remains set. Returns the new value, and
+    /// true if it differs from the old one.
+    async fn edit_limits<P: Policy + Default + PartialEq>(
+        &self,
+        owner: PolicySubject,
+        edit: impl Fn(P) -> P,
+    ) -> Result<(P, bool), AdminError> {
+        if let PolicySubject::Domain(domain) = &owner {
+            self.require_quota_domain(domain).await?;
+        }
+        let key = PolicyKey::of(P::KIND, owner);
+        for _ in 0..ATTEMPTS_MAX {
+            let stored = policies::get::<P>(&*self.directory, key.clone()).await?;
+            let version_before = Some(stored.as_ref().map_or(0, |stored| stored.version));
+            let value = edit(stored.map(|stored| stored.value).unwrap_or_default());
+            let change = match value == P::default() {
+                true => policies::delete(key.clone()),
+                false => policies::put(key.clone(), &value),
+            };
+            let change = PolicyChange {
+                version_before,
+                ..change
+            };
+            match policies::change(&*self.directory, vec![change]).await? {
+                Ok(changed) => return Ok((value, changed.contains(&true))),
+                Err(MetaRefusal::EpochChanged { .. }) => {}
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        Err(contended())
+    }
+
+    async fn require_quota_domain(&self, domain: &Domain) -> Result<(), AdminError> {
+        match self.directory.has_domain(domain).await? {
+            true => Ok(()),
+            false => Err(MetaRefusal::NoSuchDomain(domain.clone()).into()),
+        }
+    }
+}
+
+/// Applies a requested setting to a stored limit. The site inherits nothing, so "no limit" needs no
+/// record there.
+fn edited(stored: Option<u64>, setting: Option<LimitSetting>, is_site: bool) -> Option<u64> {
+    match setting {
+        None => stored,
+        Some(LimitSetting::Unlimited) if is_site => None,
+        Some(setting) => setting.to_stored(),
+    }
+}
+
+/// Converts a stored limit for a reply.
+fn shown(stored: Option<u64>, is_site: bool) -> LimitSetting {
+    match stored {
+        None if is_site => LimitSetting::Unlimited,
+        stored => LimitSetting::from_stored(stored),
+    }
+}
+
+fn contended() -> AdminError {
+    AdminError::Unavailable("the setting is being changed by someone else; try again".to_owned())
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("quota records contain no maps")
+}
+
+fn decode<T: DeserializeOwned>(stored: &[u8]) -> Result<T, AdminError> {
+    serde_json::from_slice(stored)
+        .map_err(|error| AdminError::Internal(format!("cannot decode a quota record: {error}")))
+}
+
+/// Reads a record of the sweep.
+async fn load<T: DeserializeOwned>(
+    tables: &dyn SharedTables,
+    key: &[u8],
+) -> Result<Option<T>, AdminError> {
+    let stored = tables.get(QUOTA_SWEEP, key.to_vec()).await?;
+    stored.as_deref().map(decode).transpose()
+}
+
+/// Writes a record of the sweep; `None` deletes it.
+async fn save(
+    tables: &dyn SharedTables,
+    key: &[u8],
+    value: Option<Vec<u8>>,
+) -> Result<(), AdminError> {
+    let change = value.map_or(SharedTableOp::Delete, |value| SharedTableOp::Put {
+        value,
+        expires: None,
+    });
+    let changes = vec![(QUOTA_SWEEP, key.to_vec(), change)];
+    tables.update(changes).await?;
+    Ok(())
+}

@@ -1,0 +1,226 @@
+//! Messages that warn users of a filling mailbox.
+//!
+//! A warning is first recorded as pending, by compare-and-set, then stored, then marked as done.
+//! Any node can complete a pending warning: the mailbox recognises it by its origin, and stores it
+//! once. It is stored like imported mail, so neither the quota nor Sieve scripts apply.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_config::ByteSize;
+use mailrook_store_api::{
+    AdoptionRequest, PreparedMessage,
+    meta::AccountRecord,
+    shard::{
+        AccountOperationReply, AdoptionOutcome, AdoptionReply, MailboxRef, MessageOrigin,
+        QuotaUsage, SharedTableOp, SharedTableReply, UidChoice,
+    },
+    table_ids::QUOTA_WARNINGS,
+};
+use mailrook_types::{AccountId, Address, Flags, MailboxName, Timestamp};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use super::{
+    decode, encode,
+    usage::{percent, used_percent},
+};
+use crate::request_handler::{AdminError, RequestHandler};
+
+/// Usage at which the first warning is sent, in percent.
+const FILLING_PERCENT: u64 = 80;
+/// Usage at which the second warning is sent.
+pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
+/// Percentage points by which usage must fall below a threshold before its warning is repeated.
+const HYSTERESIS_PERCENT: u64 = 5;
+
+/// Lifetime of a record, which ends those of removed accounts.
+const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
+/// Age at which a record that is still needed is written again.
+const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
+
+/// Warning state of one account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Warned {
+    /// Highest threshold that the user has been warned of and has not left; 0 for none.
+    threshold: u64,
+    /// True until the warning is known to be in the mailbox.
+    is_pending: bool,
+    /// Time of the record, which identifies a pending warning.
+    written: Timestamp,
+}
+
+impl Warned {
+    /// Returns the state for the current usage.
+    fn next(self, percent: u64, now: Timestamp) -> Warned {
+        let highest = |percent: u64| {
+            let thresholds = [NEARLY_FULL_PERCENT, FILLING_PERCENT];
+            (thresholds.into_iter().find(|at| percent >= *at)).unwrap_or(0)
+        };
+        let reached = highest(percent);
+        let kept = highest(percent.saturating_add(HYSTERESIS_PERCENT)).min(self.threshold);
+        let is_stale = kept > 0 && !self.is_pending && now.distance(self.written) > RECORD_RENEWAL;
+        if reached <= self.threshold && kept == self.threshold && !is_stale {
+            return self;
+        }
+        Warned {
+            threshold: reached.max(kept),
+            is_pending: reached > self.threshold || (self.is_pending && reached > 0),
+            written: now,
+        }
+    }
+}
+
+impl RequestHandler {
+    /// Warns the user if usage has crossed a threshold since the last call on any node.
+    pub(super) async fn warn_of_quota(
+        &self,
+        record: &AccountRecord,
+        usage: &QuotaUsage,
+        now: Timestamp,
+    ) -> Result<(), AdminError> {
+        let mut stored = self.tables.get(QUOTA_WARNINGS, key(record.id)).await?;
+        let before: Option<Warned> = stored.as_deref().map(decode).transpose()?;
+        let before = before.unwrap_or_default();
+        let state = before.next(used_percent(usage).unwrap_or(0), now);
+        if state != before {
+            if !self.swap_warned(record.id, stored, state, now).await? {
+                // Another node has just decided, and sends the warning.
+                return Ok(());
+            }
+            stored = Some(encode(&state));
+        }
+        if state.is_pending {
+            self.store_warning(record, usage, state).await?;
+            let done = Warned {
+                is_pending: false,
+                ..state
+            };
+            self.swap_warned(record.id, stored, done, now).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the state; false if it is no longer as `expected`.
+    async fn swap_warned(
+        &self,
+        account: AccountId,
+        expected: Option<Vec<u8>>,
+        state: Warned,
+        now: Timestamp,
+    ) -> Result<bool, AdminError> {
+        let change = SharedTableOp::CompareAndPut {
+            expected,
+            value: encode(&state),
+            expires: Some(now.saturating_add(RECORD_LIFETIME)),
+        };
+        let changes = vec![(QUOTA_WARNINGS, key(account), change)];
+        let replies = self.tables.update(changes).await?;
+        Ok(matches!(replies[..], [SharedTableReply::Done(_)]))
+    }
+
+    async fn store_warning(
+        &self,
+        record: &AccountRecord,
+        usage: &QuotaUsage,
+        state: Warned,
+    ) -> Result<(), AdminError> {
+        let inbox = MailboxRef::Name(MailboxName::inbox());
+        let Some(inbox) = self.mailstore.status(record.id, inbox).await? else {
+            // The account was removed.
+            return Ok(());
+        };
+        let (threshold, time) = (state.threshold, state.written);
+        let id = format!("quota-{threshold}.{}.{}", record.id, time.0);
+        let text = warning_text(&record.address, usage, &id, time);
+        let message = Arc::new(PreparedMessage::new(text.as_bytes())?);
+        let uid = UidChoice::New(MessageOrigin::new(id.as_bytes()));
+        let request = AdoptionRequest {
+            token: None,
+            mailbox: MailboxRef::Id(inbox.id),
+            uid_validity: inbox.uid_validity,
+            messages: vec![(uid, message, Flags::default(), time)],
+        };
+        let mut sequence = self.mailstore.open_operation_sequence().await?;
+        let outcome = (self.mailstore).adopt_messages(&mut sequence, record.id, request);
+        let why = match outcome.await? {
+            Ok(AccountOperationReply::Adopted(AdoptionReply::Added(added)))
+                if !added.outcomes.contains(&AdoptionOutcome::UidUnavailable) =>
+            {
+                info!(user = %record.address, threshold, "stored a quota warning");
+                return Ok(());
+            }
+            Ok(_) => "INBOX has no UID left".to_owned(),
+            Err(refusal) => refusal.to_string(),
+        };
+        Err(AdminError::Refused(format!(
+            "cannot store a quota warning: {why}"
+        )))
+    }
+}
+
+fn key(account: AccountId) -> Vec<u8> {
+    account.0.to_be_bytes().to_vec()
+}
+
+fn warning_text(user: &Address, usage: &QuotaUsage, id: &str, time: Timestamp) -> String {
+    let used = used_percent(usage).unwrap_or(0);
+    let limit = match usage.limit.storage_bytes {
+        Some(bytes) if percent(usage.storage_bytes, Some(bytes)) == Some(used) => {
+            ByteSize(bytes).to_string()
+        }
+        _ => format!("{} messages", usage.limit.messages.unwrap_or(0)),
+    };
+    let subject = match used {
+        100.. => "Your mailbox is full".to_owned(),
+        _ => format!("Your mailbox is {used}% full"),
+    };
+    let (domain, date) = (&user.domain, time.rfc5322_date());
+    format!(
+        "From: Mail system <postmaster@{domain}>\r\n\
+         To: <{user}>\r\n\
+         Subject: {subject}\r\n\
+         Date: {date}\r\n\
+         Message-ID: <{id}@{domain}>\r\n\
+         Auto-Submitted: auto-generated\r\n\
+         MIME-Version: 1.0\r\n\
+         Content-Type: text/plain; charset=utf-8\r\n\
+         Content-Transfer-Encoding: 8bit\r\n\
+         \r\n\
+         Your mailbox {user} uses {used}% of its quota of {limit}.\r\n\
+         \r\n\
+         A full mailbox cannot receive mail. New messages are delayed, and are\r\n\
+         returned to their senders after a few days.\r\n\
+         \r\n\
+         To make room, delete messages that you no longer need, and then empty\r\n\
+         Trash and Junk. Or ask your administrator for a larger quota.\r\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_is_repeated_only_after_usage_fell_clearly() {
+        let mut state = Warned::default();
+        let mut warnings = Vec::new();
+        for percent in [79, 80, 85, 75, 81, 95, 120, 90, 96, 89, 97, 74, 82, 0, 99] {
+            state = state.next(percent, Timestamp(1));
+            if std::mem::take(&mut state.is_pending) {
+                warnings.push(percent);
+            }
+        }
+        assert_eq!(warnings, [80, 95, 97, 82, 99]);
+    }
+
+    #[test]
+    fn a_pending_warning_keeps_its_identity_and_a_sent_one_its_record() {
+        let later = Timestamp(1).saturating_add(RECORD_RENEWAL * 2);
+        let mut state = Warned::default().next(85, Timestamp(1));
+        assert_eq!(state.next(86, later), state);
+        assert!(!state.next(10, later).is_pending);
+        state.is_pending = false;
+        let renewed = state.next(86, later);
+        assert_eq!((renewed.written, renewed.is_pending), (later, false));
+    }
+}
