@@ -254,13 +254,23 @@ impl SelectedMailbox {
 
     /// Waits for a possible change. Cancel-safe.
     pub(crate) async fn wait_for_change(&mut self) {
-        match &mut self.watch {
-            Some(watch) => {
-                if watch.wait_for_change().await.is_err() {
-                    self.watch = None;
+        let Some(watch) = &mut self.watch else {
+            return tokio::time::sleep(WATCH_RETRY_PAUSE).await;
+        };
+        let changed = match &self.guest {
+            None => watch.wait_for_change().await,
+            Some(guest) => {
+                // Boxed, so that sessions in their own mailboxes stay small.
+                let grants =
+                    Box::pin(guest.wait_for_changed_grants(&*self.directory, self.account));
+                tokio::select! {
+                    changed = watch.wait_for_change() => changed,
+                    () = grants => return,
                 }
             }
-            None => tokio::time::sleep(WATCH_RETRY_PAUSE).await,
+        };
+        if changed.is_err() {
+            self.watch = None;
         }
     }
 }

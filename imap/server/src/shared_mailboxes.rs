@@ -5,14 +5,22 @@
 //! shard. It does so for every command that names the mailbox, and for the selected mailbox
 //! whenever the cached rights are older than [`RIGHTS_KEPT`]. An ACL change wakes all sessions that
 //! have the mailbox selected.
+//!
+//! The directory adds the user's groups and shares of whole accounts. A change there wakes nobody,
+//! so a waiting session that depends on them polls it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, ShareAudience, SharingOwners, StoreError,
-    meta::AccountRecord,
+    delegation::DelegatedAccess,
+    meta::{AccountRecord, PolicySubject},
     shard::{AclGrantee, MailboxRef, MailboxStatus, SharedMailbox, effective_rights},
 };
 use mailrook_types::{AccountId, Address, Flags, MailboxId, MailboxName, Rights, SystemFlags};
@@ -67,6 +75,10 @@ pub(crate) struct GuestAccess {
     user: AccountId,
     /// Grantees in the owner's ACLs that apply to the user.
     subjects: Vec<AclGrantee>,
+    /// Grants in the directory, as last read.
+    delegated: DelegatedAccess,
+    /// Rights to every mailbox of the owner.
+    account_rights: Rights,
     /// Time at which the user's rights were last read.
     checked_at: Instant,
 }
@@ -134,7 +146,9 @@ impl MailboxTarget {
         &self,
         store: &dyn Mailstore,
     ) -> Result<(), CommandError> {
-        if self.guest.is_none() {
+        let may_create_anywhere =
+            |guest: &GuestAccess| guest.account_rights.contains(Rights::CREATE);
+        if self.guest.as_ref().is_none_or(may_create_anywhere) {
             return Ok(());
         }
         let Some(parent) = self.name.parent() else {
@@ -150,17 +164,40 @@ impl MailboxTarget {
 }
 
 impl GuestAccess {
-    fn new(user: &AccountRecord, owner: &AccountRecord) -> GuestAccess {
+    fn new(user: &AccountRecord, owner: &AccountRecord, delegated: DelegatedAccess) -> GuestAccess {
+        let mut subjects = vec![AclGrantee::Account(user.id)];
+        if owner.address.domain == user.address.domain {
+            subjects.push(AclGrantee::Anyone);
+        }
+        subjects.extend(&delegated.groups);
         GuestAccess {
             prefix: format!("{OTHER_USERS}{}/", owner.address),
             user: user.id,
-            subjects: subjects(user, owner),
+            subjects,
+            // While the account lives elsewhere, its mail here is a migration's incomplete copy.
+            // The shard hides the ACLs for the same reason.
+            account_rights: match owner.home.is_here() {
+                true => delegated.rights,
+                false => Rights::NONE,
+            },
+            delegated,
             checked_at: Instant::now(),
         }
     }
 
+    /// Reads the user's access to the owner's account from the directory.
+    async fn read(
+        directory: &dyn AccountDirectory,
+        user: &AccountRecord,
+        owner: &AccountRecord,
+    ) -> Result<GuestAccess, StoreError> {
+        let member = PolicySubject::Account(user.id);
+        let delegated = DelegatedAccess::to(directory, member, owner.id).await?;
+        Ok(GuestAccess::new(user, owner, delegated))
+    }
+
     /// Refreshes the ACL grantees that apply to the user, because either account may have moved to
-    /// another domain.
+    /// another domain, and the grants in the directory.
     async fn refresh_subjects(
         &mut self,
         directory: &dyn AccountDirectory,
@@ -170,11 +207,35 @@ impl GuestAccess {
             directory.account_by_id(self.user),
             directory.account_by_id(owner)
         )?;
-        self.subjects = match (user, owner) {
-            (Some(user), Some(owner)) => subjects(&user, &owner),
-            _ => Vec::new(),
+        let (Some(user), Some(owner)) = (user, owner) else {
+            (self.subjects, self.account_rights) = (Vec::new(), Rights::NONE);
+            return Ok(());
         };
+        let current = GuestAccess::read(directory, &user, &owner).await?;
+        self.subjects = current.subjects;
+        self.delegated = current.delegated;
+        self.account_rights = current.account_rights;
         Ok(())
+    }
+
+    /// Waits until the grants in the directory have changed, and the cached rights have expired.
+    /// Never returns if the user's access depends on no such grant. Cancel-safe.
+    pub(crate) async fn wait_for_changed_grants(
+        &self,
+        directory: &dyn AccountDirectory,
+        owner: AccountId,
+    ) {
+        if self.delegated == DelegatedAccess::default() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(RIGHTS_KEPT).await;
+            // After an error, the rights are still read before anything is sent.
+            let current = DelegatedAccess::to(directory, PolicySubject::Account(self.user), owner);
+            if current.await.is_ok_and(|current| current != self.delegated) {
+                return;
+            }
+        }
     }
 
     /// Name of the owner's quota root.
@@ -189,20 +250,10 @@ impl GuestAccess {
         mailbox: MailboxRef,
     ) -> Result<Rights, CommandError> {
         let entries = store.access_list(owner, mailbox).await?;
-        Ok(effective_rights(
-            &entries.unwrap_or_default(),
-            &self.subjects,
-        ))
+        Ok(entries.map_or(Rights::NONE, |entries| {
+            self.account_rights | effective_rights(&entries, &self.subjects)
+        }))
     }
-}
-
-/// Grantees in an owner's ACLs that apply to a user.
-fn subjects(user: &AccountRecord, owner: &AccountRecord) -> Vec<AclGrantee> {
-    let mut subjects = vec![AclGrantee::Account(user.id)];
-    if owner.address.domain == user.address.domain {
-        subjects.push(AclGrantee::Anyone);
-    }
-    subjects
 }
 
 /// Mailbox of another user to which the user has rights.
@@ -299,7 +350,7 @@ impl ImapSession {
         Ok(MailboxTarget {
             owner: owner.id,
             name: mailbox,
-            guest: Some(GuestAccess::new(&user, &owner)),
+            guest: Some(GuestAccess::read(&*directory, &user, &owner).await?),
         })
     }
 
@@ -358,19 +409,22 @@ impl ImapSession {
             ShareAudience::Account(user.id),
             ShareAudience::Domain(user.address.domain.clone()),
         );
-        let (own, of_domain) = futures::try_join!(
+        let (own, of_domain, mut delegated) = futures::try_join!(
             SharingOwners::read(tables, &own),
-            SharingOwners::read(tables, &of_domain)
+            SharingOwners::read(tables, &of_domain),
+            DelegatedAccess::of(&*context.directory, PolicySubject::Account(user.id))
         )?;
         // An owner who shares with the user and with the whole domain is read once.
         let owners: BTreeSet<AccountId> = own
             .owners()
             .chain(of_domain.owners())
+            .chain(delegated.keys().copied())
             .filter(|owner| *owner != user.id)
             .collect();
-        let requests = owners
-            .into_iter()
-            .map(|owner| shared_by_id(Arc::clone(&context), Arc::clone(&user), owner).boxed());
+        let requests = owners.into_iter().map(|owner| {
+            let delegated = delegated.remove(&owner).unwrap_or_default();
+            shared_by_id(Arc::clone(&context), Arc::clone(&user), owner, delegated).boxed()
+        });
         let requests: Vec<_> = requests.collect();
         let mut requests = stream::iter(requests).buffered(OWNERS_AT_ONCE);
         while let Some(shared) = requests.next().await {
@@ -398,7 +452,8 @@ impl ImapSession {
         owner: &AccountRecord,
     ) -> Result<Vec<AccessibleMailbox>, CommandError> {
         let user = self.own_record().await?;
-        Ok(shared_by(&*self.context.store, &user, owner).await?)
+        let guest = GuestAccess::read(&*self.context.directory, &user, owner).await?;
+        Ok(shared_by(&*self.context.store, guest, owner.id).await?)
     }
 
     /// Reads the user's account again, as its address may have changed since the login.
@@ -451,30 +506,42 @@ async fn shared_by_id(
     context: Arc<MailAccessContext>,
     user: Arc<AccountRecord>,
     owner: AccountId,
+    delegated: DelegatedAccess,
 ) -> Result<Vec<AccessibleMailbox>, StoreError> {
-    match context.directory.account_by_id(owner).await? {
-        Some(owner) => shared_by(&*context.store, &user, &owner).await,
-        None => Ok(Vec::new()),
-    }
+    let Some(record) = context.directory.account_by_id(owner).await? else {
+        return Ok(Vec::new());
+    };
+    let guest = GuestAccess::new(&user, &record, delegated);
+    shared_by(&*context.store, guest, owner).await
 }
 
 async fn shared_by(
     store: &dyn Mailstore,
-    user: &AccountRecord,
-    owner: &AccountRecord,
+    guest: GuestAccess,
+    owner: AccountId,
 ) -> Result<Vec<AccessibleMailbox>, StoreError> {
-    let guest = GuestAccess::new(user, owner);
-    let shared = store.shared_mailboxes(owner.id, guest.subjects.clone());
+    let shared = store.shared_mailboxes(owner, guest.subjects.clone());
+    let mut shared = shared.await?.unwrap_or_default();
+    if !guest.account_rights.is_empty() {
+        let by_acl: BTreeMap<MailboxId, Rights> = (shared.iter())
+            .map(|shared| (shared.info.status.id, shared.rights))
+            .collect();
+        let all = store.mailboxes(owner).await?.unwrap_or_default().mailboxes;
+        let with_rights = all.into_iter().map(|info| SharedMailbox {
+            rights: guest.account_rights | by_acl.get(&info.status.id).copied().unwrap_or_default(),
+            info,
+        });
+        shared = with_rights.collect();
+    }
     let to_shared = |shared: SharedMailbox| AccessibleMailbox {
         target: MailboxTarget {
-            owner: owner.id,
+            owner,
             name: shared.info.name,
             guest: Some(guest.clone()),
         },
         rights: shared.rights,
         status: shared.info.status,
     };
-    let shared = shared.await?.unwrap_or_default();
     Ok(shared.into_iter().map(to_shared).collect())
 }
 

@@ -2,13 +2,18 @@
 //!
 //! The owner always has all rights. `anyone` means all users in the owner's domain. As in Dovecot,
 //! only the administrator can grant rights to `anyone`; otherwise one user could add mailboxes to
-//! everyone's list.
+//! everyone's list. The same holds for groups, whose identifier is the address of their alias.
+//!
+//! A share of the whole account appears in the ACL of every mailbox, as rights that the grantee
+//! always has.
 
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::{
     ShareAudience, SharingOwners,
+    delegation::{AccountShares, address_of},
+    meta::PolicySubject,
     shard::{AccountOperation, AclGrantee, MailboxRef},
 };
 use mailrook_types::{Address, Rights, RightsUpdate};
@@ -26,7 +31,12 @@ const ANYONE: [&str; 2] = ["anyone", "authenticated"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AclIdentifier {
     Owner,
-    Other(AclGrantee),
+    Other {
+        /// `None` for a group that is in none of the account's ACLs.
+        grantee: Option<AclGrantee>,
+        /// Rights from a share of the whole account.
+        always: Rights,
+    },
 }
 
 pub(crate) async fn set(
@@ -38,7 +48,12 @@ pub(crate) async fn set(
 ) -> CommandResult {
     let target = find_administered_mailbox(session, mailbox).await?;
     let subject = match resolve_identifier(session, &target, identifier).await? {
-        AclIdentifier::Other(subject) => subject,
+        AclIdentifier::Other { always, .. }
+            if !always.with_update(update, rights).contains(always) =>
+        {
+            return Err(granted_for_the_account(always).into());
+        }
+        AclIdentifier::Other { grantee, .. } => grantee,
         // RFC 4314 §3.4: rights that a user always has are implied in every change.
         AclIdentifier::Owner if Rights::ALL.with_update(update, rights) == Rights::ALL => {
             return Ok(TaggedResponse::ok("SETACL completed"));
@@ -50,12 +65,17 @@ pub(crate) async fn set(
     };
     let gives = update != RightsUpdate::Remove && !rights.is_empty();
     match subject {
-        AclGrantee::Anyone if gives => {
+        Some(AclGrantee::Anyone) if gives => {
             let reply =
                 TaggedResponse::no("only the administrator can share a mailbox with all users");
             return Err(reply.with_code(ImapResponseCode::NoPerm).into());
         }
-        AclGrantee::Account(user) if gives => {
+        Some(AclGrantee::Group(_)) | None if gives => {
+            let reply =
+                TaggedResponse::no("only the administrator can share a mailbox with a group");
+            return Err(reply.with_code(ImapResponseCode::NoPerm).into());
+        }
+        Some(AclGrantee::Account(user)) if gives => {
             let context = Arc::clone(&session.context);
             let tables = context.shared_tables().ok_or_else(sharing_unavailable)?;
             if !SharingOwners::record_owner(tables, &ShareAudience::Account(user), target.owner)
@@ -68,7 +88,9 @@ pub(crate) async fn set(
         }
         _ => {}
     }
-    change(session, target, subject, update, rights).await?;
+    if let Some(subject) = subject {
+        change(session, target, subject, update, rights).await?;
+    }
     Ok(TaggedResponse::ok("SETACL completed"))
 }
 
@@ -83,7 +105,14 @@ pub(crate) async fn delete(
             let reply = TaggedResponse::no("the owner of a mailbox always has all rights");
             return Err(reply.with_code(ImapResponseCode::Cannot).into());
         }
-        AclIdentifier::Other(subject) => {
+        AclIdentifier::Other { always, .. } if !always.is_empty() => {
+            return Err(granted_for_the_account(always).into());
+        }
+        AclIdentifier::Other { grantee: None, .. } => {}
+        AclIdentifier::Other {
+            grantee: Some(subject),
+            ..
+        } => {
             change(
                 session,
                 target,
@@ -108,17 +137,27 @@ pub(crate) async fn get(session: &mut ImapSession, mailbox: &str) -> CommandResu
     if let Some(owner) = context.directory.account_by_id(target.owner).await? {
         entries.push((owner.address.to_string(), Rights::ALL));
     }
+    let shares = AccountShares::read(&*context.directory, target.owner).await?;
+    let mut granted = shares.whole.clone();
+    let mut anyone = None;
     for entry in list {
-        let name = match entry.grantee {
-            AclGrantee::Anyone => Some(ANYONE[0].to_owned()),
-            AclGrantee::Account(id) => {
-                let account = context.directory.account_by_id(id).await?;
-                account.map(|account| account.address.to_string())
-            }
+        if entry.grantee == AclGrantee::Anyone {
+            anyone = Some((ANYONE[0].to_owned(), entry.rights));
+        }
+        // Removed groups and accounts are skipped: they have no name and cannot use their rights.
+        let Some(subject) = shares.subject_of(entry.grantee) else {
+            continue;
         };
-        // Skip removed accounts, which have no name and cannot use their rights.
-        entries.extend(name.map(|name| (name, entry.rights)));
+        match granted.iter_mut().find(|(known, _)| *known == subject) {
+            Some((_, rights)) => *rights |= entry.rights,
+            None => granted.push((subject, entry.rights)),
+        }
     }
+    for (subject, rights) in granted {
+        let address = address_of(&*context.directory, &subject).await?;
+        entries.extend(address.map(|address| (address.to_string(), rights)));
+    }
+    entries.extend(anyone);
     let shown = target.client_name()?;
     let entries = entries
         .iter()
@@ -135,9 +174,15 @@ pub(crate) async fn list_rights(
     let target = find_administered_mailbox(session, mailbox).await?;
     let (required, optional) = match resolve_identifier(session, &target, identifier).await? {
         AclIdentifier::Owner => (Rights::ALL, Rights::NONE),
-        // Only the administrator can change the rights of `anyone`.
-        AclIdentifier::Other(AclGrantee::Anyone) => (Rights::NONE, Rights::NONE),
-        AclIdentifier::Other(AclGrantee::Account(_)) => (Rights::NONE, Rights::ALL),
+        AclIdentifier::Other {
+            grantee: Some(AclGrantee::Account(_)),
+            always,
+        } => (
+            always,
+            Rights::ALL.with_update(RightsUpdate::Remove, always),
+        ),
+        // Only the administrator can grant rights to `anyone` and to groups.
+        AclIdentifier::Other { always, .. } => (always, Rights::NONE),
     };
     let shown = target.client_name()?;
     let mut writer = session.writer();
@@ -200,7 +245,8 @@ async fn change(
     Ok(())
 }
 
-/// Resolves an ACL identifier: a full address, or a local part in the user's own domain.
+/// Resolves an ACL identifier: a full address, or a local part in the user's own domain. Only groups
+/// with which the account has been shared are known, so that users cannot probe for aliases.
 async fn resolve_identifier(
     session: &mut ImapSession,
     target: &MailboxTarget,
@@ -210,7 +256,10 @@ async fn resolve_identifier(
         .iter()
         .any(|name| name.eq_ignore_ascii_case(identifier))
     {
-        return Ok(AclIdentifier::Other(AclGrantee::Anyone));
+        return Ok(AclIdentifier::Other {
+            grantee: Some(AclGrantee::Anyone),
+            always: Rights::NONE,
+        });
     }
     if identifier.starts_with('-') {
         // RFC 4314 §2: negative rights are optional.
@@ -224,17 +273,43 @@ async fn resolve_identifier(
         false => Address::parse(&format!("{identifier}@{}", session.account()?.domain())),
     };
     let directory = Arc::clone(&session.context.directory);
-    let account = match address {
-        Ok(address) => directory.account_by_address(&address).await?,
-        Err(_) => None,
-    };
-    match account {
-        Some(account) if account.id == target.owner => Ok(AclIdentifier::Owner),
-        Some(account) => Ok(AclIdentifier::Other(AclGrantee::Account(account.id))),
-        None => Err(TaggedResponse::no("no such user")
-            .with_code(ImapResponseCode::NonExistent)
-            .into()),
+    let address = address.map_err(|_| no_such_user())?.to_lowercase();
+    let account = directory.account_by_address(&address).await?;
+    let account = account.map(|account| account.id);
+    if account == Some(target.owner) {
+        return Ok(AclIdentifier::Owner);
     }
+    let shares = AccountShares::read(&*directory, target.owner).await?;
+    let always = shares.whole.iter().find_map(|(subject, rights)| {
+        let is_meant = match subject {
+            PolicySubject::Account(id) => account == Some(*id),
+            PolicySubject::Alias(group) => group.to_lowercase() == address,
+            PolicySubject::Site | PolicySubject::Domain(_) => false,
+        };
+        is_meant.then_some(*rights)
+    });
+    let group = shares.groups.iter().find_map(|(id, group)| {
+        (group.to_lowercase() == address).then_some(AclGrantee::Group(*id))
+    });
+    match (account.map(AclGrantee::Account).or(group), always) {
+        (None, None) => Err(no_such_user().into()),
+        (grantee, always) => Ok(AclIdentifier::Other {
+            grantee,
+            always: always.unwrap_or_default(),
+        }),
+    }
+}
+
+fn no_such_user() -> TaggedResponse {
+    TaggedResponse::no("no such user").with_code(ImapResponseCode::NonExistent)
+}
+
+fn granted_for_the_account(always: Rights) -> TaggedResponse {
+    TaggedResponse::no(format!(
+        "the administrator has granted the rights {always} to all mailboxes of this account; they \
+         cannot be removed here"
+    ))
+    .with_code(ImapResponseCode::Cannot)
 }
 
 fn sharing_unavailable() -> TaggedResponse {

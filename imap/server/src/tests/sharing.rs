@@ -1,6 +1,7 @@
 //! Access lists and others' mailboxes (RFC 4314, RFC 2342, RFC 8440). Client 1 is the owner, client
 //! 2 another user of the same domain.
 
+mod delegation;
 mod moves;
 
 use std::time::Duration;

@@ -116,9 +116,14 @@ impl Identities {
         address.is_ok_and(|address| self.senders.iter().any(|own| own.to_lowercase() == address))
     }
 
+    /// Lists the identities, starting with that of the account's own address. Clients send from the
+    /// first one by default, which must not be a colleague's.
     fn to_objects(&self) -> Vec<(Id, Value)> {
-        let all = self.all.iter();
-        all.map(|(id, identity)| (id.clone(), identity.to_object(id, !self.is_given(id))))
+        let own = self.senders.first().map(Identities::id_of);
+        let mut all: Vec<_> = self.all.iter().collect();
+        all.sort_by_key(|(id, _)| Some(*id) != own.as_ref());
+        all.into_iter()
+            .map(|(id, identity)| (id.clone(), identity.to_object(id, !self.is_given(id))))
             .collect()
     }
 

@@ -20,6 +20,7 @@ use super::*;
 
 mod clients;
 mod concurrent_attempts;
+mod send_as;
 mod taking_back;
 
 /// Answers calls with their arguments.
@@ -83,6 +84,7 @@ impl Rig {
                 tokens: None,
                 default_domain: None,
                 app_password_uses: Arc::default(),
+                history: Arc::default(),
                 foreign_passwords: Arc::default(),
                 masters: Vec::new(),
             },
@@ -90,6 +92,7 @@ impl Rig {
             sessions: SessionRegistry::new(),
             filter: None,
             sieve: None,
+            tracer: Default::default(),
             outgoing: Some(OutgoingMailDependencies {
                 queue: Arc::clone(&store) as _,
                 runner: None,
