@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum ShareGrantee {
-    /// One user.
+    /// One user, or the members of an alias.
     User(Address),
     /// `anyone`: all users of the owner's domain.
     Anyone,
@@ -49,7 +49,7 @@ impl From<ShareGrantee> for String {
 /// A grantee's rights to a mailbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailboxShare {
-    /// The mailbox.
+    /// The mailbox; `*` for a share of the whole account.
     pub mailbox: String,
     /// Holder of the rights.
     pub with: ShareGrantee,

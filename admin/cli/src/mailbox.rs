@@ -27,7 +27,7 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Share a mailbox with another user, or change that user's rights
+    /// Share a mailbox with a user or group, or change their rights
     #[command(
         after_help = "Examples:\n  mailrook mailbox share info@example.org INBOX bob@example.org write\n  \
          mailrook mailbox share info@example.org Archive anyone read\n\nBob sees the mailbox as \
@@ -39,7 +39,8 @@ pub enum Command {
         owner: Address,
         /// Name of the mailbox
         mailbox: String,
-        /// User to share with: an address, or `anyone` for all users of the owner's domain
+        /// Account to share with, an alias for all its members, or `anyone` for all users of the owner's
+        /// domain
         #[arg(value_parser = ShareGrantee::parse)]
         user: ShareGrantee,
         /// Rights to grant: `read`, `write`, `all`, or RFC 4314 letters such as `lrs`
@@ -56,7 +57,7 @@ pub enum Command {
         owner: Address,
         /// Name of the mailbox
         mailbox: String,
-        /// User whose rights to revoke: an address, or `anyone`
+        /// Account or alias whose rights to revoke, or `anyone`
         #[arg(value_parser = ShareGrantee::parse)]
         user: ShareGrantee,
     },
@@ -134,6 +135,10 @@ fn set_share(
     match context.ask(&share)? {
         reply @ AdminReply::Done { .. } => {
             context.output.print(&reply, || done);
+            Ok(())
+        }
+        ref reply @ AdminReply::Noted { ref note, .. } => {
+            context.output.print(reply, || note.clone());
             Ok(())
         }
         other => Err(unexpected_reply(&other)),

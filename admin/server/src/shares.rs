@@ -3,16 +3,23 @@
 use mailrook_admin_api::{AdminReply, MailboxShare, ShareGrantee};
 use mailrook_store_api::{
     RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
-    meta::MetaCommand,
+    delegation::{AccountShares, DelegatedAccess, address_of},
+    meta::{AccountRecord, MetaCommand, PolicySubject},
     shard::{AccountOperation, AclGrantee, LEVEL_SHARING, MailboxRef},
 };
-use mailrook_types::{Address, MailboxName, Rights, RightsUpdate};
+use mailrook_types::{AccountId, Address, MailboxId, MailboxName, Rights, RightsUpdate};
 
-use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
+use super::{
+    delegation::Party,
+    request_handler::{AdminError, AdminResult, DONE, RequestHandler},
+};
 
 /// Maximum shares per listing, about a megabyte. Owners with more must be queried one mailbox at a
 /// time.
 const LISTED_MAX: usize = 10_000;
+
+/// Mailbox name under which shares of the whole account are listed.
+const ALL_MAILBOXES: &str = "*";
 
 impl RequestHandler {
     /// Replaces a grantee's rights to a mailbox; empty rights revoke all access.
@@ -29,51 +36,107 @@ impl RequestHandler {
         let name = MailboxName::parse(mailbox).map_err(|_| no_mailbox())?;
         self.require_sharing().await?;
         let record = self.known_account(owner).await?;
-        let (subject, audience) = match with {
-            ShareGrantee::Anyone => (
-                AclGrantee::Anyone,
-                ShareAudience::Domain(record.address.domain.clone()),
-            ),
-            ShareGrantee::User(user) => {
-                let user = self.known_account(user).await?.id;
-                if user == record.id {
-                    let text = format!("{owner} owns the mailbox and always has all rights to it");
-                    return Err(AdminError::Refused(text));
-                }
-                (AclGrantee::Account(user), ShareAudience::Account(user))
-            }
+        let party = match with {
+            ShareGrantee::Anyone => None,
+            ShareGrantee::User(address) => Some(self.party(address).await?),
         };
         let status = self.mailstore.status(record.id, MailboxRef::Name(name));
         let id = status.await?.ok_or_else(no_mailbox)?.id;
-        // Record the share first, so that anyone who has rights can see the mailbox.
-        if !rights.is_empty()
-            && !SharingOwners::record_owner(&*self.tables, &audience, record.id).await?
-        {
-            let text = format!(
-                "{SHARING_OWNERS_MAX} accounts already share mailboxes with {with}, which is the limit"
-            );
-            return Err(AdminError::Refused(text));
+        let grantee = self.acl_grantee(&record, party.as_ref(), !rights.is_empty());
+        if let Some(grantee) = grantee.await? {
+            self.replace_acl_entry(record.id, id, grantee, rights)
+                .await?;
         }
+        let Some(party) = party else {
+            return Ok(DONE);
+        };
+        // Tell the administrator if the grantee has more than the rights that were just set.
+        let delegated = DelegatedAccess::to(&*self.directory, party.subject, record.id).await?;
+        let acl = self.mailstore.access_list(record.id, MailboxRef::Id(id));
+        let further = delegated.rights_under(&acl.await?.unwrap_or_default());
+        if rights.contains(further) {
+            return Ok(DONE);
+        }
+        let note = format!(
+            "Changed the ACL, but {with} has the rights {} to {mailbox} of {owner}, through a group \
+             or a share of the whole account.",
+            rights | further
+        );
+        Ok(AdminReply::Noted { done: true, note })
+    }
+
+    /// Returns the ACL grantee for an account, a group or, without `party`, `anyone`. Before rights
+    /// are granted, records the share, so that all who have rights can find the mailbox. Returns
+    /// `None` for a group that has no rights to revoke.
+    async fn acl_grantee(
+        &self,
+        owner: &AccountRecord,
+        party: Option<&Party>,
+        is_grant: bool,
+    ) -> Result<Option<AclGrantee>, AdminError> {
+        let (grantee, audience) = match party.map(|party| (party, &party.subject)) {
+            None => (
+                AclGrantee::Anyone,
+                ShareAudience::Domain(owner.address.domain.clone()),
+            ),
+            Some((_, PolicySubject::Account(user))) if *user == owner.id => {
+                return Err(AdminError::Refused(format!(
+                    "{} owns the mailbox and always has all rights to it",
+                    owner.address
+                )));
+            }
+            Some((_, PolicySubject::Account(user))) => {
+                (AclGrantee::Account(*user), ShareAudience::Account(*user))
+            }
+            Some((group, _)) if is_grant => return self.acl_group(owner.id, group).await.map(Some),
+            Some((group, _)) => {
+                let shares = AccountShares::read(&*self.directory, owner.id).await?;
+                let mut groups = shares.groups.into_iter();
+                let known = groups.find(|(_, address)| *address == group.address);
+                return Ok(known.map(|(id, _)| AclGrantee::Group(id)));
+            }
+        };
+        if is_grant && !SharingOwners::record_owner(&*self.tables, &audience, owner.id).await? {
+            let with = party.map_or("anyone".to_owned(), |party| party.address.to_string());
+            return Err(AdminError::Refused(format!(
+                "{SHARING_OWNERS_MAX} accounts already share mailboxes with {with}, which is the limit"
+            )));
+        }
+        Ok(Some(grantee))
+    }
+
+    async fn replace_acl_entry(
+        &self,
+        owner: AccountId,
+        id: MailboxId,
+        grantee: AclGrantee,
+        rights: Rights,
+    ) -> Result<(), AdminError> {
         let change = AccountOperation::SetAcl {
             mailbox: MailboxRef::Id(id),
-            grantee: subject,
+            grantee,
             update: RightsUpdate::Replace,
             rights,
         };
         let mut lane = self.mailstore.open_operation_sequence().await?;
         let changed = self
             .mailstore
-            .execute_operation(&mut lane, record.id, change)
+            .execute_operation(&mut lane, owner, change)
             .await?;
         match changed {
-            Ok(_) => Ok(DONE),
+            Ok(_) => Ok(()),
             Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
         }
     }
 
     /// Changes an account's address. Mailboxes shared with everyone in the old domain must not
     /// become visible to the users of a new domain.
-    pub(super) async fn rename_account(&self, from: Address, to: Address) -> AdminResult {
+    pub(super) async fn rename_account(
+        &self,
+        from: Address,
+        to: Address,
+        command: impl FnOnce(Address, Address) -> MetaCommand + Send,
+    ) -> AdminResult {
         let record = self.directory.account_by_address(&from).await?;
         if let Some(record) = &record {
             self.check_rename_at_backend(record).await?;
@@ -84,7 +147,7 @@ impl RequestHandler {
             }
             _ => None,
         };
-        let renamed = self.change(MetaCommand::RenameAccount { from, to }).await;
+        let renamed = self.change(command(from, to)).await;
         if let (Err(AdminError::Refused(_)), Some(shares)) = (&renamed, shares) {
             shares.restore(&*self.mailstore).await?;
         }
@@ -96,7 +159,16 @@ impl RequestHandler {
         self.require_sharing().await?;
         let record = self.known_account(owner).await?;
         let list = self.mailstore.mailboxes(record.id).await?;
+        let granted = AccountShares::read(&*self.directory, record.id).await?;
         let mut shares = Vec::new();
+        for (grantee, rights) in &granted.whole {
+            let address = address_of(&*self.directory, grantee).await?;
+            shares.extend(address.map(|address| MailboxShare {
+                mailbox: ALL_MAILBOXES.to_owned(),
+                with: ShareGrantee::User(address),
+                rights: rights.to_string(),
+            }));
+        }
         let mut is_known = mailbox.is_none();
         let wanted = mailbox.map(MailboxName::parse).transpose().ok().flatten();
         for info in list.unwrap_or_default().mailboxes {
@@ -108,13 +180,15 @@ impl RequestHandler {
                 .mailstore
                 .access_list(record.id, MailboxRef::Id(info.status.id));
             for entry in entries.await?.unwrap_or_default() {
-                let with = match entry.grantee {
-                    AclGrantee::Anyone => ShareGrantee::Anyone,
-                    AclGrantee::Account(id) => match self.directory.account_by_id(id).await? {
-                        Some(user) => ShareGrantee::User(user.address),
-                        // Skip grantees whose accounts were removed.
-                        None => continue,
-                    },
+                let address = match granted.subject_of(entry.grantee) {
+                    Some(subject) => address_of(&*self.directory, &subject).await?,
+                    None => None,
+                };
+                let with = match address {
+                    Some(address) => ShareGrantee::User(address),
+                    None if entry.grantee == AclGrantee::Anyone => ShareGrantee::Anyone,
+                    // Skip accounts and groups that were removed.
+                    None => continue,
                 };
                 if shares.len() >= LISTED_MAX {
                     let text = format!("{owner} has too many shares to list: specify a mailbox");

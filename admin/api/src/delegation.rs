@@ -1,0 +1,146 @@
+//! Grants to accounts and groups: sending from another address, and access to a whole account.
+
+use std::fmt;
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+/// Request about grants. A grantee or member is an account, or an alias that serves as a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum DelegationRequest {
+    /// Lets the grantee send from the address of an account or alias.
+    SendAsAdd { grantee: Address, address: Address },
+    /// Revokes a [`Self::SendAsAdd`].
+    SendAsRemove { grantee: Address, address: Address },
+    /// Lists the grants to send from another address: all, or those to and of one address.
+    SendAsList { address: Option<Address> },
+    /// Gives the grantee access to all present and future mailboxes of an account.
+    Share {
+        owner: Address,
+        grantee: Address,
+        #[serde(default)]
+        read_only: bool,
+    },
+    /// Revokes a [`Self::Share`].
+    Unshare { owner: Address, grantee: Address },
+    /// Lists the shares of whole accounts: all, or those to and of one address.
+    Shares { address: Option<Address> },
+    /// Creates an account without login if there is none, shares it in full with the members, and
+    /// lets them send as it.
+    TeamAdd {
+        address: Address,
+        members: Vec<Address>,
+    },
+    /// Revokes both grants of a [`Self::TeamAdd`] from these members.
+    TeamRemove {
+        address: Address,
+        members: Vec<Address>,
+    },
+}
+
+impl DelegationRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            DelegationRequest::SendAsAdd { .. } => "send-as-add",
+            DelegationRequest::SendAsRemove { .. } => "send-as-remove",
+            DelegationRequest::SendAsList { .. } => "send-as-list",
+            DelegationRequest::Share { .. } => "account-share",
+            DelegationRequest::Unshare { .. } => "account-unshare",
+            DelegationRequest::Shares { .. } => "account-shares",
+            DelegationRequest::TeamAdd { .. } => "team-add",
+            DelegationRequest::TeamRemove { .. } => "team-remove",
+        }
+    }
+
+    /// Parties and extent of the grant, for the log. It names every member of a team.
+    pub fn subject(&self) -> Option<String> {
+        match self {
+            DelegationRequest::SendAsAdd { grantee, address }
+            | DelegationRequest::SendAsRemove { grantee, address } => {
+                Some(format!("{grantee} as {address}"))
+            }
+            DelegationRequest::SendAsList { address } | DelegationRequest::Shares { address } => {
+                address.as_ref().map(Address::to_string)
+            }
+            DelegationRequest::Share {
+                owner,
+                grantee,
+                read_only,
+            } => {
+                let access = if *read_only { "read" } else { "full" };
+                Some(format!("{owner} with {grantee}: {access}"))
+            }
+            DelegationRequest::Unshare { owner, grantee } => {
+                Some(format!("{owner} with {grantee}"))
+            }
+            DelegationRequest::TeamAdd { address, members }
+            | DelegationRequest::TeamRemove { address, members } => {
+                let members: Vec<String> = members.iter().map(Address::to_string).collect();
+                Some(format!("{address}: {}", members.join(", ")))
+            }
+        }
+    }
+
+    /// True if the request changes something.
+    pub fn is_audited(&self) -> bool {
+        !matches!(
+            self,
+            DelegationRequest::SendAsList { .. } | DelegationRequest::Shares { .. }
+        )
+    }
+}
+
+/// Reply to a [`DelegationRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegationReply {
+    /// True if the request created the team's account.
+    pub account_created: bool,
+    /// Grants that are new, or whose permission has changed.
+    pub added: Vec<Grant>,
+    /// Grants that were revoked.
+    pub removed: Vec<Grant>,
+    /// The listed grants. After a change, the other grants of the same kind that apply to the
+    /// grantees, directly or through a group.
+    pub grants: Vec<Grant>,
+}
+
+/// Permission of an account or group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// Shared account, or address to send from.
+    pub address: Address,
+    /// Holder of the permission.
+    pub grantee: Address,
+    /// True if the grantee is an alias, whose members hold the permission.
+    pub is_group: bool,
+    pub permission: GrantPermission,
+}
+
+/// Extent of a [`Grant`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GrantPermission {
+    /// Sending from the address.
+    SendAs,
+    /// Reading all mailboxes, without changing any flag.
+    Read,
+    /// Everything that the owner can do with mailboxes, except sharing them.
+    Full,
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Grant {
+            address, grantee, ..
+        } = self;
+        let group = if self.is_group { "the group " } else { "" };
+        let permission = match self.permission {
+            GrantPermission::SendAs => "may send as",
+            GrantPermission::Read => "may read all mailboxes of",
+            GrantPermission::Full => "has full access to all mailboxes of",
+        };
+        write!(f, "{group}{grantee} {permission} {address}")
+    }
+}

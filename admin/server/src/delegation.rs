@@ -1,0 +1,478 @@
+//! Handlers for send-as grants, shares of whole accounts, and team mailboxes.
+
+use std::collections::{HashMap, HashSet};
+
+use futures::{FutureExt, StreamExt, stream};
+use mailrook_admin_api::{AdminReply, DelegationReply, DelegationRequest, Grant, GrantPermission};
+use mailrook_store_api::{
+    SHARING_OWNERS_MAX,
+    delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
+    meta::{
+        LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
+        POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
+        PolicySubject, SENDERS_MAX,
+    },
+    policies::{self, Stored},
+    shard::AclGrantee,
+};
+use mailrook_types::{AccountId, Address, Rights, RightsUpdate};
+
+use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer};
+
+/// Maximum grants per listing, about a megabyte.
+const LISTED_MAX: usize = 10_000;
+
+/// Maximum members per request: each has two records, and all are written at once.
+const MEMBERS_MAX: usize = POLICY_CHANGES_MAX / 2;
+
+/// Number of accounts whose addresses are looked up in parallel.
+const LOOKUPS_AT_ONCE: usize = 64;
+
+/// Rights of a read-only share. They exclude `s`, because all users share the `\Seen` flag.
+const READ_ONLY: Rights = Rights::LOOKUP.union(Rights::READ);
+
+const SEND_AS: PolicyKind = PolicyKind::SEND_AS;
+const SHARE: PolicyKind = PolicyKind::ACCOUNT_SHARE;
+
+type DelegationResult = Result<DelegationReply, AdminError>;
+
+/// Account or alias that a request names.
+#[derive(Clone, Debug)]
+pub(super) struct Party {
+    pub(super) subject: PolicySubject,
+    /// Address as the directory spells it.
+    pub(super) address: Address,
+}
+
+impl RequestHandler {
+    pub(super) async fn handle_delegation(&self, request: DelegationRequest) -> AdminResult {
+        if request.is_audited() {
+            self.require_delegation().await?;
+        }
+        let reply = match request {
+            DelegationRequest::SendAsAdd { grantee, address } => {
+                let owner = self.party(&address).await?;
+                let grantees = self.grantees(&owner.address, &[grantee]).await?;
+                self.add_grants(&owner, &grantees, None, true).await?
+            }
+            DelegationRequest::SendAsRemove { grantee, address } => {
+                self.revoke_grants(&address, &[grantee], &[SEND_AS]).await?
+            }
+            DelegationRequest::SendAsList { address } => self.list_grants(SEND_AS, address).await?,
+            DelegationRequest::Share {
+                owner,
+                grantee,
+                read_only,
+            } => {
+                let rights = if read_only { READ_ONLY } else { Rights::ALL };
+                self.share_whole(&owner, &grantee, rights).await?
+            }
+            DelegationRequest::Unshare { owner, grantee } => {
+                self.revoke_grants(&owner, &[grantee], &[SHARE]).await?
+            }
+            DelegationRequest::Shares { address } => self.list_grants(SHARE, address).await?,
+            DelegationRequest::TeamAdd { address, members } => {
+                self.add_team(&address, &members).await?
+            }
+            DelegationRequest::TeamRemove { address, members } => {
+                let kinds = [SHARE, SEND_AS];
+                self.revoke_grants(&address, &members, &kinds).await?
+            }
+        };
+        let delegation_reply = Box::new(reply);
+        Ok(AdminReply::Delegation { delegation_reply })
+    }
+
+    /// Gives an account or group `rights`, except `a`, to all present and future mailboxes of
+    /// `owner`. Returns false if it had exactly these already.
+    pub(super) async fn share_account(
+        &self,
+        owner: &Address,
+        with: &Address,
+        rights: Rights,
+    ) -> Result<bool, AdminError> {
+        self.require_delegation().await?;
+        let reply = self.share_whole(owner, with, rights).await?;
+        Ok(!reply.added.is_empty())
+    }
+
+    /// Returns the entry that stands for a group in the ACLs of `owner`, assigning one if needed.
+    pub(super) async fn acl_group(
+        &self,
+        owner: AccountId,
+        group: &Party,
+    ) -> Result<AclGrantee, AdminError> {
+        self.require_delegation().await?;
+        let key = acl_group_key(owner, &group.subject);
+        self.require_grant_room(&key, group).await?;
+        let id = getrandom::u64().map_err(|error| AdminError::Internal(error.to_string()))?;
+        let create = PolicyChange {
+            version_before: Some(0),
+            ..policies::put(key.clone(), &Share::AclGroup(id))
+        };
+        match policies::change(&*self.directory, vec![create]).await? {
+            Ok(_) | Err(MetaRefusal::EpochChanged { .. }) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+        let stored = policies::get::<Share>(&*self.directory, key).await?;
+        match stored.map(|stored| stored.value) {
+            Some(Share::AclGroup(id)) => Ok(AclGrantee::Group(id)),
+            _ => Err(MetaRefusal::NoSuchAlias(group.address.clone()).into()),
+        }
+    }
+
+    /// Finds the account or alias with this address.
+    pub(super) async fn party(&self, address: &Address) -> Result<Party, AdminError> {
+        let address = &self.directory.canonical_address(address).await?;
+        if let Some(record) = self.directory.account_by_address(address).await? {
+            return Ok(Party {
+                subject: PolicySubject::Account(record.id),
+                address: record.address,
+            });
+        }
+        let (wanted, mut after) = (address.to_lowercase(), None);
+        loop {
+            let query = MetaQuery::Aliases {
+                domain: Some(address.domain.clone()),
+                after,
+                limit: PAGE,
+            };
+            let page = match self.directory.query(query).await? {
+                MetaAnswer::Aliases(page) => page,
+                other => return Err(unexpected_answer(&other)),
+            };
+            let mut aliases = page.iter().map(|alias| &alias.address);
+            if let Some(alias) = aliases.find(|alias| alias.to_lowercase() == wanted) {
+                return Ok(Party {
+                    subject: PolicySubject::Alias(alias.clone()),
+                    address: alias.clone(),
+                });
+            }
+            after = page.last().map(|last| last.address.clone());
+            if after.is_none() {
+                let text = format!("there is no account or alias {address}");
+                return Err(AdminError::Refused(text));
+            }
+        }
+    }
+
+    /// Finds the distinct grantees of a request about `owner`.
+    async fn grantees(&self, owner: &Address, named: &[Address]) -> Result<Vec<Party>, AdminError> {
+        if !(1..=MEMBERS_MAX).contains(&named.len()) {
+            return Err(AdminError::Invalid(format!(
+                "specify 1 to {MEMBERS_MAX} members; for more, put them into an alias"
+            )));
+        }
+        let mut grantees: Vec<Party> = Vec::new();
+        for address in named {
+            let party = self.party(address).await?;
+            // The members of an alias may be allowed to send as that alias.
+            if matches!(party.subject, PolicySubject::Account(_))
+                && party.address.to_lowercase() == owner.to_lowercase()
+            {
+                return Err(AdminError::Refused(format!(
+                    "{address} always has access to its own address and mailboxes"
+                )));
+            }
+            if grantees.iter().all(|known| known.subject != party.subject) {
+                grantees.push(party);
+            }
+        }
+        Ok(grantees)
+    }
+
+    /// Finds an account whose mailboxes can be shared.
+    async fn shareable(&self, address: &Address) -> Result<Party, AdminError> {
+        let address = &self.directory.canonical_address(address).await?;
+        let record = self.known_account(address).await?;
+        if let Some(home) = record.home.external() {
+            return Err(AdminError::Refused(format!(
+                "the mail of {address} is at the back end {}: share it there, or migrate it first",
+                home.backend
+            )));
+        }
+        Ok(Party {
+            subject: PolicySubject::Account(record.id),
+            address: record.address,
+        })
+    }
+
+    async fn share_whole(
+        &self,
+        owner: &Address,
+        with: &Address,
+        rights: Rights,
+    ) -> DelegationResult {
+        let owner = self.shareable(owner).await?;
+        let grantees = self.grantees(&owner.address, std::slice::from_ref(with));
+        let grantees = grantees.await?;
+        self.add_grants(&owner, &grantees, Some(rights), false)
+            .await
+    }
+
+    async fn add_team(&self, address: &Address, members: &[Address]) -> DelegationResult {
+        let address = &self.directory.canonical_address(address).await?;
+        // A mistyped member must not leave an account behind.
+        let members = self.grantees(address, members).await?;
+        let present = self.directory.account_by_address(address).await?;
+        if present.as_ref().is_some_and(|record| record.enabled) {
+            return Err(AdminError::Refused(format!(
+                "{address} is an account that can log in. To make it a team mailbox, first run \
+                 `mailrook account disable {address}`; to keep its login, use `mailrook account \
+                 share` and `mailrook account send-as add`"
+            )));
+        }
+        if present.is_none() {
+            self.change(MetaCommand::AddAccount(NewAccount {
+                address: address.clone(),
+                credential: None,
+                quota_storage_bytes: None,
+                quota_messages: None,
+            }))
+            .await?;
+            // Without this, a token from the OAuth issuer could still log in.
+            self.change(MetaCommand::SetEnabled {
+                address: address.clone(),
+                enabled: false,
+            })
+            .await?;
+        }
+        let team = self.shareable(address).await?;
+        let granted = self
+            .add_grants(&team, &members, Some(Rights::ALL), true)
+            .await?;
+        Ok(DelegationReply {
+            account_created: present.is_none(),
+            ..granted
+        })
+    }
+
+    /// Grants rights to the account of `owner`, sending from its address, or both, atomically.
+    async fn add_grants(
+        &self,
+        owner: &Party,
+        grantees: &[Party],
+        rights: Option<Rights>,
+        may_send: bool,
+    ) -> DelegationResult {
+        // With `a`, members could add themselves to an ACL, and keep access after a revocation.
+        let rights = rights.map(|all| all.with_update(RightsUpdate::Remove, Rights::ADMINISTER));
+        let (mut changes, mut grants) = (Vec::new(), Vec::new());
+        for grantee in grantees {
+            let key = |kind| grant_key(kind, &owner.subject, &grantee.subject);
+            let share = rights.map(|rights| {
+                let change = policies::put(key(SHARE), &Share::Account(rights));
+                (change, share_permission(rights))
+            });
+            let send_as = may_send.then(|| {
+                let change = policies::put(key(SEND_AS), &SendAs {});
+                (change, GrantPermission::SendAs)
+            });
+            for (change, permission) in share.into_iter().chain(send_as) {
+                self.require_grant_room(&change.key, grantee).await?;
+                changes.push(change);
+                grants.push(Grant {
+                    address: owner.address.clone(),
+                    grantee: grantee.address.clone(),
+                    is_group: matches!(grantee.subject, PolicySubject::Alias(_)),
+                    permission,
+                });
+            }
+        }
+        let kinds = [rights.map(|_| SHARE), may_send.then_some(SEND_AS)];
+        let kinds: Vec<PolicyKind> = kinds.into_iter().flatten().collect();
+        let added = self.apply_grants(changes, grants).await?;
+        let held = self.held_grants(owner, grantees, &kinds).await?;
+        let mut grants = self.describe_grants(held).await?;
+        grants.retain(|grant| !added.contains(grant));
+        Ok(DelegationReply {
+            added,
+            grants,
+            ..DelegationReply::default()
+        })
+    }
+
+    async fn revoke_grants(
+        &self,
+        owner: &Address,
+        grantees: &[Address],
+        kinds: &[PolicyKind],
+    ) -> DelegationResult {
+        let owner = self.party(owner).await?;
+        let grantees = self.grantees(&owner.address, grantees).await?;
+        let mut revoked = Vec::new();
+        for grantee in &grantees {
+            let held = self.held_grants(&owner, std::slice::from_ref(grantee), kinds);
+            let (direct, inherited): (Vec<_>, Vec<_>) = (held.await?.into_iter())
+                .partition(|(key, _)| key.target.as_ref() == Some(&grantee.subject));
+            if direct.is_empty() {
+                let inherited = self.describe_grants(inherited).await?;
+                return Err(no_such_grant(&owner, grantee, inherited.first()));
+            }
+            revoked.extend(direct);
+        }
+        let changes = Vec::from_iter(revoked.iter().map(|(key, _)| policies::delete(key.clone())));
+        let revoked = self.apply_grants(changes, revoked).await?;
+        let removed = self.describe_grants(revoked).await?;
+        let left = self.held_grants(&owner, &grantees, kinds).await?;
+        Ok(DelegationReply {
+            removed,
+            grants: self.describe_grants(left).await?,
+            ..DelegationReply::default()
+        })
+    }
+
+    /// Applies the changes, and returns the grants of those that had an effect.
+    async fn apply_grants<T>(
+        &self,
+        changes: Vec<PolicyChange>,
+        grants: Vec<T>,
+    ) -> Result<Vec<T>, AdminError> {
+        let changed = policies::change(&*self.directory, changes).await??;
+        let effective = grants.into_iter().zip(changed).filter(|(_, new)| *new);
+        Ok(effective.map(|(grant, _)| grant).collect())
+    }
+
+    async fn list_grants(&self, kind: PolicyKind, address: Option<Address>) -> DelegationResult {
+        let selections = match &address {
+            None => vec![PolicySelection::Kind(kind)],
+            Some(address) => {
+                let subject = self.party(address).await?.subject;
+                let granted = PolicySelection::GrantedTo(kind, subject.clone());
+                vec![granted, PolicySelection::Owned(kind, subject)]
+            }
+        };
+        let found = self.read_grants(selections).await?;
+        if found.len() > LISTED_MAX {
+            let text = format!("there are more than {LISTED_MAX} grants: specify a user's address");
+            return Err(AdminError::Refused(text));
+        }
+        let mut grants = self.describe_grants(found).await?;
+        grants.sort_by_cached_key(|grant| (grant.address.to_string(), grant.grantee.to_string()));
+        Ok(DelegationReply {
+            grants,
+            ..DelegationReply::default()
+        })
+    }
+
+    /// Reads the grants of `owner` that apply to the grantees, directly or through a group.
+    async fn held_grants(
+        &self,
+        owner: &Party,
+        grantees: &[Party],
+        kinds: &[PolicyKind],
+    ) -> Result<Vec<(PolicyKey, GrantPermission)>, AdminError> {
+        let mut selections = Vec::new();
+        for grantee in grantees {
+            let of_kind = |kind| PolicySelection::GrantedTo(kind, grantee.subject.clone());
+            selections.extend(kinds.iter().copied().map(of_kind));
+        }
+        let mut held = self.read_grants(selections).await?;
+        held.retain(|(key, _)| key.owner == owner.subject);
+        Ok(held)
+    }
+
+    /// Reads the selected grants, each once.
+    async fn read_grants(
+        &self,
+        selections: Vec<PolicySelection>,
+    ) -> Result<Vec<(PolicyKey, GrantPermission)>, AdminError> {
+        let (mut grants, mut seen) = (Vec::new(), HashSet::new());
+        for selection in selections {
+            for record in policies::records(&*self.directory, selection).await? {
+                let key = record.key.clone();
+                if seen.insert(key.clone()) {
+                    grants.extend(permission(record)?.map(|permission| (key, permission)));
+                }
+            }
+        }
+        Ok(grants)
+    }
+
+    /// Adds the current addresses. Skips grants whose account has been removed in the meantime.
+    async fn describe_grants(
+        &self,
+        grants: Vec<(PolicyKey, GrantPermission)>,
+    ) -> Result<Vec<Grant>, AdminError> {
+        let (mut seen, mut lookups) = (HashSet::new(), Vec::new());
+        for subject in grants.iter().flat_map(|(key, _)| key.subjects()) {
+            if seen.insert(subject) {
+                let address = address_of(&*self.directory, subject);
+                lookups.push(async move { (subject, address.await) }.boxed());
+            }
+        }
+        let mut addresses = HashMap::new();
+        let mut lookups = stream::iter(lookups).buffered(LOOKUPS_AT_ONCE);
+        while let Some((subject, address)) = lookups.next().await {
+            addresses.extend(address?.map(|address| (subject, address)));
+        }
+        let describe = |(key, permission): &(PolicyKey, GrantPermission)| {
+            let grantee = key.target.as_ref()?;
+            Some(Grant {
+                address: addresses.get(&key.owner)?.clone(),
+                grantee: addresses.get(grantee)?.clone(),
+                is_group: matches!(grantee, PolicySubject::Alias(_)),
+                permission: *permission,
+            })
+        };
+        Ok(grants.iter().filter_map(describe).collect())
+    }
+
+    /// Refuses a grant from a further owner if the grantee has reached the limit for its kind.
+    async fn require_grant_room(&self, new: &PolicyKey, grantee: &Party) -> Result<(), AdminError> {
+        let selection = PolicySelection::GrantedTo(new.kind, grantee.subject.clone());
+        let held = policies::records(&*self.directory, selection).await?;
+        let owners: HashSet<&PolicySubject> = held.iter().map(|held| &held.key.owner).collect();
+        let (limit, what) = match new.kind == SEND_AS {
+            true => (SENDERS_MAX, "addresses to send from"),
+            false => (SHARING_OWNERS_MAX, "shared accounts"),
+        };
+        if owners.len() < limit || owners.contains(&new.owner) {
+            return Ok(());
+        }
+        Err(AdminError::Refused(format!(
+            "{} has already been granted {limit} {what}, which is the limit",
+            grantee.address
+        )))
+    }
+
+    /// Fails unless the cluster's feature level supports grants.
+    async fn require_delegation(&self) -> Result<(), AdminError> {
+        if self.mailstore.has_feature_level(LEVEL_POLICIES).await? {
+            return Ok(());
+        }
+        Err(AdminError::Refused(format!(
+            "delegation requires feature level {LEVEL_POLICIES}: upgrade every node, then run \
+             `mailrook cluster upgrade`"
+        )))
+    }
+}
+
+/// Permission that a record grants; `None` for a group's number in ACLs, which grants nothing.
+fn permission(record: PolicyRecord) -> Result<Option<GrantPermission>, AdminError> {
+    if record.key.kind == SEND_AS {
+        return Ok(Some(GrantPermission::SendAs));
+    }
+    Ok(match Stored::<Share>::try_from(record)?.value {
+        Share::Account(rights) => Some(share_permission(rights)),
+        Share::AclGroup(_) => None,
+    })
+}
+
+fn share_permission(rights: Rights) -> GrantPermission {
+    match READ_ONLY.contains(rights) {
+        true => GrantPermission::Read,
+        false => GrantPermission::Full,
+    }
+}
+
+fn no_such_grant(owner: &Party, grantee: &Party, inherited: Option<&Grant>) -> AdminError {
+    let (owner, grantee) = (&owner.address, &grantee.address);
+    AdminError::Refused(match inherited {
+        None => format!("nothing changed: {grantee} has no such grant for {owner}"),
+        Some(grant) => format!(
+            "nothing changed: {grantee} has no such grant of its own, but {grant}; remove the \
+             member from that alias, or revoke the group's grant"
+        ),
+    })
+}
