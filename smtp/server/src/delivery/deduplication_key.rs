@@ -10,14 +10,14 @@ use mailrook_store_api::{StoreError, shard::DeduplicationKey};
 use crate::outgoing::header;
 
 /// True if the message, as it was received, has a `Message-ID` that is not empty.
-pub(super) fn has_message_id(octets: &[u8]) -> bool {
+pub(crate) fn has_message_id(octets: &[u8]) -> bool {
     let is_content = |byte: &u8| !byte.is_ascii_whitespace() && !b"<>".contains(byte);
     mailrook_mime::parse_header_fields(header(octets))
         .any(|field| field.has_name("Message-ID") && field.value.iter().any(is_content))
 }
 
 /// Returns a key that no other transmission has.
-pub(super) fn random_key() -> Result<DeduplicationKey, StoreError> {
+pub(crate) fn random_key() -> Result<DeduplicationKey, StoreError> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)
         .map_err(|error| StoreError::Internal(format!("cannot generate random bytes: {error}")))?;

@@ -28,7 +28,7 @@ use crate::{
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Separator of a subaddress, as in the directory: `user+mailbox`.
-const SUBADDRESS_SEPARATOR: char = '+';
+pub(crate) const SUBADDRESS_SEPARATOR: char = '+';
 
 /// Removes recipients whose address has already forwarded this message, and returns their replies.
 /// If one reply covers all recipients, that reply is returned as the error.
@@ -162,6 +162,7 @@ pub(super) async fn enqueue(
             account: context.submitting_account(),
             lifetime: outgoing.dependencies.lifetime,
             release_at: context.release_at(),
+            on_hold: prepared.on_hold,
         },
         fields: &prepared.added_fields,
         reverse_paths: &prepared.reverse_paths,
@@ -186,7 +187,9 @@ pub(super) async fn enqueue(
         key: prepared.key,
         begun: context.begun,
     };
-    enqueuer.enqueue(&recipients, transmission).await
+    let enqueued = enqueuer.enqueue(&recipients, transmission).await?;
+    crate::message_trace::note_queued(&recipients, context.release_at());
+    Ok(enqueued)
 }
 
 /// True if the cluster has Sieve. Once known, that takes no request; until then, an unavailable

@@ -1,0 +1,93 @@
+//! Requests and replies of `mailrook journal`.
+
+use std::fmt;
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+/// Request about journals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum JournalRequest {
+    /// Starts a journal.
+    Add(JournalInfo),
+    /// Stops a journal. Reports that are queued are still delivered.
+    Remove(JournalInfo),
+    /// Lists all journals.
+    List,
+}
+
+/// Journal of a domain, of an account or, with neither, of the site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JournalInfo {
+    /// Local account or remote address that gets the reports.
+    pub to: Address,
+    #[serde(default)]
+    pub domain: Option<Domain>,
+    #[serde(default)]
+    pub account: Option<Address>,
+}
+
+/// Reply to a [`JournalRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalReply {
+    pub changed: bool,
+    /// The journal that was added or removed, or all journals.
+    pub journals: Vec<JournalInfo>,
+    /// Filled only in a list.
+    pub undelivered: Vec<JournalBacklog>,
+}
+
+/// Reports for one journal address that are deferred or on hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JournalBacklog {
+    pub to: Address,
+    /// Number of reports; a lower bound, because only the oldest jobs of each shard are read.
+    pub reports: u64,
+    /// Result of the last attempt for one of them; `None` if all are on hold and untried.
+    pub last_error: Option<String>,
+}
+
+impl JournalRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            JournalRequest::Add(_) => "journal-add",
+            JournalRequest::Remove(_) => "journal-remove",
+            JournalRequest::List => "journal-list",
+        }
+    }
+
+    /// Describes the journal for the log.
+    pub fn subject(&self) -> Option<String> {
+        match self {
+            JournalRequest::Add(journal) | JournalRequest::Remove(journal) => {
+                Some(journal.to_string())
+            }
+            JournalRequest::List => None,
+        }
+    }
+
+    /// True if the request belongs in the audit log.
+    pub fn is_audited(&self) -> bool {
+        !matches!(self, JournalRequest::List)
+    }
+}
+
+impl JournalInfo {
+    /// Names the owner of the journaled mail.
+    pub fn scope(&self) -> String {
+        match (&self.account, &self.domain) {
+            (Some(account), _) => account.to_string(),
+            (None, Some(domain)) => domain.to_string(),
+            (None, None) => "the site".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for JournalInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "mail of {} to {}", self.scope(), self.to)
+    }
+}

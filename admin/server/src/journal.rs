@@ -1,0 +1,228 @@
+//! Handlers for journal requests, and the search for reports that are stuck in the queue.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use mailrook_admin_api::{AdminReply, JournalBacklog, JournalInfo, JournalReply, JournalRequest};
+use mailrook_smtp_server::{Journal, JournalDestination};
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, StoreError,
+    meta::{PolicyKey, PolicySubject},
+    policies::{self, Policy},
+    shard::{DeliveryJobInfo, DeliveryJobState},
+};
+use mailrook_types::{Address, Domain, ReversePath};
+use tokio::time::{Instant, timeout_at};
+
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Time for reading the backlog, the same as for the rest of the queue's status.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Number of oldest jobs that are read for each shard and domain of a journal address.
+const BACKLOG_JOBS_MAX: u32 = 200;
+
+impl RequestHandler {
+    pub(super) async fn handle_journal(&self, request: JournalRequest) -> AdminResult {
+        let mut undelivered = Vec::new();
+        let (changed, journals) = match request {
+            JournalRequest::Add(journal) => self.add_journal(journal).await?,
+            JournalRequest::Remove(journal) => self.remove_journal(&journal).await?,
+            JournalRequest::List => {
+                let all = journals(&*self.directory, None).await?;
+                undelivered = journal_backlog(&*self.directory, &*self.queue).await;
+                (false, all.into_iter().map(|(_, info)| info).collect())
+            }
+        };
+        let journal_reply = Box::new(JournalReply {
+            changed,
+            journals,
+            undelivered,
+        });
+        Ok(AdminReply::Journal { journal_reply })
+    }
+
+    /// Refuses the removal of an account that receives reports, which would end its journals
+    /// unnoticed.
+    pub(super) async fn check_receives_no_journal(
+        &self,
+        address: &Address,
+    ) -> Result<(), AdminError> {
+        let all = journals(&*self.directory, None).await?;
+        let is_target = |(key, info): &&(PolicyKey, JournalInfo)| {
+            key.target.is_some() && info.to.to_lowercase() == address.to_lowercase()
+        };
+        match all.iter().find(is_target) {
+            Some((_, info)) => Err(AdminError::Refused(format!(
+                "{} receives the journal of {}; stop it first with `mailrook journal remove`",
+                info.to,
+                info.scope()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn add_journal(
+        &self,
+        journal: JournalInfo,
+    ) -> Result<(bool, Vec<JournalInfo>), AdminError> {
+        let scope = self.journal_scope(&journal).await?;
+        let to = self.directory.canonical_address(&journal.to).await?;
+        if let Some((_, known)) = self.find_journal(&scope, &to).await? {
+            return Ok((false, vec![known]));
+        }
+        let destination = match self.directory.account_by_address(&to).await? {
+            Some(record) => JournalDestination::Account(record.id),
+            None if self.directory.has_domain(&to.domain).await? => {
+                return Err(AdminError::Refused(format!(
+                    "{to} is not an account; a journal goes to an account or to a remote address, \
+                     not to an alias"
+                )));
+            }
+            None => JournalDestination::Remote(to),
+        };
+        let key = destination.key(scope);
+        let put = policies::put(key.clone(), &Journal {});
+        let changed = policies::change(&*self.directory, vec![put]).await??;
+        let added = describe(&*self.directory, &key).await?;
+        Ok((changed.contains(&true), added.into_iter().collect()))
+    }
+
+    async fn remove_journal(
+        &self,
+        journal: &JournalInfo,
+    ) -> Result<(bool, Vec<JournalInfo>), AdminError> {
+        let scope = self.journal_scope(journal).await?;
+        let Some((key, known)) = self.find_journal(&scope, &journal.to).await? else {
+            return Err(AdminError::Refused(format!(
+                "there is no journal of {} to {}; `mailrook journal list` shows the journals",
+                journal.scope(),
+                journal.to
+            )));
+        };
+        let changed = policies::change(&*self.directory, vec![policies::delete(key)]).await??;
+        Ok((changed.contains(&true), vec![known]))
+    }
+
+    async fn journal_scope(&self, journal: &JournalInfo) -> Result<PolicySubject, AdminError> {
+        Ok(match (&journal.domain, &journal.account) {
+            (None, None) => PolicySubject::Site,
+            (Some(domain), None) => PolicySubject::Domain(domain.clone()),
+            (None, Some(account)) => PolicySubject::Account(self.known_account(account).await?.id),
+            (Some(_), Some(_)) => {
+                let text = "a journal is for a domain or for an account, not for both";
+                return Err(AdminError::Invalid(text.to_owned()));
+            }
+        })
+    }
+
+    async fn find_journal(
+        &self,
+        scope: &PolicySubject,
+        to: &Address,
+    ) -> Result<Option<(PolicyKey, JournalInfo)>, StoreError> {
+        let all = journals(&*self.directory, Some(scope.clone())).await?;
+        let to = to.to_lowercase();
+        Ok((all.into_iter()).find(|(_, info)| info.to.to_lowercase() == to))
+    }
+}
+
+/// Finds the journal addresses whose reports are deferred or on hold. It leaves out what cannot be
+/// read in time, because `status` reports an unreachable directory or shard separately.
+pub async fn journal_backlog(
+    directory: &dyn AccountDirectory,
+    queue: &dyn MailQueue,
+) -> Vec<JournalBacklog> {
+    let deadline = Instant::now() + BACKLOG_TIMEOUT;
+    let Ok(Ok(all)) = timeout_at(deadline, journals(directory, None)).await else {
+        return Vec::new();
+    };
+    let addresses: BTreeSet<Address> = all.into_iter().map(|(_, info)| info.to).collect();
+    if addresses.is_empty() {
+        return Vec::new();
+    }
+    let Ok(Ok(shards)) = timeout_at(deadline, queue.shards()).await else {
+        return Vec::new();
+    };
+    let domains: BTreeSet<&Domain> = addresses.iter().map(|to| &to.domain).collect();
+    let mut lists = Vec::new();
+    for domain in domains {
+        for shard in &shards {
+            let list = queue.list_jobs(*shard, None, Some(domain.clone()), BACKLOG_JOBS_MAX);
+            lists.push(timeout_at(deadline, list));
+        }
+    }
+    let lists = join_all(lists).await.into_iter().flatten().flatten();
+    count_backlog(&addresses, lists.flat_map(|(jobs, _)| jobs))
+}
+
+fn count_backlog(
+    addresses: &BTreeSet<Address>,
+    jobs: impl Iterator<Item = DeliveryJobInfo>,
+) -> Vec<JournalBacklog> {
+    let mut backlog: BTreeMap<Address, JournalBacklog> = BTreeMap::new();
+    for job in jobs.filter(|job| job.reverse_path == ReversePath::Null) {
+        for recipient in job.recipients {
+            let error = recipient.last_diagnostic.filter(|text| !text.is_empty());
+            let is_stuck = error.is_some() || job.state == DeliveryJobState::Held;
+            if is_stuck && addresses.contains(&recipient.address) {
+                let to = recipient.address;
+                let entry = backlog.entry(to.clone()).or_insert(JournalBacklog {
+                    to,
+                    reports: 0,
+                    last_error: None,
+                });
+                entry.reports += 1;
+                entry.last_error = entry.last_error.take().or(error);
+            }
+        }
+    }
+    backlog.into_values().collect()
+}
+
+/// Lists the journals of one scope, or all.
+async fn journals(
+    directory: &dyn AccountDirectory,
+    scope: Option<PolicySubject>,
+) -> Result<Vec<(PolicyKey, JournalInfo)>, StoreError> {
+    let mut all = Vec::new();
+    // The setting is a local read, and exists at every feature level.
+    let version = Journal::KIND.version_setting();
+    if directory.setting(&version).await?.is_none() {
+        return Ok(all);
+    }
+    for stored in policies::list::<Journal>(directory, scope).await? {
+        if let Some(info) = describe(directory, &stored.key).await? {
+            all.push((stored.key, info));
+        }
+    }
+    Ok(all)
+}
+
+/// Describes a journal's record; `None` if one of its accounts has just been removed.
+async fn describe(
+    directory: &dyn AccountDirectory,
+    key: &PolicyKey,
+) -> Result<Option<JournalInfo>, StoreError> {
+    let (mut domain, mut account) = (None, None);
+    match &key.owner {
+        PolicySubject::Domain(owner) => domain = Some(owner.clone()),
+        PolicySubject::Account(id) => match directory.account_by_id(*id).await? {
+            Some(record) => account = Some(record.address),
+            None => return Ok(None),
+        },
+        PolicySubject::Site | PolicySubject::Alias(_) => {}
+    }
+    let Some(destination) = JournalDestination::of(key) else {
+        return Ok(None);
+    };
+    let to = destination.address(directory).await?;
+    Ok(to.map(|to| JournalInfo {
+        to,
+        domain,
+        account,
+    }))
+}
