@@ -70,6 +70,12 @@ impl Report {
         }
     }
 
+    /// Returns the number of copied messages, and the failures.
+    pub(crate) fn into_totals(self) -> (u64, Vec<Problem>) {
+        let copied = self.folders.values().map(|of| of.copied).sum();
+        (copied, self.failures)
+    }
+
     /// Prints the report, and fails unless all mail was copied. `verb` is in the past tense, and
     /// `remedy` says how to retry.
     pub(crate) fn finish(

@@ -1,11 +1,14 @@
 //! Export to a Maildir or to mbox files.
 
-use std::{collections::VecDeque, io};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
 
 use mailrook_admin_cli::CliError;
 use mailrook_migrate_formats::{self as formats, AclEntry, Export, Message};
 use mailrook_migrate_mailbox::{AccountMail, Folder, FolderList, MailError, StoredUidl, Uidl};
-use mailrook_types::{Address, Uid};
+use mailrook_types::{Address, MailboxId, Uid, UidSet};
 
 use super::pages::{Pages, message_problem};
 use crate::{
@@ -13,10 +16,15 @@ use crate::{
     report::{Report, fatal},
 };
 
+/// Messages to export, by folder.
+pub(super) type Selection = BTreeMap<MailboxId, UidSet>;
+
+/// Exports the folders of `account`: all their messages, or those of `selection`.
 pub(super) async fn export(
     mail: &AccountMail,
     address: &Address,
     account: &FolderList,
+    selection: Option<&Selection>,
     to: &Files,
     report: &mut Report,
 ) -> Result<(), CliError> {
@@ -25,7 +33,8 @@ pub(super) async fn export(
     };
     let mut export = Export::create(to.format, &to.path).map_err(failed)?;
     for folder in &account.folders {
-        let result = export_folder(mail, folder, &mut export, report).await;
+        let only = selection.and_then(|selection| selection.get(&folder.id));
+        let result = export_folder(mail, folder, only, &mut export, report).await;
         report
             .isolate(&folder.name, result)
             .map_err(|error| fatal(address, error))?;
@@ -36,6 +45,7 @@ pub(super) async fn export(
 async fn export_folder(
     mail: &AccountMail,
     folder: &Folder,
+    only: Option<&UidSet>,
     export: &mut Export,
     report: &mut Report,
 ) -> Result<(), MailError> {
@@ -57,6 +67,9 @@ async fn export_folder(
     let mut writer = export.add_folder(&folder.name, &metadata).map_err(failed)?;
     report.folder(&folder.name);
     let (mut pages, mut uidls) = (Pages::new(mail, folder).await?, Uidls::default());
+    if let Some(only) = only {
+        pages.restrict_to(only);
+    }
     while let Some(page) = pages.next().await? {
         for stored in page {
             let entry = stored.entry;

@@ -3,6 +3,7 @@
 mod files;
 mod imap;
 mod pages;
+pub(crate) mod search_results;
 
 use std::{collections::HashSet, path::PathBuf};
 
@@ -73,7 +74,7 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
             .map_err(|error| fatal(address, error))?;
         match &destination {
             Destination::Files(to) => {
-                files::export(&mail, address, &account, to, &mut report).await?
+                files::export(&mail, address, &account, None, to, &mut report).await?
             }
             Destination::Imap(to) => {
                 imap::export(&mail, arguments, &account, to, &mut report).await?

@@ -25,6 +25,10 @@ impl<'a> Pages<'a> {
         })
     }
 
+    pub(super) fn restrict_to(&mut self, uids: &UidSet) {
+        self.remaining = self.remaining.intersection(uids);
+    }
+
     pub(super) async fn next(&mut self) -> Result<Option<Vec<StoredMessage>>, MailError> {
         if self.remaining.is_empty() {
             return Ok(None);

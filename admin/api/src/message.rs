@@ -1,0 +1,177 @@
+//! Requests and replies of `mailrook message`.
+
+use mailrook_types::{AccountId, Address, Domain, MailboxId, Timestamp, Uid, UidSet, UidValidity};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of messages that one request removes.
+pub const MESSAGES_REMOVED_MAX: usize = 1000;
+
+/// Request about the stored messages of many accounts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum MessageRequest {
+    /// Finds messages, in pages.
+    Search(Box<MessageSearch>),
+    /// Like `Search`, for messages that the client is going to export.
+    Export(Box<MessageSearch>),
+    /// Expunges messages that a search has found.
+    Remove {
+        location: MailboxLocation,
+        /// At most [`MESSAGES_REMOVED_MAX`] messages.
+        uids: UidSet,
+    },
+}
+
+/// Search in a domain, in some accounts or, with neither, in all accounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MessageSearch {
+    pub domain: Option<Domain>,
+    pub accounts: Vec<Address>,
+    /// Full name of the only mailbox to search in each account.
+    pub mailbox: Option<String>,
+    pub from: Option<String>,
+    /// Text in `To`, `Cc` or `Bcc`.
+    pub to: Option<String>,
+    pub subject: Option<String>,
+    pub message_id: Option<String>,
+    /// Text in the header or the body.
+    pub text: Option<String>,
+    /// Earliest time of arrival, in milliseconds since 1970.
+    pub since: Option<Timestamp>,
+    /// Time before which the messages arrived, in milliseconds since 1970.
+    pub before: Option<Timestamp>,
+    /// Pagination cursor: `next` from the previous page.
+    pub after: Option<MessageCursor>,
+}
+
+/// Progress of a search.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageCursor {
+    /// Last account that is finished.
+    pub account: Option<Address>,
+    /// Last message that was searched in the following account.
+    pub message: Option<(AccountId, MailboxId, Uid)>,
+    /// Shards that did not respond, and are not asked again.
+    pub unreachable_shards: Vec<u32>,
+}
+
+/// Reply to a [`MessageRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MessageReply {
+    /// Page of a search.
+    Found(MessagePage),
+    /// Messages that were expunged. The others were no longer there.
+    Removed(UidSet),
+}
+
+/// Results of a search, or a page of them. A page may be empty although more follow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessagePage {
+    pub messages: Vec<FoundMessage>,
+    pub searched_accounts: u64,
+    pub searched_mailboxes: u64,
+    pub unsearched: Vec<UnsearchedMail>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<MessageCursor>,
+}
+
+/// Mailbox with all that identifies it, so that a UID cannot come to mean another message.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MailboxLocation {
+    pub account: Address,
+    pub account_id: AccountId,
+    pub mailbox: String,
+    pub mailbox_id: MailboxId,
+    pub uid_validity: UidValidity,
+}
+
+/// Message that matches a search.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundMessage {
+    #[serde(flatten)]
+    pub location: MailboxLocation,
+    pub uid: Uid,
+    /// Time of arrival (RFC 3339).
+    pub date: String,
+    /// First address in `From`.
+    pub from: String,
+    pub subject: String,
+    /// Without angle brackets.
+    pub message_id: Option<String>,
+    /// True if the message has the flag `\Seen`.
+    pub read: bool,
+    pub bytes: u32,
+}
+
+/// Mail that a search had to leave out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnsearchedMail {
+    /// Address of the account, or `@domain` for users who have no account here.
+    pub account: String,
+    pub reason: String,
+}
+
+impl MessageRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            MessageRequest::Search(_) => "message-search",
+            MessageRequest::Export(_) => "message-export",
+            MessageRequest::Remove { .. } => "message-remove",
+        }
+    }
+
+    /// Describes the search, or the messages to remove, for the log.
+    pub fn subject(&self) -> Option<String> {
+        Some(match self {
+            MessageRequest::Search(search) | MessageRequest::Export(search) => search.describe(),
+            MessageRequest::Remove { location, uids } => format!(
+                "{}, mailbox {:?}, UIDVALIDITY {}, UIDs {uids}",
+                location.account, location.mailbox, location.uid_validity
+            ),
+        })
+    }
+
+    /// True, because each of these requests reads or changes users' mail.
+    pub fn is_audited(&self) -> bool {
+        true
+    }
+}
+
+impl MessageSearch {
+    /// Criteria that are texts, each with the name of its option.
+    pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let all = [
+            ("from", &self.from),
+            ("to", &self.to),
+            ("subject", &self.subject),
+            ("message-id", &self.message_id),
+            ("text", &self.text),
+        ];
+        (all.into_iter()).filter_map(|(name, text)| Some((name, text.as_deref()?)))
+    }
+
+    /// True unless every message of a mailbox matches.
+    pub fn has_criterion(&self) -> bool {
+        self.texts().next().is_some() || self.since.is_some() || self.before.is_some()
+    }
+
+    fn describe(&self) -> String {
+        let mut parts: Vec<String> = self.accounts.iter().map(Address::to_string).collect();
+        parts.extend(self.domain.iter().map(Domain::to_string));
+        if parts.is_empty() {
+            parts.push("all accounts".to_owned());
+        }
+        let mailbox = self.mailbox.as_deref().map(|name| ("mailbox", name));
+        for (name, text) in self.texts().chain(mailbox) {
+            parts.push(format!("{name} {text:?}"));
+        }
+        for (name, time) in [("since", self.since), ("before", self.before)] {
+            parts.extend(time.map(|time| format!("{name} {}", time.rfc3339())));
+        }
+        parts.extend(self.after.as_ref().map(|_| "continued".to_owned()));
+        parts.join(", ")
+    }
+}

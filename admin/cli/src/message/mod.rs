@@ -1,0 +1,192 @@
+//! `mailrook message search` and `mailrook message remove`. The command that exports the results
+//! lives with the other exports, and uses [`find`].
+
+mod remove;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, FoundMessage, MailboxLocation, MessagePage, MessageReply,
+    MessageRequest, MessageSearch,
+};
+use mailrook_types::{Address, Domain, Timestamp, UidSet};
+
+pub use self::remove::{RemoveArguments, run_remove};
+use super::{
+    CliError, Context,
+    output::{counted, one_line, table},
+    point_in_time::parse_past,
+    unexpected_reply,
+};
+
+/// Maximum number of results, which are all kept in memory: about 500 MB.
+const RESULTS_MAX: usize = 1_000_000;
+
+/// Width of the subject in a table.
+const SUBJECT_CHARS_MAX: usize = 60;
+
+/// Accounts to search, and the criteria that a message must all meet.
+#[derive(Debug, Args)]
+pub struct SearchArguments {
+    /// Search only the accounts of this domain
+    #[arg(long, value_parser = Domain::parse, conflicts_with = "account")]
+    domain: Option<Domain>,
+    /// Search only this account; may be repeated
+    #[arg(long, value_parser = Address::parse)]
+    account: Vec<Address>,
+    /// Search only the mailbox with this full name, such as INBOX
+    #[arg(long, value_name = "NAME")]
+    mailbox: Option<String>,
+    /// Text in the From field: an address, @domain or a name
+    #[arg(long, value_name = "TEXT")]
+    from: Option<String>,
+    /// Text in the To, Cc or Bcc field
+    #[arg(long, value_name = "TEXT")]
+    to: Option<String>,
+    /// Text in the subject
+    #[arg(long, value_name = "TEXT")]
+    subject: Option<String>,
+    /// Exact Message-ID, with or without angle brackets
+    #[arg(long, value_name = "ID")]
+    message_id: Option<String>,
+    /// Text anywhere in the header or the body
+    #[arg(long, value_name = "TEXT")]
+    text: Option<String>,
+    /// Arrived at or after this time: 2d, "yesterday 14:00", 2026-12-01
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    since: Option<Timestamp>,
+    /// Arrived before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    before: Option<Timestamp>,
+}
+
+impl SearchArguments {
+    /// Builds the request for the first page.
+    pub fn to_search(&self) -> MessageSearch {
+        MessageSearch {
+            domain: self.domain.clone(),
+            accounts: self.account.clone(),
+            mailbox: self.mailbox.clone(),
+            from: self.from.clone(),
+            to: self.to.clone(),
+            subject: self.subject.clone(),
+            message_id: self.message_id.clone(),
+            text: self.text.clone(),
+            since: self.since,
+            before: self.before,
+            after: None,
+        }
+    }
+}
+
+/// Runs `mailrook message search`.
+///
+/// # Errors
+/// Fails after printing the results if any mail could not be searched.
+pub fn run_search(arguments: &SearchArguments, context: &Context) -> Result<(), CliError> {
+    let found = find(arguments.to_search(), MessageRequest::Search, context)?;
+    context.output.print(&found, || results_text(&found));
+    check_complete(&found)
+}
+
+/// Collects all pages of a search, and warns of the mail that it had to leave out. `request` names
+/// the purpose for the audit log.
+///
+/// # Errors
+/// Fails if the server refuses the search, or the directory is unavailable.
+pub fn find(
+    mut search: MessageSearch,
+    request: fn(Box<MessageSearch>) -> MessageRequest,
+    context: &Context,
+) -> Result<MessagePage, CliError> {
+    let mut all = MessagePage::default();
+    loop {
+        let page = match ask(request(Box::new(search.clone())), context)? {
+            MessageReply::Found(page) => page,
+            MessageReply::Removed(_) => return Err(wrong_reply()),
+        };
+        all.messages.extend(page.messages);
+        all.unsearched.extend(page.unsearched);
+        all.searched_accounts += page.searched_accounts;
+        all.searched_mailboxes += page.searched_mailboxes;
+        if all.messages.len() > RESULTS_MAX {
+            return Err(CliError::Refused(format!(
+                "more than {} match; narrow the search, for example with --since",
+                counted(RESULTS_MAX as u64, "message", "messages")
+            )));
+        }
+        search.after = page.next;
+        if search.after.is_none() {
+            break;
+        }
+    }
+    for left_out in &all.unsearched {
+        let (account, reason) = (&left_out.account, &left_out.reason);
+        (context.output).warn(&format!("not searched: {account}: {reason}"));
+    }
+    if let Some(name) = search.mailbox.filter(|_| all.searched_mailboxes == 0) {
+        (context.output).warn(&format!("no searched account has a mailbox {name:?}"));
+    }
+    Ok(all)
+}
+
+/// Groups the results by mailbox.
+pub fn by_mailbox(found: &MessagePage) -> BTreeMap<&MailboxLocation, UidSet> {
+    let mut mailboxes: BTreeMap<_, UidSet> = BTreeMap::new();
+    for message in &found.messages {
+        let uids = mailboxes.entry(&message.location).or_default();
+        uids.insert(message.uid);
+    }
+    mailboxes
+}
+
+/// Checks that a search has covered all mail.
+///
+/// # Errors
+/// Fails with exit status 3 if it has not.
+pub fn check_complete(found: &MessagePage) -> Result<(), CliError> {
+    match found.unsearched.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::Unreachable(
+            "the result is incomplete: some mail could not be searched".to_owned(),
+        )),
+    }
+}
+
+fn ask(request: MessageRequest, context: &Context) -> Result<MessageReply, CliError> {
+    match context.ask(&AdminRequest::Message(request))? {
+        AdminReply::Message { message_reply } => Ok(*message_reply),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+fn wrong_reply() -> CliError {
+    CliError::Refused("the server's response is for another request".to_owned())
+}
+
+fn results_text(found: &MessagePage) -> String {
+    let row = |message: &FoundMessage| {
+        vec![
+            message.location.account.to_string(),
+            message.location.mailbox.clone(),
+            message.uid.to_string(),
+            message.date.clone(),
+            if message.read { "yes" } else { "no" }.to_owned(),
+            message.from.clone(),
+            one_line(&message.subject, SUBJECT_CHARS_MAX),
+        ]
+    };
+    let rows: Vec<Vec<String>> = found.messages.iter().map(row).collect();
+    let heads = [
+        "ACCOUNT", "MAILBOX", "UID", "DATE", "READ", "FROM", "SUBJECT",
+    ];
+    let read = found.messages.iter().filter(|message| message.read).count();
+    format!(
+        "{}Found {} ({read} read). Searched {} in {}.\n",
+        table(&heads, &rows, ""),
+        counted(rows.len() as u64, "message", "messages"),
+        counted(found.searched_mailboxes, "mailbox", "mailboxes"),
+        counted(found.searched_accounts, "account", "accounts"),
+    )
+}

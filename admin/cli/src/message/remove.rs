@@ -1,0 +1,153 @@
+//! `mailrook message remove`: searches once, and expunges exactly what it has shown.
+
+use clap::Args;
+use mailrook_admin_api::{
+    FoundMessage, JournalRequest, MESSAGES_REMOVED_MAX, MailboxLocation, MessagePage, MessageReply,
+    MessageRequest,
+};
+use mailrook_types::{Uid, UidSet};
+use serde::Serialize;
+
+use super::{SearchArguments, ask, by_mailbox, check_complete, find, results_text, wrong_reply};
+use crate::{CliError, Context, confirm::confirm, journal, output::counted};
+
+/// Arguments of `mailrook message remove`.
+#[derive(Debug, Args)]
+pub struct RemoveArguments {
+    #[command(flatten)]
+    search: SearchArguments,
+    /// List the messages without removing them
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Result of the command.
+#[derive(Serialize)]
+struct Removal<'a> {
+    dry_run: bool,
+    #[serde(flatten)]
+    found: &'a MessagePage,
+    removed: u64,
+    /// Messages that were found, but that this command has not removed.
+    not_removed: Vec<&'a FoundMessage>,
+}
+
+/// Runs `mailrook message remove`.
+///
+/// # Errors
+/// Fails if a message that was found is not removed, or if any mail could not be searched.
+pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), CliError> {
+    let (search, output) = (arguments.search.to_search(), &context.output);
+    if !search.has_criterion() {
+        let text = "name the messages with --from, --to, --subject, --message-id, --text, --since \
+                    or --before";
+        return Err(CliError::Usage(text.to_owned()));
+    }
+    if output.is_json() && !arguments.yes && !arguments.dry_run {
+        let text = "--json cannot show the messages before it asks: pass --dry-run or --yes";
+        return Err(CliError::Usage(text.to_owned()));
+    }
+    let names_accounts = !search.accounts.is_empty();
+    let mut found = find(search, MessageRequest::Search, context)?;
+    if !names_accounts {
+        spare_journals(&mut found, context)?;
+    }
+    if !output.is_json() {
+        output.print(&found, || results_text(&found));
+    }
+    let total = counted(found.messages.len() as u64, "message", "messages");
+    let mut removal = Removal {
+        dry_run: arguments.dry_run,
+        found: &found,
+        removed: 0,
+        not_removed: Vec::new(),
+    };
+    if !arguments.dry_run && !found.messages.is_empty() {
+        if !arguments.yes {
+            confirm(&format!("Permanently remove {total}?"))?;
+        }
+        remove_all(&mut removal, context);
+    }
+    output.print(&removal, || match removal.dry_run {
+        true => format!("Dry run: {total} would be removed."),
+        false => format!(
+            "Removed {}.",
+            counted(removal.removed, "message", "messages")
+        ),
+    });
+    if !removal.not_removed.is_empty() {
+        return Err(CliError::Refused(format!(
+            "{} not removed; run the command again to find what is left",
+            counted(
+                removal.not_removed.len() as u64,
+                "message was",
+                "messages were"
+            )
+        )));
+    }
+    check_complete(&found)
+}
+
+/// Drops the results in accounts that receive a journal. A report contains the text of its message,
+/// so removing a phishing mail would otherwise remove the record of it too.
+fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliError> {
+    for journal in journal::ask(JournalRequest::List, context)?.journals {
+        let (before, to) = (found.messages.len(), journal.to);
+        (found.messages).retain(|message| message.location.account != to);
+        let spared = (before - found.messages.len()) as u64;
+        if spared > 0 {
+            context.output.warn(&format!(
+                "left out {} in {to}, which receives a journal; name it with --account to remove \
+                 mail there",
+                counted(spared, "message", "messages")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Removes the messages of each mailbox, whatever fails in the others.
+fn remove_all(removal: &mut Removal<'_>, context: &Context) {
+    let found = removal.found;
+    let mut left = by_mailbox(found);
+    for (location, uids) in &mut left {
+        let before = uids.len();
+        let failure = match remove_from(location, uids, context) {
+            Err(error) => Some(error.to_string()),
+            Ok(()) if uids.is_empty() => None,
+            Ok(()) => Some(format!(
+                "UIDs {uids} were moved or deleted after the search"
+            )),
+        };
+        removal.removed += before - uids.len();
+        if let Some(why) = failure {
+            let (account, mailbox) = (&location.account, &location.mailbox);
+            (context.output).warn(&format!("{account}, mailbox {mailbox:?}: {why}"));
+        }
+    }
+    let is_left = |message: &&FoundMessage| left[&message.location].contains(message.uid);
+    removal.not_removed = found.messages.iter().filter(is_left).collect();
+}
+
+/// Expunges messages, and leaves in `uids` those that it has not expunged.
+fn remove_from(
+    location: &MailboxLocation,
+    uids: &mut UidSet,
+    context: &Context,
+) -> Result<(), CliError> {
+    let all: Vec<Uid> = uids.iter().collect();
+    for some in all.chunks(MESSAGES_REMOVED_MAX) {
+        let request = MessageRequest::Remove {
+            location: location.clone(),
+            uids: some.iter().copied().collect(),
+        };
+        match ask(request, context)? {
+            MessageReply::Removed(removed) => *uids = uids.difference(&removed),
+            MessageReply::Found(_) => return Err(wrong_reply()),
+        }
+    }
+    Ok(())
+}
