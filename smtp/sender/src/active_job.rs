@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use mailrook_store_api::{JobReportWithDsn, shard::JobClaimId};
+use mailrook_store_api::{
+    JobReportWithDsn,
+    shard::{DeliveryJobReport, JobClaimId},
+};
 use mailrook_types::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::{
-    AttemptResults, DeliveryAttempt,
+    AttemptResults, DeliveryAttempt, DeliveryResult,
     attempt_evaluation::{DsnAction, DsnRecipient, PendingDsn, evaluate_attempt},
     attempt_log, delay_report,
     message_jobs::MessageJobs,
@@ -50,7 +53,14 @@ impl ActiveJob {
         results: &AttemptResults,
         rest: Option<Timestamp>,
     ) {
+        let results =
+            &*crate::journal_retry::defer_failures(self.attempt.job.envelope.origin, results);
         shared.metrics.count_results(&results.results);
+        if let Some(policies) = &shared.settings.sender_policies {
+            let is_bounce = |result: &&DeliveryResult| matches!(result, DeliveryResult::Refused(_));
+            let bounces = results.results.iter().filter(is_bounce).count();
+            policies.count_bounces(&self.attempt.job.envelope, bounces as u64);
+        }
         // A bounce cannot be undone, so a suspect clock jump does not count towards the message's
         // age.
         let expires = &mut self.attempt.job.envelope.expires;
@@ -61,7 +71,7 @@ impl ActiveJob {
         else {
             return;
         };
-        attempt_log::log_attempt(job, results, &evaluation);
+        attempt_log::log_attempt(&shared.settings.tracer, &self.attempt, results, &evaluation);
         // Record the result now, even if generating the DSN fails: mail that a remote host has
         // accepted must not be sent again.
         self.report = Some(JobReportWithDsn {
@@ -76,6 +86,32 @@ impl ActiveJob {
         } else if let Some(message_jobs) = self.message_jobs.take() {
             message_jobs.report_with_others(shared, self, dsn).await;
         }
+    }
+
+    /// Returns a job that has been put on hold. Unlike a release of the claim, a result does not
+    /// wait for the claim's other jobs, so held mail takes no place from others at its destination.
+    pub(crate) fn finish_held(mut self, shared: &RunnerState) {
+        let job = &self.attempt.job;
+        let (id, destination) = (&job.envelope.log_id, &job.destination);
+        tracing::info!(id, %destination, "held: the account's outbound mail is on hold");
+        let note = format!("held for {destination}: the account's outbound mail is on hold");
+        shared.settings.tracer.note(id, "hold", note);
+        let report = DeliveryJobReport {
+            job: job.id,
+            claim: self.claim,
+            delivered: Vec::new(),
+            failed: Vec::new(),
+            deferred: Vec::new(),
+            retry_at: Timestamp::now(),
+            delay_dsn_sent: job.delay_dsn_sent,
+            dsn: None,
+            destination_backoff_until: None,
+        };
+        self.report = Some(JobReportWithDsn {
+            report,
+            dsn: None,
+            other_reports: Vec::new(),
+        });
     }
 
     /// True if this attempt delivered to any recipient. Until the result is stored, that recipient

@@ -1,5 +1,5 @@
 //! Assigns jobs to connections. Messages for one destination share its connections, and each
-//! connection sends them sequentially.
+//! connection sends them sequentially. Each relay host and login of a sender has its own connections.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -16,10 +16,17 @@ use tokio::{
 };
 
 use crate::{
-    AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerMetrics, TransportConnection,
-    UnreachableDestination, active_job::ActiveJob, metrics::add, runner::RunnerState,
-    settings::IDLE_CONNECTION_TIMEOUT,
+    AttemptResults, DeliveryDiagnostic, DeliveryResult, QueueRunnerMetrics, SenderRelay,
+    TransportConnection, UnreachableDestination, active_job::ActiveJob, admission, metrics::add,
+    runner::RunnerState, sender_policies::Disposition, settings::IDLE_CONNECTION_TIMEOUT,
 };
+
+/// Recipient domain, with the sender's relay host if its mail goes through one.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Destination {
+    domain: Domain,
+    relay: Option<Arc<SenderRelay>>,
+}
 
 /// Jobs and connections of one destination.
 #[derive(Default)]
@@ -66,7 +73,7 @@ impl DestinationQueue {
 /// Dispatcher that assigns jobs to connections by destination.
 pub(crate) struct Dispatcher {
     shared: Arc<RunnerState>,
-    queues: Mutex<HashMap<Domain, DestinationQueue>>,
+    queues: Mutex<HashMap<Destination, DestinationQueue>>,
     connections: Arc<Semaphore>,
 }
 
@@ -82,8 +89,9 @@ impl Dispatcher {
 
     /// Accepts a job. If the runner is stopping, the job is released, because no connection would
     /// pick it up.
-    pub(crate) fn accept(self: &Arc<Self>, active_job: ActiveJob) {
-        let destination = active_job.attempt.job.destination.clone();
+    pub(crate) fn accept(self: &Arc<Self>, active_job: ActiveJob, relay: Option<Arc<SenderRelay>>) {
+        let domain = active_job.attempt.job.destination.clone();
+        let destination = Destination { domain, relay };
         {
             let mut queues = self.queues.lock();
             // Checked under the same lock that is held when waiting jobs are released at shutdown.
@@ -98,7 +106,7 @@ impl Dispatcher {
     }
 
     /// Opens connections while there are jobs and free connection slots.
-    fn open_connections(self: &Arc<Self>, destination: &Domain) {
+    fn open_connections(self: &Arc<Self>, destination: &Destination) {
         while self.open_connection(destination) {}
     }
 
@@ -115,7 +123,7 @@ impl Dispatcher {
     }
 
     /// Opens a connection if one is needed and a slot is free. Returns true if it did.
-    fn open_connection(self: &Arc<Self>, destination: &Domain) -> bool {
+    fn open_connection(self: &Arc<Self>, destination: &Destination) -> bool {
         let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(destination) else {
             return false;
@@ -157,13 +165,13 @@ impl Dispatcher {
         }
     }
 
-    fn next(&self, destination: &Domain) -> Option<ActiveJob> {
+    fn next(&self, destination: &Destination) -> Option<ActiveJob> {
         self.queues.lock().get_mut(destination)?.next()
     }
 
     /// Waits for the destination's next job. Returns `None` after the idle timeout, or if the
     /// runner is stopping.
-    async fn next_job(&self, destination: &Domain) -> Option<ActiveJob> {
+    async fn next_job(&self, destination: &Destination) -> Option<ActiveJob> {
         if *self.shared.stopping.borrow() {
             return None;
         }
@@ -200,7 +208,7 @@ impl Dispatcher {
 /// Connection slot for a destination, held from before the connection is opened.
 struct DestinationConnection {
     dispatcher: Arc<Dispatcher>,
-    destination: Domain,
+    destination: Destination,
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -209,7 +217,11 @@ impl DestinationConnection {
         let shared = Arc::clone(&self.dispatcher.shared);
         let opened = {
             let _connecting = ConnectingGuard(&self);
-            shared.transport.open(&self.destination).await
+            let Destination { domain, relay } = &self.destination;
+            match relay {
+                Some(relay) => shared.transport.open_relay(domain, relay).await,
+                None => shared.transport.open(domain).await,
+            }
         };
         match opened {
             Ok(connection) => {
@@ -230,9 +242,16 @@ impl DestinationConnection {
             if active_job.attempt.lease.is_lost() {
                 continue;
             }
-            let sent = AssertUnwindSafe(connection.send(&active_job.attempt))
-                .catch_unwind()
-                .await;
+            if !self.is_still_for_here(shared, &active_job).await {
+                admission::admit_again(shared, &self.dispatcher, active_job);
+                continue;
+            }
+            let (tracer, attempt) = (&shared.settings.tracer, &active_job.attempt);
+            let sent = AssertUnwindSafe(
+                tracer.record_notes(&attempt.job.envelope.log_id, connection.send(attempt)),
+            )
+            .catch_unwind()
+            .await;
             let Ok(results) = sent else {
                 // Releasing the job unchanged would repeat the same failure in a tight loop. The
                 // state of the connection is unknown.
@@ -244,10 +263,31 @@ impl DestinationConnection {
                 let results = AttemptResults::all(recipients, &DeliveryResult::Deferred(fault));
                 return active_job.finish(shared, &results, None).await;
             };
-            shared.recovery.record_attempt(&self.destination, &results);
+            let Destination { domain, relay } = &self.destination;
+            let reached = relay.as_ref().map_or(domain, |relay| &relay.host);
+            shared.recovery.record_attempt(reached, &results);
             active_job.finish(shared, &results, None).await;
         }
         connection.close().await;
+    }
+
+    /// True unless the job's sender has been put on hold or given another relay host since the job
+    /// was accepted, or that cannot be ruled out.
+    async fn is_still_for_here(&self, shared: &RunnerState, active_job: &ActiveJob) -> bool {
+        let Some(policies) = &shared.settings.sender_policies else {
+            return true;
+        };
+        let disposition = policies.disposition(&active_job.attempt.job, &*shared.transport);
+        matches!(disposition.await, Ok(Disposition::Send(relay)) if relay == self.destination.relay)
+    }
+
+    /// True if all mail for the domain takes this route. Only then may its failure start the
+    /// domain's backoff, which delays every job.
+    fn is_only_route(&self, shared: &RunnerState) -> bool {
+        let Destination { domain, relay } = &self.destination;
+        let policies = shared.settings.sender_policies.as_ref();
+        let has_relays = policies.is_some_and(|policies| policies.has_relays());
+        relay.is_none() && !(has_relays && shared.transport.allows_sender_relay(domain))
     }
 
     /// Defers the jobs that wait for the destination, unless it has another open connection.
@@ -256,7 +296,8 @@ impl DestinationConnection {
         let (outcome, rest) = match unreachable {
             UnreachableDestination::Temporary(status) => {
                 let rest = Timestamp::now().saturating_add(shared.settings.unreachable_retry_delay);
-                (DeliveryResult::Deferred(status.clone()), Some(rest))
+                let rest = self.is_only_route(shared).then_some(rest);
+                (DeliveryResult::Deferred(status.clone()), rest)
             }
             UnreachableDestination::Permanent(status) => {
                 (DeliveryResult::Refused(status.clone()), None)

@@ -5,6 +5,7 @@
 //! number of connections. A [`MailTransport`] opens the connections and sends the messages, either
 //! by SMTP to a remote host, or to a local user: directly, or at a back end ([`BackendTransport`]).
 //! [`attempt_evaluation`] decides, without I/O, what a result means for the recipients and the sender.
+//! [`SenderPolicies`] hold an account's outbound mail, and choose relay hosts by sender.
 //!
 //! All state here may be lost at any time: the queue in the store is authoritative, and another front end takes over
 //! the claims once their leases have expired.
@@ -14,6 +15,7 @@
 //! result is retried until the store has it, regardless of who holds the claim by then.
 
 mod active_job;
+mod admission;
 pub mod attempt_evaluation;
 mod attempt_log;
 mod backend_transport;
@@ -32,6 +34,8 @@ mod explanation;
 mod final_replies;
 mod forwarder;
 mod give_up;
+mod hourly_counters;
+mod journal_retry;
 mod lease;
 mod local_transport;
 mod message_jobs;
@@ -42,6 +46,7 @@ mod report_text;
 mod routing_transport;
 mod runner;
 mod schedule;
+mod sender_policies;
 mod settings;
 mod shard_worker;
 mod smtp_connection;
@@ -63,12 +68,17 @@ pub use dsn_message::{DsnMessage, DsnStatus, ReturnedContent, bounded_header};
 pub use dsn_signer::DsnSigner;
 pub use final_replies::AwaitedReply;
 pub use give_up::{GiveUpResult, give_up_jobs};
+pub use hourly_counters::{CountedUnit, CounterName, HourlyCounters};
 pub use lease::{JobLease, LeaseLostError};
 pub use local_transport::LocalTransport;
 pub use metrics::QueueRunnerMetrics;
 pub use routing_transport::RoutingTransport;
 pub use runner::{QueueRunner, QueueRunnerHandle};
 pub use schedule::RetrySchedule;
+pub use sender_policies::{
+    HoldCause, HoldRecord, LimitIndex, LimitOverrides, RelayCredentials, RelayTls, RelayedSender,
+    SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit, retain_outbound,
+};
 pub use settings::QueueRunnerSettings;
 pub use smtp_connection::{ByteStream, SmtpConnection, TlsHandshake};
 pub use smtp_transport::{

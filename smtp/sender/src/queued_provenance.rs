@@ -41,6 +41,7 @@ pub(crate) fn provenance(envelope: &QueuedEnvelope) -> MessageProvenance {
         QueuedMessageOrigin::Submission
         | QueuedMessageOrigin::Dsn
         | QueuedMessageOrigin::Report
+        | QueuedMessageOrigin::Journal
         | QueuedMessageOrigin::Automatic => ours(SenderStatus::Verified),
     }
 }

@@ -5,8 +5,8 @@ use mailrook_store_api::StoreError;
 use mailrook_types::Domain;
 
 use crate::{
-    DeliveryDiagnostic, LocalTransport, MailTransport, SmtpTransport, TransportConnection,
-    UnreachableDestination,
+    DeliveryDiagnostic, LocalTransport, MailTransport, SenderRelay, SmtpTransport,
+    TransportConnection, UnreachableDestination,
 };
 
 /// Transport that chooses by destination.
@@ -28,8 +28,7 @@ impl MailTransport for RoutingTransport {
                 return self.local.open(destination).await;
             }
             let Some(remote) = &self.remote else {
-                // RFC 3463 §3.4: disabled by the system's administrator.
-                return Err(later("4.3.2", "outbound delivery is suspended"));
+                return Err(suspended());
             };
             let opened = remote.open(destination).await;
             if matches!(opened, Err(UnreachableDestination::Permanent(_))) {
@@ -43,6 +42,26 @@ impl MailTransport for RoutingTransport {
         }
         .boxed()
     }
+
+    fn allows_sender_relay(&self, destination: &Domain) -> bool {
+        (self.remote.as_ref()).is_some_and(|remote| remote.allows_sender_relay(destination))
+    }
+
+    fn open_relay<'a>(
+        &'a self,
+        destination: &'a Domain,
+        relay: &'a SenderRelay,
+    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
+        match &self.remote {
+            Some(remote) => remote.open_relay(destination, relay),
+            None => async { Err(suspended()) }.boxed(),
+        }
+    }
+}
+
+fn suspended() -> UnreachableDestination {
+    // RFC 3463 §3.4: disabled by the system's administrator.
+    later("4.3.2", "outbound delivery is suspended")
 }
 
 /// Defers mail whose domain cannot be looked up: the domain may be local, and sending the mail out

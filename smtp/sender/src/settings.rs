@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_types::Domain;
 
-use crate::{DsnGenerator, DsnSigner, RetrySchedule};
+use crate::{DsnGenerator, DsnSigner, RetrySchedule, SenderPolicies};
 
 /// Duration of the lease on claimed delivery jobs, in Raft log time. Including the store's takeover
 /// delay, the jobs of a dead runner resume within five seconds, and one lost renewal is harmless.
@@ -87,6 +87,10 @@ pub struct QueueRunnerSettings {
     pub notice_lifetime: Duration,
     /// DKIM signer for DSNs.
     pub dsn_signer: Option<Arc<dyn DsnSigner>>,
+    /// Recorder of the events for `mailrook trace`.
+    pub tracer: mailrook_trace::Tracer,
+    /// Holds and relay hosts by sender. If `None`, the mail of all senders is treated alike.
+    pub sender_policies: Option<Arc<SenderPolicies>>,
     /// Maximum number of connections from this front end to one destination.
     pub connections_per_destination_max: usize,
     /// Maximum total number of connections.
@@ -108,6 +112,8 @@ impl QueueRunnerSettings {
             // RFC 5321 §4.5.4.1: four to five days.
             notice_lifetime: Duration::from_secs(5 * 86_400),
             dsn_signer: None,
+            tracer: mailrook_trace::Tracer::default(),
+            sender_policies: None,
             connections_per_destination_max: 20,
             connections_max: 200,
             jobs_per_destination_max: 100,

@@ -18,6 +18,7 @@ use tokio::{
 use crate::{
     DeliveryAttempt, JobLease, QueuedBodyReader,
     active_job::ActiveJob,
+    admission,
     commit::commit_reports,
     dispatcher::Dispatcher,
     message_jobs::MessageJobs,
@@ -169,6 +170,7 @@ impl ShardQueueWorker {
         self.shared.add_active_jobs(claimed.jobs.len());
         self.claimed.notify_one();
         let message_jobs = MessageJobs::group_by_message(&claimed.jobs);
+        let mut jobs = Vec::with_capacity(claimed.jobs.len());
         for job in claimed.jobs {
             let message_jobs = message_jobs
                 .get(&job.id.message)
@@ -182,13 +184,14 @@ impl ShardQueueWorker {
                 lease: Arc::clone(&lease),
                 body,
             };
-            self.dispatcher.accept(ActiveJob::new(
+            jobs.push(ActiveJob::new(
                 attempt,
                 claim,
                 self.finished.clone(),
                 message_jobs,
             ));
         }
+        admission::admit_claimed(&self.shared, &self.dispatcher, jobs);
     }
 
     /// Periodically renews the leases on claimed delivery jobs.

@@ -1,6 +1,7 @@
 //! Queue runner against the in-memory store, with a scripted transport.
 
 mod rig;
+mod sender_policies;
 
 use std::{
     sync::{

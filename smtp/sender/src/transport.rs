@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use mailrook_store_api::shard::ClaimedDeliveryJob;
 use mailrook_types::{Domain, ShardId};
 
-use crate::{AttemptResults, DeliveryDiagnostic, JobLease, QueuedBodyReader};
+use crate::{AttemptResults, DeliveryDiagnostic, JobLease, QueuedBodyReader, SenderRelay};
 
 /// Transport that opens connections to destinations: remote hosts or local mailboxes.
 pub trait MailTransport: Send + Sync + 'static {
@@ -15,6 +15,22 @@ pub trait MailTransport: Send + Sync + 'static {
         &'a self,
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>>;
+
+    /// True if a sender's relay host may carry the mail for this remote destination.
+    fn allows_sender_relay(&self, _destination: &Domain) -> bool {
+        false
+    }
+
+    /// Opens a connection to a sender's relay host, for a destination that
+    /// [allows](MailTransport::allows_sender_relay) one.
+    fn open_relay<'a>(
+        &'a self,
+        _destination: &'a Domain,
+        _relay: &'a SenderRelay,
+    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
+        let status = DeliveryDiagnostic::local("4.3.5", "the transport has no relay hosts");
+        Box::pin(async { Err(UnreachableDestination::Temporary(status)) })
+    }
 }
 
 /// Connection to a destination.

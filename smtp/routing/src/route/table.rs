@@ -86,6 +86,11 @@ impl<R> Default for MailRouteTable<R> {
 impl<R> MailRouteTable<R> {
     /// Finds the route of a domain.
     pub fn find(&self, domain: &DnsName) -> Option<&R> {
+        self.find_named(domain).or(self.default.as_ref())
+    }
+
+    /// Finds the route that names a domain or one of its parents, ignoring the default route.
+    pub fn find_named(&self, domain: &DnsName) -> Option<&R> {
         if let Some(route) = self.domains.get(domain) {
             return Some(route);
         }
@@ -96,7 +101,7 @@ impl<R> MailRouteTable<R> {
             }
             above = name.parent();
         }
-        self.default.as_ref()
+        None
     }
 }
 

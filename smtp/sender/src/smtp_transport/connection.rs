@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_routing::tls::MessageTlsPreference;
-use mailrook_types::{Domain, ReversePath};
+use mailrook_types::ReversePath;
 use tokio::time::Instant;
 
 use super::{
@@ -40,9 +40,8 @@ pub(super) struct SmtpTransportConnection {
 impl SmtpTransportConnection {
     pub(super) async fn open(
         dependencies: Arc<SmtpTransportDependencies>,
-        destination: &Domain,
+        destination: ResolvedDestination,
     ) -> Result<SmtpTransportConnection, UnreachableDestination> {
-        let destination = ResolvedDestination::resolve(&dependencies, destination).await?;
         let (session, blocked) = match dial_hosts(
             &dependencies,
             &destination,

@@ -25,7 +25,7 @@ mod tls_reports;
 
 use std::sync::Arc;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use mailrook_dns::{DnsName, Resolve};
 use mailrook_routing::{
     mta_sts::MtaStsPolicyCache,
@@ -39,7 +39,8 @@ pub use settings::{SmtpRoute, SmtpTransportSettings};
 pub use tls_reports::TlsReportCollector;
 
 use crate::{
-    DeliveryDiagnostic, MailTransport, SmtpConnection, TransportConnection, UnreachableDestination,
+    DeliveryDiagnostic, MailTransport, SenderRelay, SmtpConnection, TransportConnection,
+    UnreachableDestination,
 };
 use connection::SmtpTransportConnection;
 pub(crate) use connection::message_tls;
@@ -72,6 +73,14 @@ impl SmtpTransport {
         SmtpTransport {
             dependencies: Arc::new(dependencies),
         }
+    }
+
+    async fn connect(
+        &self,
+        hosts: ResolvedDestination,
+    ) -> Result<Box<dyn TransportConnection>, UnreachableDestination> {
+        let connection = SmtpTransportConnection::open(Arc::clone(&self.dependencies), hosts);
+        Ok(Box::new(connection.await?))
     }
 
     /// Connects to an MX host of `domain` that is preferred to this cluster, its backup MX.
@@ -116,10 +125,39 @@ impl MailTransport for SmtpTransport {
         destination: &'a Domain,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
         async move {
-            let connection =
-                SmtpTransportConnection::open(Arc::clone(&self.dependencies), destination).await?;
-            Ok(Box::new(connection) as Box<dyn TransportConnection>)
+            let hosts = ResolvedDestination::resolve(&self.dependencies, destination).await?;
+            self.connect(hosts).await
         }
         .boxed()
+    }
+
+    /// A route that names the destination takes precedence, as transport maps do in Postfix.
+    fn allows_sender_relay(&self, destination: &Domain) -> bool {
+        let routes = &self.dependencies.settings.routes;
+        !DnsName::parse(destination.as_str()).is_ok_and(|name| routes.find_named(&name).is_some())
+    }
+
+    fn open_relay<'a>(
+        &'a self,
+        destination: &'a Domain,
+        relay: &'a SenderRelay,
+    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
+        let connected = async move {
+            let route = relay.to_route().ok_or_else(|| {
+                let reason = format!("{} is not a valid relay host", relay.host);
+                UnreachableDestination::Temporary(DeliveryDiagnostic::local("4.3.5", reason))
+            })?;
+            let hosts =
+                ResolvedDestination::resolve_by(&self.dependencies, destination, Some(&route));
+            self.connect(hosts.await?).await
+        };
+        // The administrator can correct the relay host, so the mail waits.
+        let deferring = connected.map_err(|unreachable| match unreachable {
+            UnreachableDestination::Temporary(status)
+            | UnreachableDestination::Permanent(status) => {
+                UnreachableDestination::Temporary(status.as_temporary())
+            }
+        });
+        deferring.boxed()
     }
 }

@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult, MailTransport,
-    QueueRunner, QueueRunnerSettings, TransportConnection, UnreachableDestination,
+    QueueRunner, QueueRunnerSettings, SenderRelay, TransportConnection, UnreachableDestination,
     testing::{envelope, recipient, settings},
 };
 
@@ -71,25 +71,41 @@ impl ScriptedRemotes {
 
 pub(super) struct ScriptedTransport(pub(super) Arc<ScriptedRemotes>);
 
-struct ScriptedConnection(Arc<ScriptedRemotes>, RemoteBehaviour);
+/// Connection with its behaviour, and the user who logged in at a relay host.
+struct ScriptedConnection(Arc<ScriptedRemotes>, RemoteBehaviour, Option<String>);
+
+type Opened = Result<Box<dyn TransportConnection>, UnreachableDestination>;
+
+impl ScriptedTransport {
+    fn connect(&self, name: &str, user: Option<String>) -> Opened {
+        self.0.opened.fetch_add(1, Ordering::Relaxed);
+        let behaviour = self.0.behaviours.lock().get(name).cloned();
+        match behaviour.unwrap_or(RemoteBehaviour::Accepts) {
+            RemoteBehaviour::Unreachable => Err(UnreachableDestination::Temporary(
+                DeliveryDiagnostic::local("4.4.1", "no answer"),
+            )),
+            behaviour => Ok(Box::new(ScriptedConnection(
+                Arc::clone(&self.0),
+                behaviour,
+                user,
+            ))),
+        }
+    }
+}
 
 impl MailTransport for ScriptedTransport {
-    fn open<'a>(
-        &'a self,
-        destination: &'a Domain,
-    ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        async move {
-            self.0.opened.fetch_add(1, Ordering::Relaxed);
-            let behaviour = self.0.behaviours.lock().get(destination.as_str()).cloned();
-            match behaviour.unwrap_or(RemoteBehaviour::Accepts) {
-                RemoteBehaviour::Unreachable => Err(UnreachableDestination::Temporary(
-                    DeliveryDiagnostic::local("4.4.1", "no answer"),
-                )),
-                behaviour => Ok(Box::new(ScriptedConnection(Arc::clone(&self.0), behaviour))
-                    as Box<dyn TransportConnection>),
-            }
-        }
-        .boxed()
+    fn open<'a>(&'a self, destination: &'a Domain) -> BoxFuture<'a, Opened> {
+        async move { self.connect(destination.as_str(), None) }.boxed()
+    }
+
+    fn allows_sender_relay(&self, _: &Domain) -> bool {
+        true
+    }
+
+    /// A relay host has the behaviour that is set for the name of its user.
+    fn open_relay<'a>(&'a self, _: &'a Domain, relay: &'a SenderRelay) -> BoxFuture<'a, Opened> {
+        let user = &relay.login.as_ref().expect("a login").user;
+        async move { self.connect(user, Some(user.clone())) }.boxed()
     }
 }
 
@@ -123,10 +139,11 @@ impl TransportConnection for ScriptedConnection {
                 return AttemptResults::all(recipients, &DeliveryResult::NotAttempted);
             };
             for (_, to) in &attempt.job.recipients {
-                self.0
-                    .delivered
-                    .lock()
-                    .push((to.address.to_string(), body.clone()));
+                let to = match &self.2 {
+                    Some(user) => format!("{} as {user}", to.address),
+                    None => to.address.to_string(),
+                };
+                self.0.delivered.lock().push((to, body.clone()));
             }
             if let RemoteBehaviour::RepliesLate(gate) = &self.1 {
                 gate.acquire().await.expect("open").forget();

@@ -21,13 +21,15 @@ mod signatures;
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_sender::{BackendTransport, QueueRunnerHandle, SrsRewriter};
+use mailrook_sender::{BackendTransport, QueueRunnerHandle, SendingHolds, SrsRewriter};
 use mailrook_store_api::{
     AccountDirectory, MailQueue, OutgoingMessage, SharedTables, StoreError, Transmission,
-    shard::EnqueueAckConfirmation,
+    shard::{DeliveryJobId, EnqueueAckConfirmation, NewDeliveryJob, QueuedMessageOrigin},
 };
-use tokio::time::Instant;
+use mailrook_types::AccountId;
+use tokio::time::{Instant, timeout};
 
+use self::sending_counters::{AccountLimits, POLICY_TIMEOUT};
 pub(crate) use self::{
     confirmer::QueueConfirmer,
     encode::encode_body_parts,
@@ -75,6 +77,8 @@ pub(crate) struct OutgoingQueue {
     pub(crate) confirmer: Arc<QueueConfirmer>,
     pub(crate) srs_rewriter: SrsRewriter,
     pub(crate) sending_counters: Arc<SendingCounters>,
+    pub(crate) account_limits: AccountLimits,
+    holds: SendingHolds,
 }
 
 /// Result of enqueueing the messages of a transmission.
@@ -100,6 +104,8 @@ impl OutgoingQueue {
     ) -> OutgoingQueue {
         OutgoingQueue {
             confirmer: QueueConfirmer::new(Arc::clone(&outgoing.queue)),
+            account_limits: AccountLimits::new(Arc::clone(&directory)),
+            holds: SendingHolds::new(Arc::clone(&directory)),
             srs_rewriter: SrsRewriter::new(directory, Arc::clone(&outgoing.tables)),
             sending_counters: SendingCounters::new(Arc::clone(&outgoing.tables)),
             dependencies: outgoing,
@@ -127,11 +133,29 @@ impl OutgoingQueue {
             .fold(Enqueued::default(), Enqueued::merge))
     }
 
+    /// Returns the account whose hold applies to a message for remote recipients. If that cannot be
+    /// read, the queue runner decides: it checks every job before it sends it.
+    async fn held_account(&self, mail: &OutgoingMessage) -> Option<AccountId> {
+        let is_outbound = mail.envelope.origin == QueuedMessageOrigin::Submission;
+        let account = mail.envelope.account.filter(|_| is_outbound)?;
+        let is_held = timeout(POLICY_TIMEOUT, self.holds.is_held(account)).await;
+        matches!(is_held, Ok(Ok(true))).then_some(account)
+    }
+
     async fn enqueue_one(
         &self,
-        mail: OutgoingMessage,
+        mut mail: OutgoingMessage,
         transmission: Transmission,
     ) -> Result<Enqueued, StoreError> {
+        let held_account = self.held_account(&mail).await;
+        if held_account.is_some() {
+            mailrook_trace::note("hold", "the account's outbound mail is on hold");
+            // A scheduled job keeps its time, at which the queue runner holds it.
+            for job in &mut mail.jobs {
+                job.due.get_or_insert(NewDeliveryJob::ON_HOLD);
+            }
+        }
+        let job_count = mail.jobs.len() as u32;
         let OutgoingMailDependencies { queue, runner, .. } = &self.dependencies;
         let wish = runner.as_ref().and_then(QueueRunnerHandle::claim_request);
         let (asked, message) = (Instant::now(), Arc::clone(&mail.message));
@@ -140,6 +164,14 @@ impl OutgoingQueue {
             && !runner.accept_jobs_with_message(queued.shard, claimed, asked, message)
         {
             tracing::debug!(shard = %queued.shard, "the queue runner did not accept the job: delivery waits until its lease expires");
+        }
+        if let (Some(account), Some(message)) = (held_account, queued.message) {
+            let jobs = (0..job_count).map(|number| DeliveryJobId { message, number });
+            let jobs = jobs.collect();
+            let undone = (self.holds).undo_if_released(&**queue, account, queued.shard, jobs);
+            if let Err(error) = undone.await {
+                tracing::debug!(%error, "cannot check whether a hold has ended: the mail stays held");
+            }
         }
         Ok(Enqueued {
             confirmations: queued.confirmations,

@@ -1,27 +1,23 @@
-//! Cluster-wide counters of the messages and recipients that each user has sent in the current
-//! hour.
+//! Limits on the messages and recipients that each user sends in an hour.
 //!
-//! Counting needs no round trip: recipients are counted in memory and added to the cluster's
-//! counters once a second, and the response returns the total. A user can therefore exceed a limit
-//! by what all front ends accept in one second. If the counters are unreachable, each front end
-//! continues with its local state: the limits exist to contain stolen passwords, not to stop mail.
+//! The counts are those of [`HourlyCounters`], so a user can exceed a limit by what all front ends
+//! accept in one second. If the store is unreachable, each front end continues with its own counts
+//! and the limits that it last read: they exist to contain stolen passwords, not to stop mail.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+pub(super) use mailrook_sender::CountedUnit;
+use mailrook_sender::{CounterName, HourlyCounters, LimitIndex, LimitOverrides, SendingLimit};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{
-    SharedTables,
-    shard::{SharedTableOp, SharedTableReply},
-    table_ids,
+    AccountDirectory, SharedTables, meta::AccountRecord, policies::PolicyCache,
 };
-use mailrook_types::{AccountId, Timestamp};
-use parking_lot::Mutex;
-use tokio::time::sleep;
+use mailrook_types::AccountId;
+use parking_lot::RwLock;
+use tokio::time::timeout;
 
-/// Interval at which local counts are added to the cluster's counters.
-const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-
-const HOUR_MS: i64 = 3_600_000;
+/// Timeout for reading the limits or holds of accounts: long enough for a leader election.
+pub(super) const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Limits for one user's mail within an hour. `None` is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,80 +50,50 @@ impl Default for SendingLimits {
     }
 }
 
-/// Quantity that a sending limit counts. The value is part of the counters' keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum CountedUnit {
-    Messages = 1,
-    Recipients = 2,
-    /// Recipients of the mail that the account's Sieve scripts send.
-    ScriptRecipients = 3,
+/// Replicated limits of accounts, which override the configured ones.
+pub(crate) struct AccountLimits {
+    directory: Arc<dyn AccountDirectory>,
+    cache: PolicyCache<LimitOverrides, LimitIndex>,
+    last_read: RwLock<Arc<LimitIndex>>,
 }
 
-/// Key of a user's counter for one hour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct HourlyCounterKey {
-    account: AccountId,
-    what: CountedUnit,
-    hour: i64,
-}
+impl AccountLimits {
+    pub(super) fn new(directory: Arc<dyn AccountDirectory>) -> AccountLimits {
+        AccountLimits {
+            directory,
+            cache: PolicyCache::new(LimitIndex::new),
+            last_read: RwLock::default(),
+        }
+    }
 
-/// Locally known value of a user's hourly sending counter.
-#[derive(Clone, Copy, Debug, Default)]
-struct HourlyCount {
-    /// Cluster-wide total at the last sync.
-    in_cluster: u64,
-    /// Local count since the last sync.
-    not_synced: u64,
+    /// Reads the current limits, before a user's transaction.
+    pub(crate) async fn refresh(&self) {
+        match timeout(POLICY_TIMEOUT, self.cache.get(&*self.directory)).await {
+            Ok(Ok(index)) => *self.last_read.write() = index,
+            _ => tracing::debug!("cannot read the sending limits: the last known ones apply"),
+        }
+    }
+
+    /// Returns the limits of an account.
+    pub(crate) fn of(&self, account: &AccountRecord, configured: SendingLimits) -> SendingLimits {
+        let index = self.last_read.read();
+        let find = |limit, default| {
+            let found = index.find(limit, Some(account.id), Some(&account.address.domain));
+            found.map_or(default, |(value, _)| (value > 0).then_some(value))
+        };
+        SendingLimits {
+            messages: find(SendingLimit::Messages, configured.messages),
+            recipients: find(SendingLimit::Recipients, configured.recipients),
+        }
+    }
 }
 
 /// This process's hourly counters for the users' sending limits.
-pub(crate) struct SendingCounters {
-    tables: Arc<dyn SharedTables>,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    counts: HashMap<HourlyCounterKey, HourlyCount>,
-    /// True while the task that updates the cluster's counters runs.
-    is_running: bool,
-}
-
-impl HourlyCounterKey {
-    fn current(account: AccountId, what: CountedUnit) -> HourlyCounterKey {
-        HourlyCounterKey {
-            account,
-            what,
-            hour: Timestamp::now().0 / HOUR_MS,
-        }
-    }
-
-    fn is_over(&self) -> bool {
-        self.hour < Timestamp::now().0 / HOUR_MS
-    }
-
-    fn key(&self) -> Vec<u8> {
-        let mut key = vec![self.what as u8];
-        key.extend_from_slice(&self.account.0.to_be_bytes());
-        key.extend_from_slice(&self.hour.to_be_bytes());
-        key
-    }
-
-    fn add(&self, count: u64) -> SharedTableOp {
-        SharedTableOp::Add {
-            delta: i64::try_from(count).unwrap_or(i64::MAX),
-            // An hour longer than needed, as clocks differ.
-            expires: Some(Timestamp((self.hour + 2) * HOUR_MS)),
-        }
-    }
-}
+pub(crate) struct SendingCounters(Arc<HourlyCounters>);
 
 impl SendingCounters {
     pub(crate) fn new(tables: Arc<dyn SharedTables>) -> Arc<SendingCounters> {
-        Arc::new(SendingCounters {
-            tables,
-            state: Mutex::default(),
-        })
+        Arc::new(SendingCounters(HourlyCounters::new(tables)))
     }
 
     /// Checks if the user may send another message.
@@ -168,76 +134,24 @@ impl SendingCounters {
     }
 
     /// Counts an accepted message.
-    pub(crate) fn count_message(self: &Arc<Self>, account: AccountId, recipients: usize) {
+    pub(crate) fn count_message(&self, account: AccountId, recipients: usize) {
         self.add(account, CountedUnit::Messages, 1);
         self.add(account, CountedUnit::Recipients, recipients as u64);
     }
 
-    pub(super) fn add(self: &Arc<Self>, account: AccountId, what: CountedUnit, more: u64) {
-        let mut state = self.state.lock();
-        let counter = HourlyCounterKey::current(account, what);
-        state.counts.entry(counter).or_default().not_synced += more;
-        if !std::mem::replace(&mut state.is_running, true) {
-            tokio::spawn(Arc::clone(self).sync());
-        }
+    pub(super) fn add(&self, account: AccountId, unit: CountedUnit, more: u64) {
+        self.0.add(CounterName::new(account, unit), more);
     }
 
-    pub(super) fn count(&self, account: AccountId, what: CountedUnit) -> u64 {
-        let state = self.state.lock();
-        let count = state.counts.get(&HourlyCounterKey::current(account, what));
-        count.map_or(0, |count| count.in_cluster + count.not_synced)
-    }
-
-    /// Adds local counts to the cluster's counters until none are pending.
-    async fn sync(self: Arc<Self>) {
-        loop {
-            sleep(SYNC_INTERVAL).await;
-            let news: Vec<(HourlyCounterKey, u64)> = {
-                let mut state = self.state.lock();
-                // Counters of past hours no longer limit anybody.
-                state.counts.retain(|counter, _| !counter.is_over());
-                let news = state
-                    .counts
-                    .iter()
-                    .filter(|(_, count)| count.not_synced > 0);
-                let news = news
-                    .map(|(counter, count)| (*counter, count.not_synced))
-                    .collect();
-                if state.counts.values().all(|count| count.not_synced == 0) {
-                    state.is_running = false;
-                    return;
-                }
-                news
-            };
-            let changes = news
-                .iter()
-                .map(|(counter, more)| (table_ids::RATES, counter.key(), counter.add(*more)));
-            match self.tables.update(changes.collect()).await {
-                Ok(replies) => self.apply_totals(&news, &replies),
-                Err(error) => {
-                    tracing::debug!(%error, "cannot exchange sending counters with other front ends: limits count this front end only")
-                }
-            }
-        }
-    }
-
-    fn apply_totals(&self, news: &[(HourlyCounterKey, u64)], replies: &[SharedTableReply]) {
-        let mut state = self.state.lock();
-        for ((counter, told), reply) in news.iter().zip(replies) {
-            if let (Some(count), SharedTableReply::Done(Some(total))) =
-                (state.counts.get_mut(counter), reply)
-            {
-                // The clock may have been set back, and the count restarted.
-                count.not_synced = count.not_synced.saturating_sub(*told);
-                count.in_cluster = u64::try_from(*total).unwrap_or_default();
-            }
-        }
+    pub(super) fn count(&self, account: AccountId, unit: CountedUnit) -> u64 {
+        self.0.count(CounterName::new(account, unit))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use mailrook_store_api::memory::MemoryCluster;
+    use tokio::time::sleep;
 
     use super::*;
 

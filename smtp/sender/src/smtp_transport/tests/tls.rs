@@ -223,3 +223,38 @@ async fn a_smart_host_is_logged_in_at_under_tls_alone() {
         assert_eq!(heard[..verbs.len()], verbs);
     }
 }
+
+#[tokio::test]
+async fn a_senders_relay_host_gets_its_login_only_with_a_valid_certificate() {
+    let mut world = World::new().await;
+    let manners = Manners {
+        certificate: Some(world.certificate("relay.test")),
+        offers: &["AUTH PLAIN"],
+        ..Manners::default()
+    };
+    world.host(7, manners).await;
+    (world.dns).add_records("relay.test A 127.0.0.7\nother.test A 127.0.0.7");
+    let transport = world.courier();
+    let send_via = async |host: &str| {
+        let relay = SenderRelay {
+            host: domain(host),
+            port: world.port,
+            tls: crate::RelayTls::Verified,
+            login: Some(crate::RelayCredentials {
+                user: "us".to_owned(),
+                password: "s3cret".to_owned(),
+            }),
+        };
+        let opened = transport.open_relay(&domain("remote.test"), &relay).await;
+        send(
+            &mut opened.unwrap(),
+            "x\r\n",
+            TransportRequirements::default(),
+        )
+        .await
+    };
+    assert!(send_via("other.test").await.starts_with("deferred"));
+    assert!(world.heard(&["AUTH"]).is_empty());
+    assert_eq!(send_via("relay.test").await, "delivered by relay.test");
+    assert_eq!(world.heard(&["AUTH PLAIN AHVzAHMzY3JldA=="]).len(), 1);
+}

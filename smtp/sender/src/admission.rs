@@ -1,0 +1,101 @@
+//! Applies the [sender policies](crate::SenderPolicies) to claimed jobs: each job is held, or goes
+//! to the dispatcher with its next hop. If the policies cannot be read, the job is deferred.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mailrook_store_api::StoreError;
+use mailrook_types::AccountId;
+
+use crate::{
+    AttemptResults, DeliveryDiagnostic, DeliveryResult, SenderPolicies, active_job::ActiveJob,
+    dispatcher::Dispatcher, runner::RunnerState, sender_policies::Disposition,
+};
+
+/// Admits newly claimed jobs of one shard.
+pub(crate) fn admit_claimed(
+    shared: &Arc<RunnerState>,
+    dispatcher: &Arc<Dispatcher>,
+    jobs: Vec<ActiveJob>,
+) {
+    let Some(admission) = Admission::new(shared, dispatcher) else {
+        for job in jobs {
+            dispatcher.accept(job, None);
+        }
+        return;
+    };
+    tokio::spawn(async move {
+        let claimed: Vec<_> = jobs.iter().map(|job| &job.attempt.job).collect();
+        let counted = admission.policies.count_new_jobs(&claimed).await;
+        match counted {
+            Ok(()) => admission.admit(jobs).await,
+            Err(error) => admission.defer(jobs, &error).await,
+        }
+    });
+}
+
+/// Admits a job again whose policies have changed while it waited for a connection.
+pub(crate) fn admit_again(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>, job: ActiveJob) {
+    if let Some(admission) = Admission::new(shared, dispatcher) {
+        tokio::spawn(async move { admission.admit(vec![job]).await });
+    }
+}
+
+struct Admission {
+    shared: Arc<RunnerState>,
+    dispatcher: Arc<Dispatcher>,
+    policies: Arc<SenderPolicies>,
+}
+
+impl Admission {
+    fn new(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>) -> Option<Admission> {
+        Some(Admission {
+            policies: shared.settings.sender_policies.clone()?,
+            shared: Arc::clone(shared),
+            dispatcher: Arc::clone(dispatcher),
+        })
+    }
+
+    async fn admit(&self, jobs: Vec<ActiveJob>) {
+        let mut held: BTreeMap<AccountId, Vec<ActiveJob>> = BTreeMap::new();
+        let mut jobs = jobs.into_iter();
+        while let Some(job) = jobs.next() {
+            let transport = &*self.shared.transport;
+            let disposition = self.policies.disposition(&job.attempt.job, transport).await;
+            match disposition {
+                Ok(Disposition::Send(relay)) => self.dispatcher.accept(job, relay),
+                Ok(Disposition::Hold(account)) => held.entry(account).or_default().push(job),
+                Err(error) => {
+                    // Each further lookup would wait for its own timeout.
+                    let rest = std::iter::once(job).chain(jobs).collect();
+                    self.defer(rest, &error).await;
+                    break;
+                }
+            }
+        }
+        for (account, jobs) in held {
+            self.hold(account, jobs).await;
+        }
+    }
+
+    async fn hold(&self, account: AccountId, jobs: Vec<ActiveJob>) {
+        let Some(shard) = jobs.first().map(|job| job.attempt.shard) else {
+            return;
+        };
+        let ids = jobs.iter().map(|job| job.attempt.job.id).collect();
+        match self.policies.hold_jobs(account, shard, ids).await {
+            Ok(()) => (jobs.into_iter()).for_each(|job| job.finish_held(&self.shared)),
+            Err(error) => self.defer(jobs, &error).await,
+        }
+    }
+
+    async fn defer(&self, jobs: Vec<ActiveJob>, error: &StoreError) {
+        tracing::debug!(%error, "cannot apply the holds and relay hosts of senders");
+        // RFC 3463 §3.4: other mail system status.
+        let status = DeliveryDiagnostic::local("4.3.0", "temporary directory lookup failure");
+        let deferred = DeliveryResult::Deferred(status);
+        for job in jobs {
+            let results = AttemptResults::all(job.attempt.job.recipients.len(), &deferred);
+            job.finish(&self.shared, &results, None).await;
+        }
+    }
+}

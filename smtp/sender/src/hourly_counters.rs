@@ -1,0 +1,209 @@
+//! Cluster-wide counters of what each account has sent in the current hour.
+//!
+//! Counting needs no round trip: counts are kept in memory and added to the cluster's counters once
+//! a second, and the response returns the total. If the counters are unreachable, each front end
+//! continues with its local state.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids,
+};
+use mailrook_types::{AccountId, Timestamp};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+/// Interval at which local counts are added to the cluster's counters.
+pub(crate) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Quantity that is counted. The value is part of the counters' keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum CountedUnit {
+    /// Submitted messages.
+    Messages = 1,
+    /// Local and remote recipients of submitted messages.
+    Recipients = 2,
+    /// Recipients of the mail that the account's Sieve scripts send.
+    ScriptRecipients = 3,
+    /// Remote recipients of submitted messages, counted before the first delivery attempt.
+    RemoteRecipients = 4,
+    /// Remote recipients of submitted messages that failed permanently.
+    Bounces = 5,
+}
+
+/// Name of one of an account's counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct CounterName {
+    /// Account that sends.
+    pub account: AccountId,
+    /// Counted quantity.
+    pub unit: CountedUnit,
+    /// Time of the last reset. A reset starts a new counter, so it holds on all front ends at once.
+    pub reset_at: Option<Timestamp>,
+}
+
+/// This process's view of the hourly counters.
+pub struct HourlyCounters {
+    tables: Arc<dyn SharedTables>,
+    state: Mutex<State>,
+    /// Held while local counts are sent, so that none is sent twice.
+    flushing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    counts: HashMap<CounterKey, HourlyCount>,
+    /// True while the task that updates the cluster's counters runs.
+    is_running: bool,
+}
+
+/// Key of a counter for one hour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct CounterKey {
+    name: CounterName,
+    hour: i64,
+}
+
+/// Locally known value of a counter.
+#[derive(Clone, Copy, Debug, Default)]
+struct HourlyCount {
+    /// Cluster-wide total at the last sync.
+    in_cluster: u64,
+    /// Local count since the last sync.
+    not_synced: u64,
+}
+
+impl CounterName {
+    /// Name of a counter that is never reset.
+    pub fn new(account: AccountId, unit: CountedUnit) -> CounterName {
+        CounterName {
+            account,
+            unit,
+            reset_at: None,
+        }
+    }
+
+    /// Reads the cluster's count for the current hour.
+    pub async fn fetch(self, tables: &dyn SharedTables) -> Result<u64, StoreError> {
+        let key = CounterKey::current(self).encode();
+        let value = tables.get(table_ids::RATES, key).await?;
+        let bytes = value.and_then(|value| <[u8; 8]>::try_from(value).ok());
+        Ok(bytes.map_or(0, u64::from_le_bytes))
+    }
+}
+
+impl HourlyCounters {
+    /// Creates counters that know nothing of other front ends yet.
+    pub fn new(tables: Arc<dyn SharedTables>) -> Arc<HourlyCounters> {
+        Arc::new(HourlyCounters {
+            tables,
+            state: Mutex::default(),
+            flushing: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Adds to a counter.
+    pub fn add(self: &Arc<Self>, name: CounterName, more: u64) {
+        let mut state = self.state.lock();
+        let key = CounterKey::current(name);
+        state.counts.entry(key).or_default().not_synced += more;
+        if !std::mem::replace(&mut state.is_running, true) {
+            tokio::spawn(Arc::clone(self).sync());
+        }
+    }
+
+    /// Returns the count as far as this process knows it.
+    pub fn count(&self, name: CounterName) -> u64 {
+        let state = self.state.lock();
+        let count = state.counts.get(&CounterKey::current(name));
+        count.map_or(0, |count| count.in_cluster + count.not_synced)
+    }
+
+    /// Adds the local counts to the cluster's counters, and learns their totals.
+    pub(crate) async fn flush(&self) {
+        let _flushing = self.flushing.lock().await;
+        let pending = self.pending();
+        if pending.is_empty() {
+            return;
+        }
+        let changes: Vec<_> = (pending.iter())
+            .map(|(key, more)| (table_ids::RATES, key.encode(), key.add(*more)))
+            .collect();
+        match self.tables.update(changes).await {
+            Ok(replies) => self.apply_totals(&pending, &replies),
+            Err(error) => {
+                tracing::debug!(%error, "cannot exchange sending counters with other front ends: limits count this front end only")
+            }
+        }
+    }
+
+    /// Flushes until no counts are pending.
+    async fn sync(self: Arc<Self>) {
+        loop {
+            sleep(SYNC_INTERVAL).await;
+            self.flush().await;
+            let mut state = self.state.lock();
+            if state.counts.values().all(|count| count.not_synced == 0) {
+                state.is_running = false;
+                return;
+            }
+        }
+    }
+
+    fn pending(&self) -> Vec<(CounterKey, u64)> {
+        let mut state = self.state.lock();
+        // Counters of past hours no longer limit anybody.
+        let hour = current_hour();
+        state.counts.retain(|key, _| key.hour >= hour);
+        (state.counts.iter())
+            .filter(|(_, count)| count.not_synced > 0)
+            .map(|(key, count)| (*key, count.not_synced))
+            .collect()
+    }
+
+    fn apply_totals(&self, sent: &[(CounterKey, u64)], replies: &[SharedTableReply]) {
+        let mut state = self.state.lock();
+        for ((key, added), reply) in sent.iter().zip(replies) {
+            if let (Some(count), SharedTableReply::Done(Some(total))) =
+                (state.counts.get_mut(key), reply)
+            {
+                // The clock may have been set back, and the count restarted.
+                count.not_synced = count.not_synced.saturating_sub(*added);
+                count.in_cluster = u64::try_from(*total).unwrap_or_default();
+            }
+        }
+    }
+}
+
+impl CounterKey {
+    fn current(name: CounterName) -> CounterKey {
+        let hour = current_hour();
+        CounterKey { name, hour }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut key = vec![self.name.unit as u8];
+        key.extend_from_slice(&self.name.account.0.to_be_bytes());
+        key.extend_from_slice(&self.hour.to_be_bytes());
+        if let Some(reset_at) = self.name.reset_at {
+            key.extend_from_slice(&reset_at.0.to_be_bytes());
+        }
+        key
+    }
+
+    fn add(&self, count: u64) -> SharedTableOp {
+        SharedTableOp::Add {
+            delta: i64::try_from(count).unwrap_or(i64::MAX),
+            // An hour longer than needed, as clocks differ.
+            expires: Some(Timestamp((self.hour + 2) * HOUR_MS)),
+        }
+    }
+}
+
+fn current_hour() -> i64 {
+    Timestamp::now().0 / HOUR_MS
+}

@@ -1,0 +1,190 @@
+//! Holds on the outbound mail of accounts.
+//!
+//! A hold is a policy record. Whoever holds a job because of it reads the record again afterwards,
+//! and a release changes the record before it releases the jobs. So no job stays held by a race.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
+};
+
+use futures::future::try_join_all;
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, StoreError,
+    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
+    policies::{self, Policy, PolicyCache, Stored},
+    shard::{DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, limits::JOBS_LISTED_MAX},
+};
+use mailrook_types::{AccountId, Domain, ShardId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of concurrent directory lookups for one page of jobs.
+const CONCURRENT_LOOKUPS_MAX: usize = 64;
+
+/// Hold state of an account. The record outlives a release, because it names the counters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HoldRecord {
+    /// Hold that is in effect.
+    pub hold: Option<SendingHold>,
+    /// Time of the last release. Mail that was received earlier causes no further hold.
+    pub released_at: Option<Timestamp>,
+}
+
+/// Hold on an account's outbound mail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SendingHold {
+    /// Cause of the hold.
+    pub cause: HoldCause,
+    /// The counts that caused the hold, or the administrator's reason.
+    pub reason: String,
+    /// Start of the hold.
+    pub since: Timestamp,
+}
+
+/// Cause of a hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HoldCause {
+    /// Too many remote recipients within an hour.
+    Spike,
+    /// Too many bounces within an hour.
+    Bounces,
+    /// A command of an administrator.
+    Manual,
+}
+
+impl Policy for HoldRecord {
+    const KIND: PolicyKind = PolicyKind::SENDING_HOLD;
+}
+
+impl HoldRecord {
+    /// Reads an account's record with its version, which is 0 if there is none.
+    pub async fn fetch(
+        directory: &dyn AccountDirectory,
+        account: AccountId,
+    ) -> Result<(HoldRecord, u64), StoreError> {
+        let stored = policies::get::<HoldRecord>(directory, key(account)).await?;
+        Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.version)))
+    }
+
+    /// Builds the change that replaces this `version` of an account's record.
+    pub fn replacing(&self, account: AccountId, version: u64) -> PolicyChange {
+        PolicyChange {
+            version_before: Some(version),
+            ..policies::put(key(account), self)
+        }
+    }
+}
+
+fn key(account: AccountId) -> PolicyKey {
+    PolicyKey::of(HoldRecord::KIND, PolicySubject::Account(account))
+}
+
+type HoldIndex = HashMap<AccountId, Stored<HoldRecord>>;
+
+/// Cached access to the holds of all accounts.
+pub struct SendingHolds {
+    directory: Arc<dyn AccountDirectory>,
+    cache: PolicyCache<HoldRecord, HoldIndex>,
+}
+
+impl SendingHolds {
+    /// Creates an empty cache.
+    pub fn new(directory: Arc<dyn AccountDirectory>) -> SendingHolds {
+        let cache = PolicyCache::new(index_by_account);
+        SendingHolds { directory, cache }
+    }
+
+    /// True if the account's outbound mail is on hold.
+    pub async fn is_held(&self, account: AccountId) -> Result<bool, StoreError> {
+        let index = self.index().await?;
+        let record = index.get(&account);
+        Ok(record.is_some_and(|record| record.value.hold.is_some()))
+    }
+
+    /// Releases jobs that the caller has just held, if the account's hold has ended meanwhile.
+    pub async fn undo_if_released(
+        &self,
+        queue: &dyn MailQueue,
+        account: AccountId,
+        shard: ShardId,
+        jobs: Vec<DeliveryJobId>,
+    ) -> Result<(), StoreError> {
+        if !self.is_held(account).await? {
+            let release = DeliveryJobAction::Unhold;
+            queue.change_jobs(shard, jobs, release).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn index(&self) -> Result<Arc<HoldIndex>, StoreError> {
+        self.cache.get(&*self.directory).await
+    }
+
+    /// Holds jobs of an account that is on hold.
+    pub(super) async fn hold_jobs(
+        &self,
+        queue: &dyn MailQueue,
+        account: AccountId,
+        shard: ShardId,
+        jobs: Vec<DeliveryJobId>,
+    ) -> Result<(), StoreError> {
+        let hold = DeliveryJobAction::Hold;
+        queue.change_jobs(shard, jobs.clone(), hold).await?;
+        self.undo_if_released(queue, account, shard, jobs).await
+    }
+
+    /// Holds the account's outbound jobs in one shard.
+    pub(super) async fn hold_queued(
+        &self,
+        queue: &dyn MailQueue,
+        account: AccountId,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        let mut after = None;
+        while self.is_held(account).await? {
+            let (mut jobs, next) = queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;
+            jobs.retain(|job| job.account == Some(account));
+            retain_outbound(&*self.directory, &mut jobs).await?;
+            if !jobs.is_empty() {
+                let ids = jobs.iter().map(|job| job.id).collect();
+                self.hold_jobs(queue, account, shard, ids).await?;
+            }
+            after = next;
+            if after.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn index_by_account(records: Vec<Stored<HoldRecord>>) -> HoldIndex {
+    let entry = |record: Stored<HoldRecord>| match record.key.owner {
+        PolicySubject::Account(account) => Some((account, record)),
+        _ => None,
+    };
+    records.into_iter().filter_map(entry).collect()
+}
+
+/// Removes the jobs for local domains, to which a hold does not apply.
+pub async fn retain_outbound(
+    directory: &dyn AccountDirectory,
+    jobs: &mut Vec<DeliveryJobInfo>,
+) -> Result<(), StoreError> {
+    let distinct: BTreeSet<Domain> = jobs.iter().map(|job| job.destination.clone()).collect();
+    let distinct = Vec::from_iter(distinct);
+    let mut local = HashSet::new();
+    for domains in distinct.chunks(CONCURRENT_LOOKUPS_MAX) {
+        let lookups: Vec<_> = domains.iter().map(|to| directory.has_domain(to)).collect();
+        let answers = try_join_all(lookups).await?;
+        for (domain, is_local) in domains.iter().zip(answers) {
+            if is_local {
+                local.insert(domain);
+            }
+        }
+    }
+    jobs.retain(|job| !local.contains(&job.destination));
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Replicated settings that depend on the sender of outbound mail: limits, holds and relay hosts.
+//!
+//! The queue runner applies holds and relay hosts just before each delivery attempt. They therefore
+//! cover every way into the queue, and mail that is already there.
+
+mod holds;
+mod limits;
+mod monitor;
+mod relays;
+
+use std::{
+    collections::HashSet,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, SharedTables, StoreError,
+    policies::PolicyCache,
+    shard::{ClaimedDeliveryJob, DeliveryJobId},
+};
+use mailrook_types::{AccountId, ShardId};
+use parking_lot::Mutex;
+
+pub use holds::{HoldCause, HoldRecord, SendingHold, SendingHolds, retain_outbound};
+pub use limits::{LimitIndex, LimitOverrides, SendingLimit};
+use relays::RelayIndex;
+pub use relays::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
+
+use crate::{HourlyCounters, MailTransport};
+
+/// Holds, hold thresholds and relay hosts, as a queue runner applies them.
+pub struct SenderPolicies {
+    directory: Arc<dyn AccountDirectory>,
+    queue: Arc<dyn MailQueue>,
+    holds: SendingHolds,
+    limits: PolicyCache<LimitOverrides, LimitIndex>,
+    relays: PolicyCache<SenderRelay, RelayIndex>,
+    /// True if any sender had a relay host at the last lookup.
+    has_relays: AtomicBool,
+    counters: Arc<HourlyCounters>,
+    /// Accounts that wait for a check against the cluster's counts.
+    unchecked: Mutex<HashSet<AccountId>>,
+}
+
+/// Next step for a claimed job.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Disposition {
+    /// Hold the job, because this account is on hold.
+    Hold(AccountId),
+    /// Send the job, through the sender's relay host if there is one.
+    Send(Option<Arc<SenderRelay>>),
+}
+
+impl SenderPolicies {
+    /// Creates the policies of one queue runner.
+    pub fn new(
+        directory: Arc<dyn AccountDirectory>,
+        tables: Arc<dyn SharedTables>,
+        queue: Arc<dyn MailQueue>,
+    ) -> Arc<SenderPolicies> {
+        Arc::new(SenderPolicies {
+            holds: SendingHolds::new(Arc::clone(&directory)),
+            directory,
+            queue,
+            limits: PolicyCache::new(LimitIndex::new),
+            relays: PolicyCache::new(RelayIndex::new),
+            has_relays: AtomicBool::new(false),
+            counters: HourlyCounters::new(tables),
+            unchecked: Mutex::default(),
+        })
+    }
+
+    /// Decides the next step for a job. Mail for local domains is neither held nor relayed.
+    pub(crate) async fn disposition(
+        &self,
+        job: &ClaimedDeliveryJob,
+        transport: &dyn MailTransport,
+    ) -> Result<Disposition, StoreError> {
+        let direct = Disposition::Send(None);
+        let disposition = match job.envelope.account {
+            Some(account) if self.holds.is_held(account).await? => Disposition::Hold(account),
+            _ => {
+                let relays = self.relays.get(&*self.directory).await?;
+                self.has_relays.store(!relays.is_empty(), Ordering::Relaxed);
+                let relay = relays.find(&job.envelope);
+                Disposition::Send(relay.filter(|_| transport.allows_sender_relay(&job.destination)))
+            }
+        };
+        if disposition != direct && self.directory.has_domain(&job.destination).await? {
+            return Ok(direct);
+        }
+        Ok(disposition)
+    }
+
+    /// True if the mail of some senders takes another route than that of others.
+    pub(crate) fn has_relays(&self) -> bool {
+        self.has_relays.load(Ordering::Relaxed)
+    }
+
+    /// Holds jobs with the disposition [`Disposition::Hold`].
+    pub(crate) async fn hold_jobs(
+        &self,
+        account: AccountId,
+        shard: ShardId,
+        jobs: Vec<DeliveryJobId>,
+    ) -> Result<(), StoreError> {
+        let queue = &*self.queue;
+        self.holds.hold_jobs(queue, account, shard, jobs).await
+    }
+}
+
+impl fmt::Debug for SenderPolicies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SenderPolicies").finish_non_exhaustive()
+    }
+}

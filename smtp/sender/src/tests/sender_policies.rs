@@ -1,0 +1,289 @@
+//! Holds and relay hosts by sender.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_store_api::{
+    AccountDirectory, MailQueue, OutgoingMessage,
+    meta::{MetaCommand, MetaReply, NewAccount, PolicyKey, PolicyKind, PolicySubject},
+    policies,
+    shard::{DeliveryJobAction, QueuedMessageOrigin},
+};
+use mailrook_types::{AccountId, ReversePath, Timestamp};
+use tokio::sync::Semaphore;
+
+use super::rig::{RemoteBehaviour, Rig, SHARD};
+use crate::{
+    HoldCause, HoldRecord, LimitOverrides, QueueRunner, QueueRunnerSettings, RelayCredentials,
+    RelayTls, RelayedSender, SenderPolicies, SenderRelay, SendingHold, SendingLimit,
+    testing::{address, domain, settings},
+};
+
+struct Site {
+    rig: Rig,
+    ann: AccountId,
+    bob: AccountId,
+}
+
+impl Site {
+    async fn new() -> Site {
+        let rig = Rig::new();
+        let add_domain = MetaCommand::AddDomain(domain("example.test"));
+        let added = AccountDirectory::command(&rig.store, add_domain);
+        added.await.unwrap();
+        let mut ids = Vec::new();
+        for name in ["ann@example.test", "bob@example.test"] {
+            let add = MetaCommand::AddAccount(NewAccount {
+                address: address(name),
+                credential: None,
+                quota_storage_bytes: None,
+                quota_messages: None,
+            });
+            match AccountDirectory::command(&rig.store, add).await.unwrap() {
+                MetaReply::Account(record) => ids.push(record.id),
+                other => panic!("{other:?}"),
+            }
+        }
+        let (ann, bob) = (ids[0], ids[1]);
+        Site { rig, ann, bob }
+    }
+
+    fn runner(&self, client: u64) -> QueueRunner {
+        let store = Arc::new(self.rig.store.connect_process());
+        let settings = QueueRunnerSettings {
+            sender_policies: Some(SenderPolicies::new(store.clone(), store.clone(), store)),
+            connections_per_destination_max: 1,
+            ..settings()
+        };
+        self.rig.runner_with(client, settings).0
+    }
+
+    fn mail(&self, account: AccountId, sender: &str, to: &[&str]) -> OutgoingMessage {
+        let mut mail = self.rig.mail(to);
+        mail.envelope.account = Some(account);
+        mail.envelope.reverse_path = ReversePath::Address(address(sender));
+        mail
+    }
+
+    async fn enqueue(&self, mail: OutgoingMessage) {
+        self.rig.store.enqueue(mail, None, None).await.unwrap();
+    }
+
+    async fn send_as_ann(&self, to: &[&str]) {
+        let mail = self.mail(self.ann, "ann@example.test", to);
+        self.enqueue(mail).await;
+    }
+
+    async fn change(&self, change: mailrook_store_api::meta::PolicyChange) {
+        let changed = policies::change(&self.rig.store, vec![change]).await;
+        changed.unwrap().unwrap();
+    }
+
+    async fn set_limit(&self, owner: PolicySubject, limit: SendingLimit, value: u64) {
+        let mut limits = LimitOverrides::default();
+        *limits.get_mut(limit) = Some(value);
+        let key = PolicyKey::of(PolicyKind::SENDING_LIMITS, owner);
+        self.change(policies::put(key, &limits)).await;
+    }
+
+    async fn set_relay(&self, sender: RelayedSender, user: &str) {
+        let relay = SenderRelay {
+            host: domain("relay.test"),
+            port: 587,
+            tls: RelayTls::Verified,
+            login: Some(RelayCredentials {
+                user: user.to_owned(),
+                password: "s3cret".to_owned(),
+            }),
+        };
+        assert!(!format!("{relay:?}").contains("s3cret"));
+        self.change(policies::put(sender.local_key(), &relay)).await;
+    }
+
+    async fn hold_of_ann(&self) -> Option<SendingHold> {
+        let fetched = HoldRecord::fetch(&self.rig.store, self.ann).await;
+        fetched.unwrap().0.hold
+    }
+
+    async fn set_record_of_ann(&self, record: HoldRecord) {
+        let (_, version) = HoldRecord::fetch(&self.rig.store, self.ann).await.unwrap();
+        self.change(record.replacing(self.ann, version)).await;
+    }
+
+    async fn until_only_held(&self, jobs: u64) {
+        let is_reached = async || {
+            let summary = self.rig.summary().await;
+            let is_idle = summary.destinations.iter().all(|to| to.claimed == 0);
+            (summary.jobs, summary.held, is_idle) == (jobs, jobs, true)
+        };
+        self.rig.until("only held jobs are left", is_reached).await;
+    }
+
+    fn delivered(&self) -> Vec<String> {
+        let mut delivered = self.rig.remotes.delivered();
+        delivered.sort();
+        delivered
+    }
+}
+
+#[tokio::test]
+async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
+    let site = Site::new().await;
+    let spike = SendingLimit::HoldRecipients;
+    site.set_limit(PolicySubject::Site, spike, 2).await;
+    let bob = PolicySubject::Account(site.bob);
+    site.set_limit(bob, spike, 0).await;
+    let mut scheduled = site.mail(site.ann, "ann@example.test", &["later@one.test"]);
+    scheduled.jobs[0].due = Some(Timestamp::now().saturating_add(Duration::from_secs(3_600)));
+    site.enqueue(scheduled).await;
+    let _runner = site.runner(1);
+
+    site.send_as_ann(&["a@one.test", "b@two.test", "c@three.test"])
+        .await;
+    site.until_only_held(4).await;
+    assert_eq!(site.hold_of_ann().await.unwrap().cause, HoldCause::Spike);
+
+    site.send_as_ann(&["bob@example.test", "d@one.test"]).await;
+    let of_bob = ["x@one.test", "y@two.test", "z@three.test"];
+    site.enqueue(site.mail(site.bob, "bob@example.test", &of_bob))
+        .await;
+    site.until_only_held(5).await;
+    let expected = [&["bob@example.test"][..], &of_bob].concat();
+    assert_eq!(site.delivered(), expected);
+
+    site.set_record_of_ann(HoldRecord {
+        hold: None,
+        released_at: Some(Timestamp::now()),
+    })
+    .await;
+    let store = &site.rig.store;
+    let (jobs, _) = store.list_jobs(SHARD, None, None, 100).await.unwrap();
+    let ids = jobs.iter().map(|job| job.id).collect();
+    let released = store.change_jobs(SHARD, ids, DeliveryJobAction::Unhold);
+    assert_eq!(released.await.unwrap(), 5);
+    site.send_as_ann(&["e@one.test", "f@two.test"]).await;
+    let is_sent = async || site.delivered().len() == 10;
+    site.rig.until("released mail is sent", is_sent).await;
+    assert_eq!(site.hold_of_ann().await, None);
+
+    site.send_as_ann(&["g@one.test"]).await;
+    site.until_only_held(2).await;
+}
+
+#[tokio::test]
+async fn counts_of_all_front_ends_add_up() {
+    let site = Site::new().await;
+    let owner = PolicySubject::Domain(domain("example.test"));
+    site.set_limit(owner, SendingLimit::HoldRecipients, 3).await;
+    for client in [1, 2] {
+        assert_eq!(site.hold_of_ann().await, None);
+        let runner = site.runner(client);
+        site.send_as_ann(&["a@one.test", "b@two.test"]).await;
+        site.rig.until_empty().await;
+        runner.stop(Duration::from_secs(10)).await;
+    }
+    let is_held = async || site.hold_of_ann().await.is_some();
+    site.rig.until("the account is held", is_held).await;
+}
+
+#[tokio::test]
+async fn bounces_of_submitted_mail_cause_a_hold() {
+    let site = Site::new().await;
+    site.set_limit(PolicySubject::Site, SendingLimit::HoldBounces, 1)
+        .await;
+    let remotes = &site.rig.remotes;
+    remotes.set_behaviour("one.test", RemoteBehaviour::Refuses);
+    let _runner = site.runner(1);
+    let mut forwarded = site.mail(site.ann, "ann@example.test", &["a@one.test", "b@one.test"]);
+    forwarded.envelope.origin = QueuedMessageOrigin::Forward;
+    site.enqueue(forwarded).await;
+    site.send_as_ann(&["c@one.test"]).await;
+    site.rig.until_empty().await;
+    assert_eq!(site.hold_of_ann().await, None);
+
+    site.send_as_ann(&["d@one.test"]).await;
+    let is_held = async || site.hold_of_ann().await.is_some();
+    site.rig.until("the account is held", is_held).await;
+    let reason = site.hold_of_ann().await.unwrap().reason;
+    assert_eq!(reason, "2 bounces within an hour (threshold 1)");
+}
+
+#[tokio::test]
+async fn a_job_that_waits_for_a_connection_is_held_too() {
+    let site = Site::new().await;
+    let gate = Arc::new(Semaphore::new(0));
+    let slow = RemoteBehaviour::RepliesLate(Arc::clone(&gate));
+    site.rig.remotes.set_behaviour("one.test", slow);
+    site.send_as_ann(&["a@one.test", "b@one.test"]).await;
+    let _runner = site.runner(1);
+    let is_sending = async || site.delivered().len() == 1;
+    site.rig.until("the first job is sent", is_sending).await;
+    let hold = SendingHold {
+        cause: HoldCause::Manual,
+        reason: String::new(),
+        since: Timestamp::now(),
+    };
+    site.set_record_of_ann(HoldRecord {
+        hold: Some(hold),
+        released_at: None,
+    })
+    .await;
+    gate.add_permits(2);
+    site.until_only_held(1).await;
+    assert_eq!(site.delivered(), ["a@one.test"]);
+}
+
+#[tokio::test]
+async fn queued_mail_takes_the_most_specific_relay_host_and_login() {
+    let site = Site::new().await;
+    for (account, sender, to) in [
+        (site.ann, "Shop+17@example.test", "a@one.test"),
+        (site.ann, "ann@example.test", "b@one.test"),
+        (site.bob, "bob@example.test", "c@one.test"),
+        (site.bob, "bob@other.test", "d@one.test"),
+        (site.ann, "ann@example.test", "e@example.test"),
+    ] {
+        site.enqueue(site.mail(account, sender, &[to])).await;
+    }
+    let shop = RelayedSender::Address(address("shop@example.test"));
+    site.set_relay(shop, "shop").await;
+    site.set_relay(RelayedSender::Account(site.ann), "ann")
+        .await;
+    site.set_relay(RelayedSender::Domain(domain("example.test")), "all")
+        .await;
+    let _runner = site.runner(1);
+    site.rig.until_empty().await;
+    let expected = [
+        "a@one.test as shop",
+        "b@one.test as ann",
+        "c@one.test as all",
+        "d@one.test",
+        "e@example.test",
+    ];
+    assert_eq!(site.delivered(), expected);
+}
+
+#[tokio::test]
+async fn a_failing_route_does_not_delay_the_others() {
+    let site = Site::new().await;
+    site.set_relay(RelayedSender::Account(site.ann), "broken")
+        .await;
+    site.set_relay(RelayedSender::Account(site.bob), "bob")
+        .await;
+    for route in ["broken", "one.test"] {
+        let remotes = &site.rig.remotes;
+        remotes.set_behaviour(route, RemoteBehaviour::Unreachable);
+    }
+    let _runner = site.runner(1);
+    site.send_as_ann(&["a@one.test"]).await;
+    site.rig.queue(&["direct@one.test"]).await;
+    let have_failed = async || {
+        let listed = site.rig.store.list_jobs(SHARD, None, None, 10).await;
+        listed.unwrap().0.iter().all(|job| job.attempts == 1)
+    };
+    site.rig.until("both routes have failed", have_failed).await;
+    assert_eq!(site.rig.summary().await.destinations[0].backoff_until, None);
+    site.enqueue(site.mail(site.bob, "bob@example.test", &["b@one.test"]))
+        .await;
+    let is_sent = async || site.delivered() == ["b@one.test as bob"];
+    site.rig.until("the other login works", is_sent).await;
+}
