@@ -24,6 +24,9 @@ pub struct QueueFilter {
     /// Minimum age of the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub older_than_ms: Option<u64>,
+    /// Selects only mail for domains that are not local.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outbound: bool,
 }
 
 /// State of queued mail.

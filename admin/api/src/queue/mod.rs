@@ -11,7 +11,7 @@ pub use filter::{DeliveryState, QueueAddressFilter, QueueFilter};
 pub use name::{
     InvalidQueueName, QueueEntryName, QueueOrLogName, QueuedJobName, QueuedMessageName,
 };
-pub use overview::{DestinationBacklog, QueueOverview};
+pub use overview::{DestinationBacklog, QueueOverview, QueueSenders, SenderBacklog};
 pub use page::{
     QueueCursor, QueuePage, QueuedJobInfo, QueuedMessageInfo, QueuedRecipientInfo, UnreachedShard,
 };

@@ -1,6 +1,6 @@
-//! Size of the queue, and its largest destinations.
+//! Size of the queue, and its largest destinations and senders.
 
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
 use super::UnreachedShard;
@@ -24,6 +24,36 @@ pub struct QueueOverview {
     /// Age at which deferred mail is reported as a problem; set only in the `status` response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_after_ms: Option<u64>,
+    /// Undelivered journal reports; set only in the `status` response.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub journal: Vec<crate::JournalBacklog>,
+    /// Queued mail by sender; set only in the response to `queue-summary`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub senders: Option<QueueSenders>,
+}
+
+/// Senders with the most queued recipients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueSenders {
+    pub top: Vec<SenderBacklog>,
+    /// Number of senders among the counted jobs.
+    pub distinct: u64,
+    /// Number of jobs that were read. In a very long queue, these are only the oldest.
+    pub counted_jobs: u64,
+}
+
+/// Queued mail with one envelope sender and one authenticated user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SenderBacklog {
+    /// Envelope sender; `None` for the null sender of bounces.
+    pub sender: Option<Address>,
+    /// User who submitted the mail, if any; the account ID if the account was removed.
+    pub user: Option<String>,
+    pub jobs: u64,
+    pub recipients: u64,
+    /// Number of held jobs.
+    pub held: u64,
+    pub oldest_age_ms: u64,
 }
 
 /// Queued mail for one destination.

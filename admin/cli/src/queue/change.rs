@@ -10,7 +10,7 @@ use std::{
 
 use mailrook_admin_api::{
     AdminClient, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction, QueueEntryName,
-    QueuedJobInfo, QueuedJobName, UnreachedShard,
+    QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
 };
 use serde::Serialize;
 
@@ -27,10 +27,10 @@ struct SelectedJobs {
 
 /// Result of a change.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct ChangeResult {
+pub(crate) struct ChangeResult {
     /// Number of jobs that were selected.
     chosen: u64,
-    changed_jobs: u64,
+    pub(crate) changed_jobs: u64,
     /// Number of deleted jobs that generated a bounce.
     reported_jobs: u64,
     /// Number of jobs held instead of bounced, because they are being sent.
@@ -38,7 +38,7 @@ struct ChangeResult {
     /// Number of selected jobs that were already held.
     held_jobs: u64,
     /// Number of selected jobs that were being sent.
-    sending_jobs: u64,
+    pub(crate) sending_jobs: u64,
     /// Unreachable shards, whose jobs may be unchanged.
     unreached: Vec<UnreachedShard>,
 }
@@ -51,25 +51,75 @@ pub(super) fn run(
     context: &Context,
 ) -> Result<(), CliError> {
     let chosen = context.ask_all(|client| async move { choose(&client, which).await })?;
-    if !sure && !chosen.jobs.is_empty() {
-        confirm(&question(&chosen.jobs, change))?;
-    }
-    let changed =
-        context.ask_all(|client| async move { carry_out(&client, chosen, change).await })?;
+    let changed = confirm_and_apply(chosen, change, sure, context)?;
     context.output.print(&changed, || told(&changed, change));
     if change == QueueAction::Hold
         && let Some(user) = which.filter.asked().user
     {
         context.output.warn(&format!(
-            "mail that {user} sends from now on is not held; to stop it, use `mailrook account \
-             disable` or `mailrook account lockout`"
+            "mail that {user} sends from now on is not held; to hold it too, use `mailrook \
+             sending hold {user}`"
         ));
     }
-    let undone = missing(
-        &changed.unreached,
-        "more jobs may match in shards that are unreachable:",
-    );
-    undone.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
+    changed.require_all_shards()
+}
+
+/// Applies the change to the jobs that match any of the filters, and prints no result.
+pub(crate) fn change_matching(
+    filters: &[QueueFilter],
+    change: QueueAction,
+    sure: bool,
+    context: &Context,
+) -> Result<ChangeResult, CliError> {
+    let chosen = context.ask_all(|client| async move {
+        let mut chosen = SelectedJobs::default();
+        for filter in filters {
+            chosen.add_matching(&client, filter.clone()).await?;
+        }
+        Ok(chosen)
+    })?;
+    confirm_and_apply(chosen, change, sure, context)
+}
+
+impl ChangeResult {
+    /// Fails if a shard could not be reached.
+    pub(crate) fn require_all_shards(&self) -> Result<(), CliError> {
+        let undone = missing(
+            &self.unreached,
+            "more jobs may match in shards that are unreachable:",
+        );
+        undone.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
+    }
+}
+
+impl SelectedJobs {
+    async fn add_matching(
+        &mut self,
+        client: &AdminClient,
+        filter: QueueFilter,
+    ) -> Result<(), CliError> {
+        let take = |page: Vec<QueuedJobInfo>| {
+            (self.jobs).extend(page.into_iter().map(|job| (job.id, job.state)));
+        };
+        for shard in each_page(client, filter, take).await? {
+            if !self.unreached.contains(&shard) {
+                self.unreached.push(shard);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn confirm_and_apply(
+    chosen: SelectedJobs,
+    change: QueueAction,
+    sure: bool,
+    context: &Context,
+) -> Result<ChangeResult, CliError> {
+    if !sure && !chosen.jobs.is_empty() {
+        confirm(&question(&chosen.jobs, change))?;
+    }
+    context.ask_all(|client| async move { carry_out(&client, chosen, change).await })
 }
 
 async fn choose(
@@ -78,13 +128,7 @@ async fn choose(
 ) -> Result<SelectedJobs, CliError> {
     let mut chosen = SelectedJobs::default();
     if which.ids.is_empty() {
-        let take = |page: Vec<_>| {
-            let found = page
-                .into_iter()
-                .map(|job: QueuedJobInfo| (job.id, job.state));
-            chosen.jobs.extend(found);
-        };
-        chosen.unreached = each_page(client, which.filter.asked(), take).await?;
+        chosen.add_matching(client, which.filter.asked()).await?;
     }
     let mut all = Vec::new();
     for name in &which.ids {

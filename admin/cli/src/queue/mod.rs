@@ -15,6 +15,7 @@ use mailrook_types::Address;
 
 use super::{CliError, Context, output::counted, unexpected_reply};
 
+pub(super) use change::change_matching;
 pub(super) use summary::one_line_overview;
 
 /// Subcommands of `mailrook queue`.
@@ -42,8 +43,8 @@ pub enum Command {
     /// Put mail on hold until it is released; held mail does not expire
     #[command(
         after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user \
-         alice@example.org\n\nOnly mail that is queued now is held; to stop new mail from a user, \
-         run `mailrook account disable`.\nDeliveries in progress are not interrupted."
+         alice@example.org\n\nOnly mail that is queued now is held; to hold a user's new mail \
+         too, run `mailrook sending hold`.\nDeliveries in progress are not interrupted."
     )]
     Hold(SelectionArguments),
     /// Release held mail for delivery
@@ -75,7 +76,7 @@ pub enum Command {
          are never overwritten."
     )]
     Export(message::QueueExportArguments),
-    /// Summarise the queue by destination, with the last error of each
+    /// Summarise the queue by destination, with the last error of each, and by sender
     #[command(after_help = "Examples:\n  mailrook queue summary\n  mailrook queue summary --json")]
     Summary,
 }
@@ -109,6 +110,7 @@ impl FilterArguments {
             user: self.user.clone(),
             state: self.state,
             older_than_ms: self.older_than.map(millis),
+            outbound: false,
         }
     }
 }
@@ -136,7 +138,10 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Show(arguments) => message::show(&arguments, context),
         Command::Retry(which) => change::run(&which, QueueAction::Retry, true, context),
         Command::Hold(which) => change::run(&which, QueueAction::Hold, true, context),
-        Command::Release(which) => change::run(&which, QueueAction::Release, true, context),
+        Command::Release(which) => {
+            crate::sending::check_queue_release(which.filter.user.as_ref(), context)?;
+            change::run(&which, QueueAction::Release, true, context)
+        }
         Command::Delete { which, bounce, yes } => {
             let change = match bounce {
                 true => QueueAction::Bounce,

@@ -1,7 +1,8 @@
 //! `mailrook queue summary`, and the queue's line in `mailrook status`
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DestinationBacklog, QueueOverview, format_duration_ms,
+    AdminReply, AdminRequest, DestinationBacklog, QueueOverview, QueueSenders, SenderBacklog,
+    format_duration_ms,
 };
 
 use super::{jobs, missing};
@@ -14,7 +15,7 @@ use crate::{
 /// Maximum length of a remote response in the table.
 const ANSWER_CHARS_MAX: usize = 80;
 
-/// Shows the queued mail for each destination.
+/// Shows the queued mail for each destination, and the top senders.
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
     let overview = match context.ask(&AdminRequest::QueueSummary)? {
         AdminReply::QueueOverview(overview) => overview,
@@ -56,11 +57,44 @@ fn text(overview: &QueueOverview) -> String {
         "BACKOFF",
         "LAST RESPONSE",
     ];
+    let senders = overview.senders.as_ref();
+    let senders = senders.map(|senders| senders_text(senders, overview.jobs));
     format!(
-        "{}\n\n{}",
+        "{}\n\n{}{}",
         one_line_overview(overview),
-        table(&heads, &rows, "")
+        table(&heads, &rows, ""),
+        senders.unwrap_or_default()
     )
+}
+
+fn senders_text(senders: &QueueSenders, queued_jobs: u64) -> String {
+    let row = |of: &SenderBacklog| {
+        vec![
+            (of.sender.as_ref()).map_or("<>".to_owned(), ToString::to_string),
+            of.user.clone().unwrap_or_else(|| "-".to_owned()),
+            of.jobs.to_string(),
+            of.recipients.to_string(),
+            of.held.to_string(),
+            format_duration_ms(of.oldest_age_ms),
+        ]
+    };
+    let rows: Vec<_> = senders.top.iter().map(row).collect();
+    let heads = ["SENDER", "ACCOUNT", "JOBS", "RECIPIENTS", "HELD", "OLDEST"];
+    let mut text = format!("\n{}", table(&heads, &rows, ""));
+    let unlisted = senders.distinct.saturating_sub(rows.len() as u64);
+    if unlisted > 0 {
+        text += &format!(
+            "{} not listed.\n",
+            counted(unlisted, "more sender is", "more senders are")
+        );
+    }
+    if senders.counted_jobs < queued_jobs {
+        text += &format!(
+            "The senders of {} were counted.\n",
+            jobs(senders.counted_jobs)
+        );
+    }
+    text
 }
 
 /// Formats the overview: `12 messages to send (4.1 MB, 14 jobs, 1 held), oldest 3h`
@@ -113,6 +147,8 @@ mod tests {
             destinations: vec![destination],
             unreached: Vec::new(),
             late_after_ms: None,
+            journal: Vec::new(),
+            senders: None,
         };
         assert_eq!(
             text(&overview),

@@ -27,7 +27,7 @@ impl Selection {
         }
     }
 
-    /// True if the job matches the filter. The shard has already checked the destination.
+    /// True if the job matches the filter. The destination is checked elsewhere.
     pub fn takes(&self, job: &DeliveryJobInfo) -> bool {
         let QueueFilter {
             to,
@@ -35,6 +35,7 @@ impl Selection {
             user: _,
             state,
             older_than_ms,
+            outbound: _,
         } = &self.filter;
         let for_party = |wanted: &QueueAddressFilter| match wanted {
             QueueAddressFilter::Domain(_) => true,

@@ -6,6 +6,7 @@
 mod filter;
 mod overview;
 mod queue_info;
+mod senders;
 
 use std::collections::HashMap;
 
@@ -15,7 +16,7 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, CHANGED_MAX, QueueAction, QueueCursor, QueueFilter, QueuePage,
     QueuedJobInfo, QueuedJobName, QueuedMessageName, UnreachedShard,
 };
-use mailrook_sender::{GiveUpResult, give_up_jobs};
+use mailrook_sender::{GiveUpResult, give_up_jobs, retain_outbound};
 use mailrook_store_api::{
     StoreError, decompress_chunk,
     shard::{
@@ -56,6 +57,8 @@ impl RequestHandler {
                     summaries.shards.iter().map(|(shard, _)| *shard).collect();
                 let mut overview = queue_overview(summaries, now);
                 add_oldest_failures(&mut overview, queue, &shards, now).await;
+                let senders = senders::top_senders(queue, &*self.directory, &shards, now);
+                overview.senders = Some(Box::pin(senders).await);
                 Ok(AdminReply::QueueOverview(overview))
             }
             other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
@@ -93,8 +96,12 @@ impl RequestHandler {
                     .queue
                     .list_jobs(shard, after, selection.destination(), room);
                 match with_timeout(list).await {
-                    Ok((jobs, next)) => {
-                        let meant = jobs.into_iter().filter(|job| selection.takes(job));
+                    Ok((mut jobs, next)) => {
+                        jobs.retain(|job| selection.takes(job));
+                        if selection.filter.outbound {
+                            retain_outbound(&*self.directory, &mut jobs).await?;
+                        }
+                        let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, selection.now));
                         page.queued
                             .extend(self.with_log_ids(shard, meant.collect()).await);

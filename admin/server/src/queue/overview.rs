@@ -96,6 +96,8 @@ pub(super) fn queue_overview(summaries: ShardQueueSummaries, now: Timestamp) -> 
         destinations: destinations(&shards, now),
         unreached,
         late_after_ms: None,
+        journal: Vec::new(),
+        senders: None,
     }
 }
 

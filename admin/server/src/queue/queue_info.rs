@@ -14,7 +14,7 @@ pub(super) fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn sender(path: ReversePath) -> Option<Address> {
+pub(super) fn sender(path: ReversePath) -> Option<Address> {
     match path {
         ReversePath::Null => None,
         ReversePath::Address(address) => Some(address),
@@ -28,6 +28,7 @@ fn origin(origin: QueuedMessageOrigin) -> &'static str {
         QueuedMessageOrigin::Forward | QueuedMessageOrigin::LocalRedirect(_) => "forward",
         QueuedMessageOrigin::Dsn | QueuedMessageOrigin::Automatic => "notice",
         QueuedMessageOrigin::Report => "report",
+        QueuedMessageOrigin::Journal => "journal",
     }
 }
 

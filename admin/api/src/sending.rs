@@ -1,0 +1,312 @@
+//! Sending limits, holds on the outbound mail of accounts, and relay hosts by sender.
+
+use std::{fmt, str::FromStr};
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+use crate::{ScriptOwner, Secret};
+
+/// Request about the outbound mail of senders.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum SendingRequest {
+    /// Applies any changes to an owner's limits, and returns the limits in effect.
+    Limits {
+        owner: ScriptOwner,
+        #[serde(default)]
+        changes: PerLimit<Option<LimitChange>>,
+    },
+    /// Lists the owners that set limits.
+    LimitList,
+    /// Places a hold. Queued jobs are held when they are due; `queue-change` holds them at once.
+    Hold {
+        address: Address,
+        #[serde(default)]
+        reason: String,
+    },
+    /// Returns an account's hold.
+    HoldShow { address: Address },
+    /// Lists the holds.
+    HoldList,
+    /// Ends a hold. The held jobs stay held until `queue-change` releases them.
+    Release { address: Address },
+    /// Sets the relay host of a sender.
+    RelaySet {
+        sender: RelaySender,
+        host: Domain,
+        port: u16,
+        /// By default `verified` with a login, and `policy` without one.
+        #[serde(default)]
+        tls: Option<RelayTlsPolicy>,
+        #[serde(default)]
+        login: Option<RelayLogin>,
+    },
+    /// Removes the relay host of a sender.
+    RelayRemove { sender: RelaySender },
+    /// Lists the relay hosts.
+    RelayList,
+}
+
+/// Reply to a [`SendingRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum SendingReply {
+    /// Limits in effect for an owner.
+    Limits {
+        owner: ScriptOwner,
+        limits: Box<PerLimit<LimitInfo>>,
+        hold: Option<HoldInfo>,
+        changed: bool,
+    },
+    /// Owners that set limits. `omitted` counts those that do not fit in the reply.
+    LimitList {
+        owners: Vec<OwnerLimits>,
+        omitted: u64,
+    },
+    /// An account's hold; after a release, the hold that has ended.
+    Hold {
+        user: Address,
+        hold: Option<HoldInfo>,
+        changed: bool,
+    },
+    /// Holds, oldest first.
+    HoldList { holds: Vec<HoldInfo>, omitted: u64 },
+    /// A relay host that was set or removed.
+    Relay { relay: RelayInfo, changed: bool },
+    /// Relay hosts.
+    RelayList {
+        relays: Vec<RelayInfo>,
+        omitted: u64,
+    },
+}
+
+/// One value for each hourly limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PerLimit<T> {
+    /// Messages above which submission is deferred.
+    pub messages: T,
+    /// Recipients above which submission is deferred.
+    pub recipients: T,
+    /// Remote recipients above which outbound mail is held.
+    pub hold_recipients: T,
+    /// Bounces above which outbound mail is held.
+    pub hold_bounces: T,
+}
+
+/// New setting of a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LimitChange {
+    /// Uses the limit of the domain, the site or the configuration file.
+    Inherit,
+    /// Sets the limit; zero is unlimited.
+    PerHour(u64),
+}
+
+/// A limit in effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitInfo {
+    /// Limit for each account; `None` if unlimited.
+    pub per_hour: Option<u64>,
+    /// Origin of the limit: `account`, `domain`, `site`, `configuration` or `default`.
+    pub set_by: String,
+    /// Cluster-wide count in the current hour, for an account.
+    pub count: Option<u64>,
+}
+
+/// Limits that one owner sets. `None` inherits a limit, and zero is unlimited.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerLimits {
+    pub owner: ScriptOwner,
+    pub limits: PerLimit<Option<u64>>,
+}
+
+/// A hold on an account's outbound mail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldInfo {
+    pub user: Address,
+    /// `spike`, `bounces` or `manual`
+    pub cause: String,
+    /// The counts that caused the hold, or the administrator's reason.
+    pub reason: String,
+    /// Start of the hold (RFC 3339).
+    pub since: String,
+}
+
+/// Mail that a relay host is set for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RelaySender {
+    /// Mail with this envelope sender.
+    Address(Address),
+    /// Mail of this account, with any envelope sender.
+    Account(Address),
+    /// Mail with an envelope sender in this domain.
+    Domain(Domain),
+}
+
+/// TLS policy for a relay host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "lowercase")]
+pub enum RelayTlsPolicy {
+    /// DANE if the host has it, otherwise opportunistic TLS
+    Policy,
+    /// No TLS
+    Never,
+    /// TLS with any certificate
+    Encrypted,
+    /// TLS with a valid certificate for the host's name
+    Verified,
+}
+
+/// Credentials for a relay host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RelayLogin {
+    pub user: String,
+    pub password: Secret,
+}
+
+/// A sender's relay host, without its password.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelayInfo {
+    pub sender: RelaySender,
+    /// Host name or address literal.
+    pub host: Domain,
+    pub port: u16,
+    pub tls: RelayTlsPolicy,
+    /// User name for SMTP AUTH.
+    pub user: Option<String>,
+}
+
+impl SendingRequest {
+    /// Name of the request for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            SendingRequest::Limits { .. } | SendingRequest::LimitList => "sending-limits",
+            SendingRequest::Hold { .. } => "sending-hold",
+            SendingRequest::HoldShow { .. } | SendingRequest::HoldList => "sending-holds",
+            SendingRequest::Release { .. } => "sending-release",
+            SendingRequest::RelaySet { .. } => "sending-relay-set",
+            SendingRequest::RelayRemove { .. } => "sending-relay-remove",
+            SendingRequest::RelayList => "sending-relay-list",
+        }
+    }
+
+    /// Describes the request's target and new values, without a password.
+    pub fn subject(&self) -> Option<String> {
+        Some(match self {
+            SendingRequest::Limits { owner, changes } => {
+                let set = (changes.named().into_iter())
+                    .filter_map(|(name, change)| change.map(|to| format!(" --{name} {to}")));
+                format!("{owner}{}", set.collect::<String>())
+            }
+            SendingRequest::Hold { address, reason } => format!("{address}: {reason:?}"),
+            SendingRequest::HoldShow { address } | SendingRequest::Release { address } => {
+                address.to_string()
+            }
+            SendingRequest::RelaySet {
+                sender,
+                host,
+                port,
+                tls,
+                login,
+            } => {
+                let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
+                let user = (login.as_ref()).map(|login| format!(" --user {:?}", login.user));
+                format!("{sender}: {host}:{port}{tls}{}", user.unwrap_or_default())
+            }
+            SendingRequest::RelayRemove { sender } => sender.to_string(),
+            SendingRequest::LimitList | SendingRequest::HoldList | SendingRequest::RelayList => {
+                return None;
+            }
+        })
+    }
+
+    /// True if the request changes anything.
+    pub fn is_audited(&self) -> bool {
+        match self {
+            SendingRequest::Limits { changes, .. } => *changes != PerLimit::default(),
+            SendingRequest::Hold { .. }
+            | SendingRequest::Release { .. }
+            | SendingRequest::RelaySet { .. }
+            | SendingRequest::RelayRemove { .. } => true,
+            SendingRequest::LimitList
+            | SendingRequest::HoldShow { .. }
+            | SendingRequest::HoldList
+            | SendingRequest::RelayList => false,
+        }
+    }
+}
+
+impl<T> PerLimit<T> {
+    /// Returns the values in the order of the fields, each with the name of its option.
+    pub fn named(&self) -> [(&'static str, &T); 4] {
+        [
+            ("messages", &self.messages),
+            ("recipients", &self.recipients),
+            ("hold-recipients", &self.hold_recipients),
+            ("hold-bounces", &self.hold_bounces),
+        ]
+    }
+}
+
+impl<T> From<[T; 4]> for PerLimit<T> {
+    fn from([messages, recipients, hold_recipients, hold_bounces]: [T; 4]) -> PerLimit<T> {
+        PerLimit {
+            messages,
+            recipients,
+            hold_recipients,
+            hold_bounces,
+        }
+    }
+}
+
+impl FromStr for LimitChange {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<LimitChange, String> {
+        let lower = text.trim().to_lowercase();
+        match lower.strip_suffix("/h").unwrap_or(&lower) {
+            "inherit" | "default" => Ok(LimitChange::Inherit),
+            "none" | "unlimited" | "off" => Ok(LimitChange::PerHour(0)),
+            number => (number.replace([',', '_'], "").parse())
+                .map(LimitChange::PerHour)
+                .map_err(|_| "expected a number per hour, `none` or `inherit`".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for LimitChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LimitChange::Inherit => f.write_str("inherit"),
+            LimitChange::PerHour(0) => f.write_str("none"),
+            LimitChange::PerHour(limit) => write!(f, "{limit}"),
+        }
+    }
+}
+
+impl fmt::Display for RelaySender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RelaySender::Address(address) => write!(f, "address {address}"),
+            RelaySender::Account(address) => write!(f, "account {address}"),
+            RelaySender::Domain(domain) => write!(f, "domain {domain}"),
+        }
+    }
+}
+
+impl fmt::Display for RelayTlsPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RelayTlsPolicy::Policy => "policy",
+            RelayTlsPolicy::Never => "never",
+            RelayTlsPolicy::Encrypted => "encrypted",
+            RelayTlsPolicy::Verified => "verified",
+        })
+    }
+}

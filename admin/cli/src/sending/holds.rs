@@ -1,0 +1,171 @@
+//! `mailrook sending hold`, `holds` and `release`
+//!
+//! Each command changes the hold with one request, and the queued jobs page by page, as the queue
+//! commands do. An interrupted command is safe to run again.
+
+use mailrook_admin_api::{
+    DeliveryState, HoldInfo, QueueAction, QueueFilter, SendingReply, SendingRequest,
+};
+use mailrook_types::Address;
+use serde_json::json;
+
+use super::{ask, unexpected, warn_of_omitted};
+use crate::{
+    CliError, Context,
+    output::{counted, table},
+    queue::change_matching,
+};
+
+/// Fields of [`SendingReply::Hold`].
+struct HoldState {
+    user: Address,
+    hold: Option<HoldInfo>,
+    changed: bool,
+}
+
+pub(super) fn hold(address: Address, reason: String, context: &Context) -> Result<(), CliError> {
+    let state = ask_for_hold(context, SendingRequest::Hold { address, reason })?;
+    let user = &state.user;
+    let jobs = change_matching(&[outbound_of(user)], QueueAction::Hold, true, context)?;
+    let value = json!({"user": user, "hold": state.hold, "changed": state.changed,
+                       "held_jobs": jobs.changed_jobs, "sending_jobs": jobs.sending_jobs});
+    context.output.print(&value, || {
+        let mut text = match (state.changed, &state.hold) {
+            (false, Some(hold)) => format!("{user} was already on hold: {}.", hold.reason),
+            _ => format!("Outbound mail of {user} is on hold."),
+        };
+        text += &format!(" Held {}.", queued_jobs(jobs.changed_jobs));
+        if jobs.sending_jobs > 0 {
+            let sending = counted(jobs.sending_jobs, "was", "were");
+            text += &format!(" {sending} being sent at the time, and may still be delivered.");
+        }
+        text
+    });
+    jobs.require_all_shards()
+}
+
+pub(super) fn release(
+    address: Address,
+    delete: bool,
+    yes: bool,
+    context: &Context,
+) -> Result<(), CliError> {
+    let before = ask_for_hold(context, SendingRequest::HoldShow { address })?;
+    let user = &before.user;
+    let held = QueueFilter {
+        state: Some(DeliveryState::Held),
+        ..all_of(user)
+    };
+    let mut deleted_jobs = 0;
+    if delete {
+        // Under a hold, outbound jobs that are not marked yet count as held too.
+        let mut filters = vec![held];
+        filters.extend(before.hold.as_ref().map(|_| outbound_of(user)));
+        let deleted = change_matching(&filters, QueueAction::Delete, yes, context)?;
+        // The hold stays, or the mail in an unreachable shard would be sent.
+        deleted.require_all_shards()?;
+        deleted_jobs = deleted.changed_jobs;
+    }
+    let address = user.clone();
+    let ended = ask_for_hold(context, SendingRequest::Release { address })?;
+    // A job that a queue runner is holding right now is still listed as being sent.
+    let released = change_matching(&[all_of(user)], QueueAction::Release, true, context)?;
+    let released_jobs = released.changed_jobs;
+    let value = json!({"user": user, "hold": ended.hold, "changed": ended.changed,
+                       "deleted_jobs": deleted_jobs, "released_jobs": released_jobs});
+    context.output.print(&value, || {
+        let mut text = match ended.changed {
+            true => format!("Ended the hold on {user}."),
+            false => format!("{user} was not on hold."),
+        };
+        if delete {
+            text += &format!(" Deleted {}.", queued_jobs(deleted_jobs));
+        }
+        if !delete || released_jobs > 0 {
+            text += &format!(" Released {}.", queued_jobs(released_jobs));
+        }
+        text
+    });
+    released.require_all_shards()
+}
+
+pub(super) fn list(context: &Context) -> Result<(), CliError> {
+    let reply = ask(context, SendingRequest::HoldList)?;
+    let SendingReply::HoldList { holds, omitted } = &reply else {
+        return Err(unexpected(reply));
+    };
+    let row = |hold: &HoldInfo| {
+        let HoldInfo {
+            user,
+            cause,
+            reason,
+            since,
+        } = hold.clone();
+        vec![user.to_string(), since, cause, reason]
+    };
+    let rows: Vec<_> = holds.iter().map(row).collect();
+    let heads = ["ACCOUNT", "SINCE", "CAUSE", "REASON"];
+    (context.output).print(&reply, || table(&heads, &rows, "No account is on hold."));
+    warn_of_omitted(*omitted, context);
+    Ok(())
+}
+
+/// Keeps `mailrook queue release` from reporting a release that a hold undoes at once: refuses it
+/// for a `user` on hold, and otherwise warns of any holds.
+pub(crate) fn check_queue_release(
+    user: Option<&Address>,
+    context: &Context,
+) -> Result<(), CliError> {
+    // The queue can be managed without the directory, and on servers that have no holds.
+    let Ok(SendingReply::HoldList { holds, .. }) = ask(context, SendingRequest::HoldList) else {
+        return Ok(());
+    };
+    let is_held =
+        |user: &Address| (holds.iter()).any(|hold| hold.user.to_lowercase() == user.to_lowercase());
+    match user {
+        Some(user) if is_held(user) => Err(CliError::Refused(format!(
+            "{user} is on hold, so its mail would be held again: use `mailrook sending release {user}`"
+        ))),
+        None if !holds.is_empty() => {
+            context.output.warn(
+                "outbound mail of the accounts in `mailrook sending holds` is held again: use \
+                 `mailrook sending release` for it",
+            );
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn ask_for_hold(context: &Context, request: SendingRequest) -> Result<HoldState, CliError> {
+    match ask(context, request)? {
+        SendingReply::Hold {
+            user,
+            hold,
+            changed,
+        } => Ok(HoldState {
+            user,
+            hold,
+            changed,
+        }),
+        other => Err(unexpected(other)),
+    }
+}
+
+fn all_of(user: &Address) -> QueueFilter {
+    QueueFilter {
+        user: Some(user.clone()),
+        ..QueueFilter::default()
+    }
+}
+
+fn outbound_of(user: &Address) -> QueueFilter {
+    QueueFilter {
+        outbound: true,
+        ..all_of(user)
+    }
+}
+
+fn queued_jobs(count: u64) -> String {
+    counted(count, "queued job", "queued jobs")
+}

@@ -1,0 +1,113 @@
+//! Summary of the queue by sender.
+//!
+//! The shards keep no counters by sender, so this reads jobs, up to a fixed number and time.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use mailrook_admin_api::{QueueSenders, SenderBacklog};
+use mailrook_store_api::{
+    AccountDirectory, MailQueue,
+    shard::{DeliveryJobId, DeliveryJobInfo, DeliveryJobState, limits::JOBS_LISTED_MAX},
+};
+use mailrook_types::{AccountId, Address, ShardId, Timestamp};
+use tokio::time::Instant;
+
+use super::{
+    overview::with_timeout,
+    queue_info::{millis, sender},
+};
+
+/// Maximum number of pages read from all shards together: 50,000 jobs.
+const PAGES_MAX: usize = 100;
+
+/// Time after which no further page is requested.
+const READ_WITHIN: Duration = Duration::from_secs(5);
+
+/// Number of senders in the summary: one screenful.
+const SENDERS_MAX: usize = 20;
+
+/// Envelope sender and authenticated account.
+type Sender = (Option<Address>, Option<AccountId>);
+
+#[derive(Default)]
+struct Tally {
+    jobs: u64,
+    recipients: u64,
+    held: u64,
+    oldest_age: Duration,
+}
+
+/// Counts the jobs of these shards by sender, and returns the senders with the most recipients.
+pub(super) async fn top_senders(
+    queue: &dyn MailQueue,
+    directory: &dyn AccountDirectory,
+    shards: &[ShardId],
+    now: Timestamp,
+) -> QueueSenders {
+    let mut tallies = BTreeMap::new();
+    let mut cursors: Vec<(ShardId, Option<DeliveryJobId>)> =
+        shards.iter().map(|shard| (*shard, None)).collect();
+    let (mut pages_left, deadline) = (PAGES_MAX, Instant::now() + READ_WITHIN);
+    // The shards take turns, so that a partial count is not that of one shard.
+    while !cursors.is_empty() && pages_left > 0 && Instant::now() < deadline {
+        cursors.truncate(pages_left);
+        pages_left -= cursors.len();
+        let mut reads = Vec::new();
+        for (shard, after) in &cursors {
+            let page = queue.list_jobs(*shard, *after, None, JOBS_LISTED_MAX);
+            reads.push(with_timeout(page));
+        }
+        let pages = join_all(reads).await;
+        for ((shard, _), page) in std::mem::take(&mut cursors).into_iter().zip(pages) {
+            // `counted_jobs` shows that jobs are missing.
+            let (jobs, next) = page.unwrap_or_default();
+            add(&mut tallies, jobs, now);
+            cursors.extend(next.map(|after| (shard, Some(after))));
+        }
+    }
+    let counted_jobs = tallies.values().map(|tally| tally.jobs).sum();
+    let distinct = tallies.len() as u64;
+    let mut tallies = Vec::from_iter(tallies);
+    tallies.sort_by_key(|(_, tally)| Reverse(tally.recipients));
+    tallies.truncate(SENDERS_MAX);
+    let mut described = Vec::new();
+    for (sender, tally) in tallies {
+        described.push(backlog(directory, sender, tally));
+    }
+    QueueSenders {
+        top: join_all(described).await,
+        distinct,
+        counted_jobs,
+    }
+}
+
+fn add(tallies: &mut BTreeMap<Sender, Tally>, jobs: Vec<DeliveryJobInfo>, now: Timestamp) {
+    for job in jobs {
+        let address = sender(job.reverse_path).map(|address| address.to_lowercase());
+        let account = (job.account).filter(|id| !mailrook_sender::is_program_account(*id));
+        let tally = tallies.entry((address, account)).or_default();
+        tally.jobs += 1;
+        tally.recipients += job.recipients.len() as u64;
+        tally.held += u64::from(job.state == DeliveryJobState::Held);
+        tally.oldest_age = tally.oldest_age.max(now.saturating_since(job.received));
+    }
+}
+
+async fn backlog(directory: &dyn AccountDirectory, sender: Sender, tally: Tally) -> SenderBacklog {
+    let (sender, account) = sender;
+    let mut user = None;
+    if let Some(id) = account {
+        let record = with_timeout(directory.account_by_id(id)).await;
+        let record = record.ok().flatten();
+        user = Some(record.map_or(id.to_string(), |record| record.address.to_string()));
+    }
+    SenderBacklog {
+        sender,
+        user,
+        jobs: tally.jobs,
+        recipients: tally.recipients,
+        held: tally.held,
+        oldest_age_ms: millis(tally.oldest_age),
+    }
+}

@@ -1,0 +1,161 @@
+//! Sending limits, an automatic hold with its release, and a relay host by sender.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::{TcpListener, TcpStream},
+    sync::{Arc, Mutex},
+    thread,
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use serde_json::{Value, json};
+
+use crate::{
+    by_hand::{Machines, Node, until},
+    harness::{Session, failing_dns},
+};
+
+const USER: &str = "ann@a.test";
+const PASSWORD: &str = "correct horse battery";
+
+/// SMTP server on loopback that accepts all mail and records the recipients.
+struct Sink {
+    port: u16,
+    recipients: Arc<Mutex<Vec<String>>>,
+}
+
+impl Sink {
+    fn start() -> Sink {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sink = Sink {
+            port: listener.local_addr().unwrap().port(),
+            recipients: Arc::default(),
+        };
+        let recipients = Arc::clone(&sink.recipients);
+        thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let recipients = Arc::clone(&recipients);
+                thread::spawn(move || serve(&stream, &recipients));
+            }
+        });
+        sink
+    }
+
+    fn expect(&self, expected: &[&str]) {
+        until("the mail arrives", || {
+            let mut seen = self.recipients.lock().unwrap().clone();
+            seen.sort();
+            (seen == expected).then_some(()).ok_or(format!("{seen:?}"))
+        });
+    }
+}
+
+fn serve(mut stream: &TcpStream, recipients: &Mutex<Vec<String>>) -> std::io::Result<()> {
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    stream.write_all(b"220 sink.test\r\n")?;
+    while let Some(line) = lines.next() {
+        if let Some(to) = line.strip_prefix("RCPT TO:<") {
+            let to = to.trim_end_matches('>').to_owned();
+            recipients.lock().unwrap().push(to);
+        } else if line == "DATA" {
+            stream.write_all(b"354 go on\r\n")?;
+            lines.find(|line| line == ".");
+        }
+        stream.write_all(b"250 ok\r\n")?;
+    }
+    Ok(())
+}
+
+fn log_in(node: &Node) -> Session {
+    let (mut smtp, _) = Session::open(node.port("submission"));
+    smtp.ask("EHLO client.test");
+    let login = BASE64_STANDARD.encode(format!("\0{USER}\0{PASSWORD}"));
+    assert!(smtp.ask(&format!("AUTH PLAIN {login}")).starts_with("235"));
+    smtp
+}
+
+fn submit(smtp: &mut Session, recipients: &[&str]) {
+    let mut commands = vec![format!("MAIL FROM:<{USER}>")];
+    commands.extend(recipients.iter().map(|to| format!("RCPT TO:<{to}>")));
+    commands.push("DATA".to_owned());
+    commands.push(format!("Subject: {}\r\n\r\nx\r\n.", recipients[0]));
+    for command in commands {
+        let reply = smtp.ask(&command);
+        assert!(reply.starts_with(['2', '3']), "{command}: {reply}");
+    }
+}
+
+fn expect_json(node: &Node, command: &str, pointer: &str, expected: Value) {
+    let arguments: Vec<&str> = command.split(' ').chain(["--json"]).collect();
+    until(command, || {
+        let shown = node.json(&arguments)?;
+        let is_expected = shown.pointer(pointer) == Some(&expected);
+        is_expected.then_some(()).ok_or(shown.to_string())
+    });
+}
+
+#[test]
+fn a_spike_is_held_and_released_and_senders_have_limits_and_relay_hosts() {
+    let (default, own) = (Sink::start(), Sink::start());
+    let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
+    for domain in ["*", "partner.test"] {
+        machines.nodes[0].configure(&format!(
+            "[[outgoing.route]]\ndomain = \"{domain}\"\nhost = \"127.0.0.1\"\nport = {}\n",
+            default.port
+        ));
+    }
+    machines.start(1);
+    let node = &machines.nodes[0];
+    let done = |line: &str| node.done(&line.split(' ').collect::<Vec<_>>());
+    done("domain add a.test");
+    done("account add bob@a.test --no-password");
+    let added = node.run_typing(&["account", "add", USER, "--password-stdin"], PASSWORD);
+    assert_eq!(added.0, 0, "{added:?}");
+    let mut smtp = log_in(node);
+
+    done("sending limits site --hold-recipients 2");
+    submit(&mut smtp, &["a@x.test", "b@x.test", "c@y.test"]);
+    expect_json(node, "sending holds", "/holds/0/cause", json!("spike"));
+    submit(&mut smtp, &["d@x.test", "bob@a.test"]);
+    expect_json(node, "queue summary", "/senders/top/0/held", json!(3));
+    expect_json(node, "account show bob@a.test", "/usage/messages", json!(1));
+    assert!(done("queue summary").contains(USER));
+    let status = node.run(&["status"]).1;
+    assert!(status.contains("ann@a.test is on hold"), "{status}");
+    let refusal = node.refused(&["queue", "release", "--user", USER]);
+    assert!(refusal.contains("sending release"), "{refusal}");
+    default.expect(&[]);
+
+    let said = done("sending release <Ann@a.test>");
+    assert!(said.contains("Released 3 queued jobs"), "{said}");
+    submit(&mut smtp, &["e@x.test"]);
+    let mut sent = vec!["a@x.test", "b@x.test", "c@y.test", "d@x.test", "e@x.test"];
+    default.expect(&sent);
+    expect_json(node, "queue summary", "/jobs", json!(0));
+
+    assert!(done("sending hold ann@a.test").contains("is on hold"));
+    submit(&mut smtp, &["spam@x.test"]);
+    let said = done("sending release ann@a.test --delete --yes");
+    assert!(said.contains("Deleted 1 queued job."), "{said}");
+
+    done("sending hold ann@a.test");
+    submit(&mut smtp, &["f@x.test", "g@partner.test"]);
+    done(&format!("sending relay set a.test 127.0.0.1:{}", own.port));
+    done("sending release ann@a.test");
+    own.expect(&["f@x.test"]);
+    sent.push("g@partner.test");
+    default.expect(&sent);
+
+    done("sending limits ann@a.test --recipients 1");
+    assert!(smtp.ask("MAIL FROM:<ann@a.test>").starts_with("250"));
+    smtp.ask("RCPT TO:<h@x.test>");
+    let reply = smtp.ask("RCPT TO:<i@x.test>");
+    assert!(reply.contains("limit of 1 recipients"), "{reply}");
+    let show = "sending limits ann@a.test";
+    expect_json(node, show, "/limits/recipients/set_by", json!("account"));
+    // The count starts again if the hour ends during the test.
+    let shown = node.json(&["sending", "limits", USER, "--json"]).unwrap();
+    let count = shown["limits"]["messages"]["count"].as_u64();
+    assert!(count.is_some_and(|count| count <= 5), "{shown}");
+}
