@@ -17,7 +17,7 @@ use crate::{
     LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey, RequestUser,
     RevocationWatcher, app_passwords,
     browser_sessions::{self, BrowserSessions},
-    hash_password, list_browser_sessions, log_refused_login, login,
+    hash_password, list_browser_sessions, log_refused_login, login, refused_login_log,
     revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
     second_factor::{self, CodeVerdict},
 };
@@ -182,6 +182,20 @@ impl BrowserLogins {
             (CodeVerdict::Valid, Some(attempt)) => self.logins.throttle.record_success(attempt),
             (CodeVerdict::Invalid, Some(attempt)) => self.logins.throttle.record_failure(attempt),
             _ => {}
+        }
+        let (history, client) = (&self.logins.history, form.address);
+        let protocol = refused_login_log::protocol(CredentialScope::Browser);
+        match verdict {
+            CodeVerdict::Valid => {
+                let credential = || "password and code".to_owned();
+                history.record_login(record.id, protocol, client, credential);
+            }
+            CodeVerdict::Invalid => {
+                history.record_failure(record.id, protocol, client, "wrong code")
+            }
+            CodeVerdict::Wait(_) => {
+                history.record_failure(record.id, protocol, client, "too many wrong codes");
+            }
         }
         let failure = match verdict {
             CodeVerdict::Valid => return Ok(()),

@@ -91,6 +91,7 @@ impl Front {
             tokens: None,
             default_domain: None,
             app_password_uses: Arc::default(),
+            history: Arc::default(),
             foreign_passwords: Arc::default(),
             masters: Vec::new(),
         };

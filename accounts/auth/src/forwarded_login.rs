@@ -131,6 +131,10 @@ impl ForwardedLogin {
         let ip = self.attempt.map(|attempt| attempt.address);
         let user = self.address.to_string();
         log_refused_login_as(self.protocol, ip, Some(&user), "wrong password");
+        if let Some(user) = &self.user {
+            let cause = "wrong password, according to the back end";
+            (logins.history).record_failure(user.account.record.id, self.protocol, ip, cause);
+        }
         LoginFailure::Credentials
     }
 
@@ -155,6 +159,9 @@ impl ForwardedLogin {
             return confirmed.await.inspect_err(|_| registration.clear_user());
         };
         if let Some(password) = &self.password {
+            let ip = self.attempt.map(|attempt| attempt.address);
+            let credential = || format!("password at back end {backend}");
+            (logins.history).record_login(user.account.record.id, self.protocol, ip, credential);
             learn_password(&user.account.record, password, logins, directory).await;
         }
         match confirm_login(LoginStep::Done(user), registration, directory).await {

@@ -36,6 +36,7 @@ mod inherited_login;
 mod log_sampler;
 mod login;
 mod login_confirmation;
+mod login_history;
 mod master_login;
 mod refused_login_log;
 mod revocation;
@@ -76,6 +77,7 @@ pub use login::{
     channel_bindings,
 };
 pub use login_confirmation::confirm_login;
+pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
 pub use master_login::MasterGrant;
 pub use refused_login_log::{log_refused_login, log_refused_login_as};
 pub use revocation::{

@@ -28,7 +28,7 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Domain};
 
 use crate::{
-    AppPasswordUses, ForeignPasswords, ForwardedLogin, MasterGrant,
+    AppPasswordUses, ForeignPasswords, ForwardedLogin, LoginHistory, MasterGrant,
     forwarded_login::settled_target,
     inherited_login::{InheritedLogin, inherited_password},
     is_app_password,
@@ -59,6 +59,8 @@ pub struct LoginServices {
     pub default_domain: Option<Domain>,
     /// Tracker of the last use of each app password.
     pub app_password_uses: Arc<AppPasswordUses>,
+    /// Recorder of each account's last logins and failed logins.
+    pub history: Arc<LoginHistory>,
     /// State for passwords that came from another server.
     pub foreign_passwords: Arc<ForeignPasswords>,
     /// Accounts that may log in as any other user.
@@ -317,6 +319,14 @@ impl LoginDriver {
                     self.wait_for_throttle(logins).await;
                     match self.look_up(&name, directory).await {
                         Ok(account) => {
+                            // Guesses under the account's names in alias domains count together.
+                            if let Some(account) = &account
+                                && let own = login_name_hash(&account.record.address.to_string())
+                                && own != login_name_hash(&name)
+                            {
+                                self.update_attempt(|attempt| attempt.with_account(own));
+                                self.wait_for_throttle(logins).await;
+                            }
                             let found = account.as_deref().and_then(|account| {
                                 passwords_for_scope(&account.record, self.scope)
                             });
@@ -538,7 +548,7 @@ impl LoginDriver {
     }
 
     fn record_failure(&mut self, failure: SaslFailure, logins: &LoginServices) {
-        self.log_failure(failure);
+        self.log_failure(failure, logins);
         if let Some(attempt) = self.attempt
             && failure == SaslFailure::Credentials
             && !std::mem::replace(&mut self.is_counted, true)
@@ -548,7 +558,7 @@ impl LoginDriver {
     }
 
     /// Logs the failure, in more detail than the client is given.
-    fn log_failure(&mut self, failure: SaslFailure) {
+    fn log_failure(&mut self, failure: SaslFailure, logins: &LoginServices) {
         let reason = match failure {
             // Not a failed login: either the client asked for the token requirements, or the error
             // is on the server side.
@@ -561,6 +571,9 @@ impl LoginDriver {
         if !std::mem::replace(&mut self.is_logged, true) {
             let ip = self.attempt.map(|attempt| attempt.address);
             log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
+            if let Some(account) = &self.account {
+                (logins.history).record_failure(account.record.id, self.protocol, ip, reason);
+            }
         }
     }
 
@@ -600,6 +613,7 @@ impl LoginDriver {
         {
             let reason = "needs an app password";
             log_refused_login_as(self.protocol, ip, self.user.as_deref(), reason);
+            (logins.history).record_failure(account.record.id, self.protocol, ip, reason);
             return LoginStep::Failed(LoginFailure::AppPasswordNeeded);
         }
         if let Some(password) = &password {
@@ -612,6 +626,13 @@ impl LoginDriver {
             && !awaits_code
         {
             logins.throttle.record_success(attempt);
+        }
+        if !awaits_code {
+            let credential = || match &password {
+                Some(password) => format!("password {:?}", password.name),
+                None => "token".to_owned(),
+            };
+            (logins.history).record_login(account.record.id, self.protocol, ip, credential);
         }
         LoginStep::Done(Box::new(LoggedInUser {
             account: *account,

@@ -103,6 +103,7 @@ pub(crate) fn logins() -> LoginServices {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     }

@@ -19,6 +19,7 @@ use axum::{
 use bytes::Bytes;
 use mailrook_admin_api::{AdminReply, AdminRequest, ErrorBody, RESTORE_BYTES_MAX, RestoreBatch};
 use mailrook_config::ListenAddress;
+use mailrook_migrate_mailbox::{MailError, response_error, summarize_request};
 use mailrook_net::{ShutdownSignal, remove_stale_socket};
 use rustix::fs::Mode;
 use thiserror::Error;
@@ -29,7 +30,11 @@ use tokio::{
 };
 use tracing::{field::display, info, warn};
 
-use super::{admin_service::AdminEntryPoint, request_handler::AdminError};
+use super::{
+    admin_service::AdminEntryPoint,
+    audit::{AuditedRequest, Peer},
+    request_handler::AdminError,
+};
 
 /// Maximum request body size. A Sieve script of 1 MiB takes 1.4 MB in Base64.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -141,11 +146,12 @@ impl AdminListener {
         let mut servers = JoinSet::new();
         let wait = |mut shutdown: ShutdownSignal| async move { shutdown.wait_for_request().await };
         let stop = wait(shutdown.clone());
-        let app = router(Arc::clone(&desk));
+        let app = router(Arc::clone(&desk)).into_make_service_with_connect_info::<Peer>();
         servers.spawn(async move { axum::serve(unix, app).with_graceful_shutdown(stop).await });
         for listener in tcp {
             let guard = middleware::from_fn_with_state(Arc::clone(&token), check_token);
             let app = router(Arc::clone(&desk)).layer(guard);
+            let app = app.into_make_service_with_connect_info::<Peer>();
             let stop = wait(shutdown.clone());
             servers.spawn(async move {
                 axum::serve(listener, app)
@@ -181,21 +187,22 @@ fn router(desk: Arc<AdminEntryPoint>) -> Router {
 
 async fn command(
     State(desk): State<Arc<AdminEntryPoint>>,
+    peer: Peer,
     request: Result<Json<AdminRequest>, JsonRejection>,
 ) -> Response {
     match request {
-        Ok(Json(request)) => answer(desk, request).await,
+        Ok(Json(request)) => answer(desk, peer, request).await,
         Err(rejection) => error(StatusCode::BAD_REQUEST, rejection.body_text()),
     }
 }
 
-async fn status(State(desk): State<Arc<AdminEntryPoint>>) -> Response {
-    answer(desk, AdminRequest::Status).await
+async fn status(State(desk): State<Arc<AdminEntryPoint>>, peer: Peer) -> Response {
+    answer(desk, peer, AdminRequest::Status).await
 }
 
 /// Handles a batch of restored messages. The body is a four-byte header length, the JSON header,
 /// then the messages.
-async fn restore(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Response {
+async fn restore(State(desk): State<Arc<AdminEntryPoint>>, peer: Peer, body: Bytes) -> Response {
     let batch = body.split_first_chunk::<4>().and_then(|(len, rest)| {
         let (head, _) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
         let batch = serde_json::from_slice::<RestoreBatch>(head).ok()?;
@@ -205,39 +212,80 @@ async fn restore(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Respo
         return error(StatusCode::BAD_REQUEST, "invalid message batch".to_owned());
     };
     let about = format!("{}/{}", batch.user, batch.mailbox);
+    let name = "restore-messages";
+    let audited = AuditedRequest {
+        name,
+        subject: Some(about.clone()),
+        is_part_of_series: true,
+    };
+    let entry = desk.begin_audit(peer, Some(audited)).await;
     let outcome = desk.restore(batch, body.slice(messages_at..)).await;
-    reply("restore-messages", Some(about), outcome)
+    if let Some(entry) = entry {
+        entry.finish(outcome.as_ref().err()).await;
+    }
+    reply(name, Some(about), peer, outcome)
 }
 
 /// Handles a request of an import or export.
-async fn mail(State(desk): State<Arc<AdminEntryPoint>>, body: Bytes) -> Response {
-    match desk.mail(&body).await {
+async fn mail(State(desk): State<Arc<AdminEntryPoint>>, peer: Peer, body: Bytes) -> Response {
+    let audited = summarize_request(&body).map(|(name, user)| AuditedRequest {
+        name,
+        subject: Some(user.to_string()),
+        is_part_of_series: true,
+    });
+    let entry = desk.begin_audit(peer, audited).await;
+    let outcome = desk.mail(&body).await;
+    if let Some(entry) = entry {
+        let inner = outcome.as_deref().ok().and_then(response_error);
+        let inner = inner.map(|error| match error {
+            MailError::Unavailable(why) => AdminError::Unavailable(why),
+            other => AdminError::Refused(other.to_string()),
+        });
+        entry
+            .finish(outcome.as_ref().err().or(inner.as_ref()))
+            .await;
+    }
+    match outcome {
         Ok(response) => response.into_response(),
-        Err(failure) => reply("mail", None, Err(failure)),
+        Err(failure) => reply("mail", None, peer, Err(failure)),
     }
 }
 
-async fn answer(desk: Arc<AdminEntryPoint>, request: AdminRequest) -> Response {
+async fn answer(desk: Arc<AdminEntryPoint>, peer: Peer, request: AdminRequest) -> Response {
     let (name, about) = (request.name(), request.subject());
+    let audited = request.is_audited().then(|| AuditedRequest {
+        name,
+        subject: request.audit_subject(),
+        is_part_of_series: request.is_part_of_series(),
+    });
+    let entry = desk.begin_audit(peer, audited).await;
     let outcome = match request.deadline() {
         None => desk.handle(request).await,
         Some(deadline) => timeout(deadline, desk.handle(request))
             .await
             .unwrap_or_else(|_| Err(AdminError::Unavailable("the request timed out".to_owned()))),
     };
-    reply(name, about, outcome)
+    if let Some(entry) = entry {
+        entry.finish(outcome.as_ref().err()).await;
+    }
+    reply(name, about, peer, outcome)
 }
 
 /// Logs the outcome of a request and builds the response.
-fn reply(name: &str, about: Option<String>, outcome: Result<AdminReply, AdminError>) -> Response {
+fn reply(
+    name: &str,
+    about: Option<String>,
+    actor: Peer,
+    outcome: Result<AdminReply, AdminError>,
+) -> Response {
     let about = about.as_deref().map(display);
     // Never log the request itself: it may contain a password.
     match &outcome {
         // Health checks arrive every second and would flood the log.
         Ok(AdminReply::Health { .. }) => {}
         Ok(_) if matches!(name, "backup-run" | "migration-list") => {}
-        Ok(_) => info!(command = name, about, "admin command completed"),
-        Err(why) => info!(command = name, about, %why, "admin command failed"),
+        Ok(_) => info!(command = name, about, %actor, "admin command completed"),
+        Err(why) => info!(command = name, about, %why, %actor, "admin command failed"),
     }
     match outcome {
         Ok(reply) => Json::<AdminReply>(reply).into_response(),

@@ -6,8 +6,12 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use mailrook_admin_api::{AdminReply, AdminRequest, RestoreBatch, ServerHealth, ServerStatus};
 use mailrook_migrate_mailbox::serve_request;
+use mailrook_trace::AuditLog;
 
-use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
+use super::{
+    audit::{AuditedRequest, Auditor, OpenEntry, Peer},
+    request_handler::{AdminError, AdminResult, DONE, RequestHandler},
+};
 
 /// Admin interface of a server whose store is not open yet.
 pub trait StartupHost: Send + Sync + 'static {
@@ -23,6 +27,7 @@ pub trait StartupHost: Send + Sync + 'static {
 pub struct AdminEntryPoint {
     starting: Arc<dyn StartupHost>,
     admin: OnceLock<RequestHandler>,
+    auditor: OnceLock<Auditor>,
 }
 
 impl AdminEntryPoint {
@@ -31,6 +36,7 @@ impl AdminEntryPoint {
         Arc::new(AdminEntryPoint {
             starting,
             admin: OnceLock::new(),
+            auditor: OnceLock::new(),
         })
     }
 
@@ -38,6 +44,21 @@ impl AdminEntryPoint {
     pub fn open(&self, admin: RequestHandler) {
         // Called only once, so this cannot fail.
         let _ = self.admin.set(admin);
+    }
+
+    /// Records the listener's requests in this log from now on.
+    pub fn audit_to(&self, log: AuditLog) {
+        // Called only once, so this cannot fail.
+        let _ = self.auditor.set(Auditor::new(log));
+    }
+
+    /// Records the start of a request, unless it needs no entry of its own.
+    pub(super) async fn begin_audit(
+        &self,
+        peer: Peer,
+        request: Option<AuditedRequest>,
+    ) -> Option<OpenEntry<'_>> {
+        self.auditor.get()?.begin(peer, request?).await
     }
 
     /// Restores messages from a backup to a mailbox.

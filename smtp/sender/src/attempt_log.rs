@@ -1,11 +1,13 @@
 //! Log of delivery attempts: one line for each recipient, to answer "what happened to my mail to …?".
+//! The same results go to the trace.
 
-use mailrook_store_api::shard::ClaimedDeliveryJob;
+use mailrook_trace::{EventClass, TraceEvent, TraceStep, Tracer};
 use mailrook_types::ReversePath;
 use tracing::info;
 
 use crate::{
-    AttemptResults, DeliveryDiagnostic, DeliveryResult, attempt_evaluation::AttemptEvaluation,
+    AttemptResults, DeliveryAttempt, DeliveryDiagnostic, DeliveryResult,
+    attempt_evaluation::AttemptEvaluation,
 };
 
 /// Maximum number of characters of remote text logged: a few reply lines.
@@ -13,11 +15,14 @@ const WORDS_MAX: usize = 500;
 
 /// Logs the results of an attempt. Recipients that were not attempted are left out.
 pub(crate) fn log_attempt(
-    job: &ClaimedDeliveryJob,
+    tracer: &Tracer,
+    attempt: &DeliveryAttempt,
     results: &AttemptResults,
     evaluation: &AttemptEvaluation,
 ) {
+    let job = &attempt.job;
     let id = &job.envelope.log_id;
+    let mut steps = Vec::new();
     for ((place, recipient), outcome) in job.recipients.iter().zip(&results.results) {
         let (result, is_deferred) = match outcome {
             DeliveryResult::NotAttempted => continue,
@@ -31,15 +36,19 @@ pub(crate) fn log_attempt(
         let host = remote.as_deref().map(escape_for_log);
         let reply = result.reply.as_ref().or(result.reason.as_ref());
         let reply = reply.map(|reply| escape_for_log(reply)).unwrap_or_default();
-        match outcome {
-            DeliveryResult::Delivered { .. } => info!(id, to, host, status, reply, "delivered"),
-            _ if is_deferred => {
-                let next_try = evaluation.report.retry_at.rfc3339();
-                info!(id, to, host, status, reply, next_try, "deferred");
-            }
-            DeliveryResult::Refused(_) => info!(id, to, host, status, reply, "rejected"),
-            _ => info!(id, to, host, status, reply, "expired"),
-        }
+        let topic = match outcome {
+            DeliveryResult::Delivered { .. } => "delivered",
+            _ if is_deferred => "deferred",
+            DeliveryResult::Refused(_) => "rejected",
+            _ => "expired",
+        };
+        let next_try = is_deferred.then(|| evaluation.report.retry_at.rfc3339());
+        info!(id, to, host, status, reply, next_try, "{topic}");
+        let text = match next_try {
+            Some(at) => format!("{result}; next attempt at {at}"),
+            None => result.to_string(),
+        };
+        steps.push(TraceStep::for_address(topic, &recipient.address, text));
     }
     if !evaluation.report.failed.is_empty() && evaluation.dsn.is_none() {
         let why = match job.envelope.reverse_path {
@@ -50,6 +59,28 @@ pub(crate) fn log_attempt(
             }
         };
         info!(id, "no bounce sent: {why}");
+        steps.push(TraceStep::new("no bounce", why));
+    } else if let Some(dsn) = &evaluation.dsn
+        && !evaluation.report.failed.is_empty()
+    {
+        steps.push(TraceStep::for_address(
+            "bounce",
+            &dsn.to,
+            format!("log ID {id}-r"),
+        ));
+    }
+    if !steps.is_empty() {
+        let event = TraceEvent {
+            // The form that `mailrook queue` shows.
+            queue_id: Some(format!("{}-{:x}", attempt.shard.0, job.id.message.0)),
+            sender: Some(match &job.envelope.reverse_path {
+                ReversePath::Null => String::new(),
+                ReversePath::Address(sender) => sender.to_string(),
+            }),
+            steps,
+            ..TraceEvent::new(id)
+        };
+        tracer.record(EventClass::Mail, event);
     }
 }
 

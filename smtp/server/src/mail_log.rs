@@ -2,7 +2,7 @@
 //!
 //! The lines answer "did the mail to Bob arrive?" and "why was it rejected?". Control characters
 //! are removed from untrusted text, and lines about rejected recipients are rate-limited against
-//! floods of guessed addresses.
+//! floods of guessed addresses. The same results go to the trace, which has its own limits.
 
 use std::{fmt::Display, net::IpAddr, time::Instant};
 
@@ -12,7 +12,10 @@ use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::ReversePath;
 use tracing::{info, warn};
 
-use crate::transaction::MailTransaction;
+use crate::{
+    message_trace::{TracedMessage, TracedSession, record_refusal},
+    transaction::MailTransaction,
+};
 
 /// Maximum number of recipients listed in a message's log line, which is more than most messages
 /// have.
@@ -29,11 +32,12 @@ pub(crate) struct MessageLogEntry {
     rcpts: usize,
     size: u64,
     message_id: String,
+    /// `None` while tracing is off.
+    traced: Option<Box<TracedMessage>>,
 }
 
 impl MessageLogEntry {
-    /// Captures the details of a received message of `size` octets.
-    pub(crate) fn new(transaction: &MailTransaction, size: u64) -> MessageLogEntry {
+    fn new(transaction: &MailTransaction, size: u64, is_traced: bool) -> MessageLogEntry {
         let octets = transaction
             .body
             .as_ref()
@@ -48,6 +52,7 @@ impl MessageLogEntry {
                 .map(|rcpt| rcpt.resolved.address.to_string())
                 .collect(),
             rcpts: recipients.len(),
+            traced: is_traced.then(|| Box::new(TracedMessage::new(transaction, size))),
             size,
             message_id: id.map_or_else(String::new, |id| {
                 printable(String::from_utf8_lossy(id.value.trim_ascii()))
@@ -61,25 +66,35 @@ pub(crate) struct MailLog<'a> {
     pub(crate) budget: &'a LogLineLimiter,
     pub(crate) client: Option<IpAddr>,
     pub(crate) user: Option<&'a LoginAccount>,
+    pub(crate) session: &'a dyn TracedSession,
 }
 
 impl MailLog<'_> {
+    /// Captures the details of a received message of `size` octets.
+    pub(crate) fn entry(&self, transaction: &MailTransaction, size: u64) -> MessageLogEntry {
+        MessageLogEntry::new(transaction, size, self.session.tracer().is_enabled())
+    }
+
     /// Logs the result of a message, given one reply per recipient. `retried` holds the ascending
     /// indices of the recipients that already had the message.
     pub(crate) fn message(
         &self,
         mail: &str,
-        message: &MessageLogEntry,
+        mut message: MessageLogEntry,
         replies: &[SmtpReply],
         retried: &[usize],
     ) {
+        if let Some(traced) = message.traced.take() {
+            traced.record(self.session, mail, replies);
+        }
         let MessageLogEntry {
             from,
             to,
             rcpts,
             size,
             message_id,
-        } = message;
+            traced: _,
+        } = &message;
         for (is_retry, event) in [
             (false, "message accepted"),
             (true, "retry not stored again"),
@@ -109,7 +124,10 @@ impl MailLog<'_> {
     }
 
     /// Logs a message that the session itself rejected.
-    pub(crate) fn aborted(&self, message: &MessageLogEntry, why: &'static str) {
+    pub(crate) fn aborted(&self, message: MessageLogEntry, why: &'static str) {
+        if let Some(traced) = message.traced {
+            traced.record_aborted(self.session, why);
+        }
         if self.has_room() {
             let (client, user) = (self.client(), self.user());
             let (from, to) = (&message.from, message.to.join(","));
@@ -129,11 +147,18 @@ impl MailLog<'_> {
             ForwardPath::Address(address) => address.to_string(),
             ForwardPath::Local(local) => local.to_string(),
         };
+        record_refusal(self.session, from, Some(&to), "RCPT", reply);
         self.refused("-", from, &to, reply);
+    }
+
+    /// Traces a client that was rejected before the greeting. The filter logs its reason.
+    pub(crate) fn refused_client(&self, reply: &SmtpReply) {
+        record_refusal(self.session, None, None, "connect", reply);
     }
 
     /// Logs a sender that was rejected or deferred at MAIL.
     pub(crate) fn refused_sender(&self, from: &ReversePath, reply: &SmtpReply) {
+        record_refusal(self.session, Some(from), None, "MAIL", reply);
         if self.has_room() {
             let (client, user, reply) = (self.client(), self.user(), printable(reply));
             info!(%client, user, %from, reply, "sender rejected");
@@ -147,6 +172,7 @@ impl MailLog<'_> {
         line: &str,
         reply: &SmtpReply,
     ) {
+        record_refusal(self.session, from, None, &printable(line), reply);
         if self.has_room() {
             let from = from.map_or_else(|| "-".to_owned(), ToString::to_string);
             let (client, user) = (self.client(), self.user());

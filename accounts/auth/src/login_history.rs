@@ -1,0 +1,350 @@
+//! Each account's last login per protocol and its recent failed logins, in the table [`LOGIN_HISTORY`].
+//!
+//! A login only changes memory; a background task writes it. Names that match no account are not
+//! recorded: they are unbounded, and some are passwords that were typed into the wrong field.
+//!
+//! The key is the account id followed by a protocol's name, for the last login, or by nothing, for
+//! the failures. All nodes add to the latter with compare-and-set.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    mem,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::try_join_all;
+use mailrook_net::ShutdownSignal;
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::LOGIN_HISTORY,
+};
+use mailrook_types::{AccountId, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+
+use crate::log_sampler::LogSampler;
+
+/// Names under which logins are logged.
+const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesieve"];
+/// Minimum interval between two recorded logins of one account, protocol and client. A JMAP client
+/// logs in with every request.
+const RECORD_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// Minimum interval between two writes.
+const WRITE_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for the last write at shutdown.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Retention of a last login. More than a year, to cover devices that send mail once a year.
+const LOGINS_KEPT_FOR: Duration = Duration::from_secs(400 * 86_400);
+/// Retention of a failed login.
+const FAILURES_KEPT_FOR: Duration = Duration::from_secs(30 * 86_400);
+/// Maximum number of distinct failures per account.
+const FAILURES_MAX: usize = 10;
+/// Capacity of each map in memory, at some hundred bytes per entry.
+const ENTRIES_MAX: usize = 65_536;
+/// Maximum number of rows in one request, which then fits in a Raft log entry.
+const BATCH_MAX: usize = 100;
+/// Number of compare-and-set rounds. The first assumes that there is no row.
+const ATTEMPTS_MAX: usize = 5;
+
+static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
+
+/// A login, or a series of failed logins that agree in all but the time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginRecord {
+    /// Time of the latest one.
+    pub at: Timestamp,
+    /// Name of the protocol, such as `imap`.
+    pub protocol: String,
+    /// Client address; `None` on a unix socket.
+    pub client: Option<IpAddr>,
+    /// Credential that was used, or the cause of the failure.
+    pub detail: String,
+    /// Number of failures; 1 for a successful login.
+    pub count: u64,
+}
+
+/// Recorded logins of one account, the newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccountLogins {
+    /// Last successful login of each protocol.
+    pub last: Vec<LoginRecord>,
+    /// Recent failures.
+    pub failed: Vec<LoginRecord>,
+}
+
+/// Per-process recorder of logins.
+#[derive(Debug, Default)]
+pub struct LoginHistory {
+    state: Mutex<State>,
+    noted: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Logins that need not be recorded again for a while.
+    recorded: HashMap<(AccountId, &'static str), (Option<IpAddr>, Instant)>,
+    logins: HashMap<(AccountId, &'static str), LoginRecord>,
+    failures: HashMap<AccountId, Vec<LoginRecord>>,
+}
+
+/// Stored row format. Append-only: the variant index is the format version.
+#[derive(Serialize, Deserialize)]
+enum Row {
+    V1(Vec<LoginRecord>),
+}
+
+impl LoginHistory {
+    /// Records a successful login. `credential` describes the password or token.
+    pub(crate) fn record_login(
+        &self,
+        account: AccountId,
+        protocol: &'static str,
+        client: Option<IpAddr>,
+        credential: impl FnOnce() -> String,
+    ) {
+        let (key, now) = ((account, protocol), Instant::now());
+        let mut state = self.state.lock();
+        let is_repeated = (state.recorded.get(&key))
+            .is_some_and(|(known, at)| *known == client && now - *at < RECORD_INTERVAL);
+        if is_repeated || state.logins.len() >= ENTRIES_MAX {
+            return;
+        }
+        if state.recorded.len() >= ENTRIES_MAX {
+            state.recorded.clear();
+        }
+        state.recorded.insert(key, (client, now));
+        let record = LoginRecord::new(protocol, client, credential());
+        state.logins.insert(key, record);
+        self.noted.notify_one();
+    }
+
+    /// Records a failed login with its cause.
+    pub(crate) fn record_failure(
+        &self,
+        account: AccountId,
+        protocol: &'static str,
+        client: Option<IpAddr>,
+        cause: &str,
+    ) {
+        let mut state = self.state.lock();
+        // The next success shows that the problem is solved.
+        state.recorded.remove(&(account, protocol));
+        if state.failures.len() < ENTRIES_MAX {
+            let record = LoginRecord::new(protocol, client, cause.to_owned());
+            add_failures(state.failures.entry(account).or_default(), &[record]);
+            self.noted.notify_one();
+        }
+    }
+
+    /// Writes logins to the table until the shutdown, and once more then.
+    pub async fn run(
+        self: Arc<LoginHistory>,
+        tables: Arc<dyn SharedTables>,
+        mut shutdown: ShutdownSignal,
+    ) {
+        let write_on = async {
+            loop {
+                self.noted.notified().await;
+                if let Err(error) = self.write(&*tables).await
+                    && let Some(untold) = WRITE_FAILURE_LOG.sample(Instant::now())
+                {
+                    tracing::warn!(%error, untold, "cannot record logins for `account show`");
+                }
+                sleep(WRITE_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = write_on => {}
+            () = shutdown.wait_for_request() => {}
+        }
+        // Failed logins are also in the log, and a client's next login is recorded.
+        let _ = timeout(LAST_WRITE_TIMEOUT, self.write(&*tables)).await;
+    }
+
+    /// Writes the pending logins to the table.
+    ///
+    /// # Errors
+    /// Fails if the table is unavailable. The pending logins are then lost.
+    pub async fn write(&self, tables: &dyn SharedTables) -> Result<(), StoreError> {
+        let (logins, failures) = {
+            let mut state = self.state.lock();
+            (mem::take(&mut state.logins), mem::take(&mut state.failures))
+        };
+        let puts = logins.into_iter().map(|((account, protocol), login)| {
+            let expires = Some(login.at.saturating_add(LOGINS_KEPT_FOR));
+            let value = encode(vec![login]);
+            let put = SharedTableOp::Put { value, expires };
+            (LOGIN_HISTORY, row_key(account, protocol), put)
+        });
+        let puts: Vec<_> = puts.collect();
+        for batch in puts.chunks(BATCH_MAX) {
+            if let Err(error) = tables.update(batch.to_vec()).await {
+                self.state.lock().recorded.clear();
+                return Err(error);
+            }
+        }
+        let failures: Vec<_> = failures.into_iter().collect();
+        for batch in failures.chunks(BATCH_MAX) {
+            write_failures(tables, batch).await?;
+        }
+        Ok(())
+    }
+}
+
+impl LoginRecord {
+    fn new(protocol: &str, client: Option<IpAddr>, detail: String) -> LoginRecord {
+        LoginRecord {
+            at: Timestamp::now(),
+            protocol: protocol.to_owned(),
+            client: client.map(|ip| ip.to_canonical()),
+            detail,
+            count: 1,
+        }
+    }
+}
+
+/// Reads the recorded logins of an account.
+///
+/// # Errors
+/// Fails if the table is unavailable.
+pub async fn account_logins(
+    tables: &dyn SharedTables,
+    account: AccountId,
+) -> Result<AccountLogins, StoreError> {
+    let reads = PROTOCOLS.map(|protocol| tables.get(LOGIN_HISTORY, row_key(account, protocol)));
+    let rows = try_join_all(reads).await?;
+    let mut last: Vec<_> = rows.iter().flat_map(|row| decode(row.as_deref())).collect();
+    last.sort_by_key(|login| Reverse(login.at));
+    let row = tables.get(LOGIN_HISTORY, row_key(account, "")).await?;
+    let mut failed = decode(row.as_deref());
+    add_failures(&mut failed, &[]);
+    Ok(AccountLogins { last, failed })
+}
+
+/// Merges failures into the accounts' rows.
+async fn write_failures(
+    tables: &dyn SharedTables,
+    batch: &[(AccountId, Vec<LoginRecord>)],
+) -> Result<(), StoreError> {
+    let mut left: Vec<(usize, Option<Vec<u8>>)> = (0..batch.len()).map(|at| (at, None)).collect();
+    for _ in 0..ATTEMPTS_MAX {
+        let mut changes = Vec::with_capacity(left.len());
+        for (at, stored) in &left {
+            let (account, added) = &batch[*at];
+            let mut failures = decode(stored.as_deref());
+            add_failures(&mut failures, added);
+            let put = SharedTableOp::CompareAndPut {
+                expected: stored.clone(),
+                value: encode(failures),
+                expires: Some(Timestamp::now().saturating_add(FAILURES_KEPT_FOR)),
+            };
+            changes.push((LOGIN_HISTORY, row_key(*account, ""), put));
+        }
+        let replies = tables.update(changes).await?;
+        let retries = left.into_iter().zip(replies);
+        left = (retries.filter_map(|((at, _), reply)| match reply {
+            SharedTableReply::Mismatch(stored) => Some((at, stored)),
+            _ => None,
+        }))
+        .collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+    }
+    let text = "other nodes keep changing an account's failed logins";
+    Err(StoreError::Unavailable(text.to_owned()))
+}
+
+/// Adds failures to a list, and keeps the newest ones that have not expired.
+fn add_failures(failures: &mut Vec<LoginRecord>, added: &[LoginRecord]) {
+    for new in added.iter().rev() {
+        let is_same = |known: &LoginRecord| {
+            (&known.protocol, known.client, &known.detail)
+                == (&new.protocol, new.client, &new.detail)
+        };
+        let mut merged = new.clone();
+        if let Some(at) = failures.iter().position(is_same) {
+            let known = failures.remove(at);
+            merged.count = merged.count.saturating_add(known.count);
+            merged.at = merged.at.max(known.at);
+        }
+        failures.insert(0, merged);
+    }
+    let now = Timestamp::now();
+    failures.retain(|failure| now.saturating_since(failure.at) < FAILURES_KEPT_FOR);
+    failures.sort_by_key(|failure| Reverse(failure.at));
+    failures.truncate(FAILURES_MAX);
+}
+
+fn row_key(account: AccountId, protocol: &str) -> Vec<u8> {
+    [account.0.to_be_bytes().as_slice(), protocol.as_bytes()].concat()
+}
+
+fn encode(records: Vec<LoginRecord>) -> Vec<u8> {
+    postcard::to_stdvec(&Row::V1(records)).expect("serializing to memory cannot fail")
+}
+
+/// Decodes a row. One that a newer version wrote is empty.
+fn decode(row: Option<&[u8]>) -> Vec<LoginRecord> {
+    match row.and_then(|row| postcard::from_bytes(row).ok()) {
+        Some(Row::V1(records)) => records,
+        None => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_store_api::memory::MemoryCluster;
+
+    use super::*;
+
+    const ACCOUNT: AccountId = AccountId(7);
+
+    fn client(number: u8) -> Option<IpAddr> {
+        Some(IpAddr::from([192, 0, 2, number]))
+    }
+
+    #[tokio::test]
+    async fn failures_of_all_nodes_are_merged_and_bounded() {
+        let tables = MemoryCluster::new();
+        let (one, two) = (LoginHistory::default(), LoginHistory::default());
+        for number in 1..=20 {
+            one.record_failure(ACCOUNT, "pop3", client(number), "wrong password");
+        }
+        for node in [&one, &two] {
+            node.record_failure(ACCOUNT, "imap", client(0), "account disabled");
+            node.write(&tables).await.unwrap();
+        }
+        let failed = account_logins(&tables, ACCOUNT).await.unwrap().failed;
+        assert_eq!(failed.len(), FAILURES_MAX);
+        assert_eq!(
+            (&*failed[0].detail, failed[0].count),
+            ("account disabled", 2)
+        );
+        assert_eq!(failed[1].client, client(20));
+    }
+
+    #[tokio::test]
+    async fn repeated_login_is_recorded_only_after_a_failure_or_from_another_client() {
+        let (tables, history) = (MemoryCluster::new(), LoginHistory::default());
+        let log_in = async |number, credential: &str| {
+            history.record_login(ACCOUNT, "imap", client(number), || credential.to_owned());
+            history.write(&tables).await.unwrap();
+            let mut logins = account_logins(&tables, ACCOUNT).await.unwrap();
+            logins.last.remove(0).detail
+        };
+        assert_eq!(log_in(1, "first").await, "first");
+        assert_eq!(log_in(1, "second").await, "first");
+        assert_eq!(log_in(2, "third").await, "third");
+        history.record_failure(ACCOUNT, "imap", client(2), "wrong password");
+        assert_eq!(log_in(2, "fourth").await, "fourth");
+    }
+}

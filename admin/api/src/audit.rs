@@ -1,0 +1,114 @@
+//! Selection and description of the requests that the audit log records.
+
+use std::fs;
+
+use crate::{AdminRequest, RestoreStep};
+
+/// HTTP header in which a client on the Unix socket names its login UID. A sandboxed server cannot
+/// read it from the kernel.
+pub const LOGIN_UID_HEADER: &str = "mailrook-login-uid";
+
+/// Returns the UID with which the user of a process logged in; sudo and su leave it unchanged.
+/// `process` is a PID or `self`.
+pub fn login_uid(process: &str) -> Option<u32> {
+    let text = fs::read_to_string(format!("/proc/{process}/loginuid")).ok()?;
+    // The highest value means that the process belongs to no login.
+    text.trim().parse().ok().filter(|uid| *uid != u32::MAX)
+}
+
+impl AdminRequest {
+    /// True if the request may change something, or reads users' mail or scripts. A request that is
+    /// not listed here is audited.
+    pub fn is_audited(&self) -> bool {
+        match self {
+            AdminRequest::Trace(request) => request.is_audited(),
+            AdminRequest::Rule(request) => request.is_audited(),
+            AdminRequest::Delegation(request) => request.is_audited(),
+            AdminRequest::Lifecycle(request) => request.is_audited(),
+            AdminRequest::Report(request) => request.is_audited(),
+            AdminRequest::DkimRotation(request) => request.is_audited(),
+            AdminRequest::Quota(request) => request.is_audited(),
+            AdminRequest::Sending(request) => request.is_audited(),
+            AdminRequest::Journal(request) => request.is_audited(),
+            AdminRequest::Message(request) => request.is_audited(),
+            AdminRequest::Restore { step, .. } => !matches!(
+                step,
+                RestoreStep::List { .. }
+                    | RestoreStep::FindRestored { .. }
+                    | RestoreStep::Policy { add: false, .. }
+            ),
+            AdminRequest::AccountImport { dry_run, .. }
+            | AdminRequest::MailboxMove { dry_run, .. }
+            | AdminRequest::MigrationStart { dry_run, .. }
+            | AdminRequest::MigrationChange { dry_run, .. }
+            | AdminRequest::BackupPrune { dry_run, .. }
+            | AdminRequest::Rebalance { plan: dry_run } => !dry_run,
+            AdminRequest::DomainList { .. }
+            | AdminRequest::DomainDns { .. }
+            | AdminRequest::BackendList
+            | AdminRequest::BackendShow { .. }
+            | AdminRequest::BackendCheck { user: None, .. }
+            | AdminRequest::DkimList { .. }
+            | AdminRequest::AccountList { .. }
+            | AdminRequest::AccountShow { .. }
+            | AdminRequest::PasswordList { .. }
+            | AdminRequest::AppPasswordList { .. }
+            | AdminRequest::AliasList { .. }
+            | AdminRequest::MailboxList { .. }
+            | AdminRequest::MailboxWhere { .. }
+            | AdminRequest::MailboxShares { .. }
+            | AdminRequest::MoveList { .. }
+            | AdminRequest::MoveShow { .. }
+            | AdminRequest::MovePins { .. }
+            | AdminRequest::MigrationList { .. }
+            | AdminRequest::NodeList
+            | AdminRequest::ClusterVerify
+            | AdminRequest::BayesStats { .. }
+            | AdminRequest::BayesScore { .. }
+            | AdminRequest::SessionList { .. }
+            | AdminRequest::SessionShow { .. }
+            | AdminRequest::QueueList { .. }
+            | AdminRequest::QueueShow { .. }
+            | AdminRequest::QueueFind { .. }
+            | AdminRequest::QueueSummary
+            | AdminRequest::Doctor { .. }
+            | AdminRequest::BackupRun { .. }
+            | AdminRequest::Status
+            | AdminRequest::Health
+            | AdminRequest::SieveShow { .. }
+            | AdminRequest::SieveList { .. } => false,
+            _ => true,
+        }
+    }
+
+    /// True if one command sends many such requests, which then share an audit entry.
+    pub fn is_part_of_series(&self) -> bool {
+        matches!(
+            self,
+            AdminRequest::Restore { .. }
+                | AdminRequest::QueueRead { .. }
+                | AdminRequest::BayesLearn { .. }
+                | AdminRequest::BayesLearnMailbox { .. }
+        )
+    }
+
+    /// Like [`AdminRequest::subject`], with the new values that it leaves out.
+    pub fn audit_subject(&self) -> Option<String> {
+        let limit = |value: &Option<u64>| value.map_or("unlimited".to_owned(), |n| n.to_string());
+        match self {
+            AdminRequest::AccountQuota {
+                address,
+                quota_bytes,
+                quota_messages,
+            } => {
+                let (bytes, messages) = (limit(quota_bytes), limit(quota_messages));
+                Some(format!("{address}: {bytes} bytes, {messages} messages"))
+            }
+            AdminRequest::MoveRate { bytes_per_second }
+            | AdminRequest::MigrationRate { bytes_per_second } => {
+                Some(format!("{} B/s", limit(bytes_per_second)))
+            }
+            _ => self.subject(),
+        }
+    }
+}

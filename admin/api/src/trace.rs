@@ -1,0 +1,216 @@
+//! Message traces, the logins of an account, and the audit log.
+
+use std::net::IpAddr;
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of messages in one trace.
+pub const TRACED_MESSAGES_MAX: u32 = 500;
+
+/// Request about past events. Times are milliseconds since 1970, and inclusive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum TraceRequest {
+    /// Shows the paths of the latest messages that match.
+    Search {
+        /// Address, domain, `Message-ID`, log ID, queue ID or IP address.
+        query: String,
+        #[serde(default)]
+        since_ms: Option<i64>,
+        #[serde(default)]
+        until_ms: Option<i64>,
+        /// Number of messages, at most [`TRACED_MESSAGES_MAX`].
+        limit: u32,
+    },
+    /// Shows the retention of trace events, or sets it; 0 turns tracing off.
+    Retention {
+        #[serde(default)]
+        days: Option<u32>,
+    },
+    /// Shows an account's last logins and recent failed logins.
+    Logins { address: Address },
+    /// Lists a page of the audit log, the newest entries first.
+    Audit {
+        /// Text that an entry must contain, in any letter case.
+        #[serde(default)]
+        text: Option<String>,
+        #[serde(default)]
+        since_ms: Option<i64>,
+        /// Pagination cursor: `next_until_ms` from the previous page.
+        #[serde(default)]
+        until_ms: Option<i64>,
+    },
+}
+
+impl TraceRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            TraceRequest::Search { .. } => "trace",
+            TraceRequest::Retention { .. } => "trace-retention",
+            TraceRequest::Logins { .. } => "account-logins",
+            TraceRequest::Audit { .. } => "audit",
+        }
+    }
+
+    /// Target of the request, for the log.
+    pub fn subject(&self) -> Option<String> {
+        match self {
+            TraceRequest::Search { query, .. } => Some(format!("{query:?}")),
+            TraceRequest::Retention { days: Some(0) } => Some("off".to_owned()),
+            TraceRequest::Retention { days } => days.map(|days| format!("{days}d")),
+            TraceRequest::Logins { address } => Some(address.to_string()),
+            TraceRequest::Audit { .. } => None,
+        }
+    }
+
+    /// True if the request changes the setting, or shows users' correspondents and subjects.
+    pub fn is_audited(&self) -> bool {
+        matches!(
+            self,
+            TraceRequest::Search { .. } | TraceRequest::Retention { days: Some(_) }
+        )
+    }
+}
+
+/// Reply to a [`TraceRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TraceReply {
+    /// Paths of messages.
+    Trace(TraceResult),
+    /// Retention of trace events.
+    Retention(TraceRetention),
+    /// Logins of an account.
+    Logins(AccountLoginsInfo),
+    /// Page of the audit log.
+    Audit {
+        entries: Vec<AuditEntryInfo>,
+        /// Set if older entries may follow, even after an empty page.
+        next_until_ms: Option<i64>,
+    },
+}
+
+/// Result of a search in the trace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceResult {
+    /// Matching messages, the oldest first.
+    pub messages: Vec<MessageTrace>,
+    /// True if older messages match too.
+    pub more: bool,
+    /// True if the search stopped at one of its limits, so that events may be missing.
+    pub incomplete: bool,
+    /// Events about accepted mail that were not recorded in the hours searched.
+    pub dropped_events: u64,
+    /// Refusals that were not recorded in the hours searched.
+    pub dropped_refusals: u64,
+    /// Current retention; 0 if tracing is off.
+    pub retention_days: u32,
+}
+
+/// Path of one message, with its bounces and automatic replies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageTrace {
+    pub log_id: String,
+    /// Events of the SMTP session, then those of the queue.
+    pub events: Vec<TraceEventInfo>,
+}
+
+/// Something that happened to a message at one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceEventInfo {
+    /// Time of the event (RFC 3339).
+    pub at: String,
+    pub node: String,
+    /// Log ID of the message, with a suffix for a bounce or an automatic reply.
+    pub log_id: String,
+    pub queue_id: Option<String>,
+    pub client: Option<TraceClientInfo>,
+    /// Envelope sender; empty for the null sender.
+    pub sender: Option<String>,
+    /// Address in the `From` field.
+    pub author: Option<String>,
+    pub message_id: Option<String>,
+    pub subject: Option<String>,
+    pub bytes: Option<u64>,
+    pub steps: Vec<TraceStepInfo>,
+}
+
+/// Client that offered a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceClientInfo {
+    /// Listener, `sendmail` or `jmap`.
+    pub service: String,
+    pub ip: Option<IpAddr>,
+    pub helo: Option<String>,
+    /// TLS version.
+    pub tls: Option<String>,
+    pub user: Option<String>,
+}
+
+/// A check or a result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceStepInfo {
+    /// Kind of the step, such as `filter`, `stored` or `rejected`.
+    pub step: String,
+    pub recipient: Option<String>,
+    pub text: String,
+}
+
+/// Retention of trace events, in days; 0 if tracing is off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceRetention {
+    pub retention_days: u32,
+    /// True if the request changed it.
+    pub changed: bool,
+}
+
+/// Logins of an account, the newest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountLoginsInfo {
+    /// Last successful login of each protocol.
+    pub last: Vec<LoginInfo>,
+    pub failed: Vec<FailedLoginInfo>,
+}
+
+/// A successful login.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginInfo {
+    /// Time of the login (RFC 3339).
+    pub at: String,
+    pub protocol: String,
+    pub client: Option<IpAddr>,
+    /// Description of the password or token.
+    pub credential: String,
+}
+
+/// Failed logins with the same protocol, client and cause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedLoginInfo {
+    /// Time of the latest one (RFC 3339).
+    pub at: String,
+    pub protocol: String,
+    pub client: Option<IpAddr>,
+    pub cause: String,
+    pub count: u64,
+}
+
+/// Entry of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditEntryInfo {
+    /// Time at which the command began (RFC 3339).
+    pub at: String,
+    pub node: String,
+    /// Unix user, or `token from ADDRESS`.
+    pub actor: String,
+    /// User who logged in and became the actor, for example with sudo.
+    pub login_user: Option<String>,
+    /// True if the kernel named `login_user`, false if only the client did.
+    pub login_user_verified: bool,
+    pub command: String,
+    pub subject: Option<String>,
+    /// `done`, `refused`, `failed` or `started`
+    pub outcome: String,
+    pub error: Option<String>,
+}

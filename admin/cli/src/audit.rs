@@ -1,0 +1,90 @@
+//! `mailrook audit`
+
+use clap::Args;
+use mailrook_admin_api::{AuditEntryInfo, TraceReply, TraceRequest};
+use mailrook_types::Timestamp;
+use serde_json::json;
+
+use super::{CliError, Context, point_in_time::parse_past, table, trace};
+
+/// Arguments of `mailrook audit`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Only entries that contain this text, such as an address, a command or a user
+    text: Option<String>,
+    /// Only entries from this time on, such as 2w, yesterday or "2026-12-22 14:00"
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    since: Option<Timestamp>,
+    /// Only entries up to this time
+    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    until: Option<Timestamp>,
+    /// Show at most this many entries, the latest ones [default: 100, or all with --since]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+}
+
+/// Number of entries that are shown without `--since` and `--limit`.
+const DEFAULT_LIMIT: usize = 100;
+
+pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
+    trace::check_order(arguments.since, arguments.until)?;
+    let limit = match (arguments.limit, arguments.since) {
+        (Some(limit), _) => limit as usize,
+        (None, Some(_)) => usize::MAX,
+        (None, None) => DEFAULT_LIMIT,
+    };
+    let mut all = Vec::new();
+    let mut until_ms = arguments.until.map(|time| time.0);
+    loop {
+        let request = TraceRequest::Audit {
+            text: arguments.text.clone(),
+            since_ms: arguments.since.map(|time| time.0),
+            until_ms,
+        };
+        match trace::ask(request, context)? {
+            TraceReply::Audit {
+                entries,
+                next_until_ms,
+            } => {
+                all.extend(entries);
+                until_ms = next_until_ms;
+            }
+            other => return Err(trace::unexpected(other)),
+        }
+        if until_ms.is_none() || all.len() > limit {
+            break;
+        }
+    }
+    let more = all.len() > limit;
+    all.truncate(limit);
+    all.reverse();
+    let text = || {
+        let heads = ["TIME", "NODE", "ACTOR", "OUTCOME", "COMMAND"];
+        let rows: Vec<_> = all.iter().map(row).collect();
+        let mut text = table(&heads, &rows, "No entry matches.");
+        if more {
+            text += "Older entries match too: raise --limit, or use --until.";
+        }
+        text
+    };
+    let value = json!({"entries": all, "more": more});
+    context.output.print(&value, text);
+    Ok(())
+}
+
+fn row(entry: &AuditEntryInfo) -> Vec<String> {
+    let actor = match (&entry.login_user, entry.login_user_verified) {
+        (None, _) => entry.actor.clone(),
+        (Some(login), true) => format!("{login} as {}", entry.actor),
+        (Some(login), false) => format!("{login}? as {}", entry.actor),
+    };
+    let mut command = entry.command.clone();
+    if let Some(subject) = &entry.subject {
+        command += &format!(" {subject}");
+    }
+    if let Some(error) = &entry.error {
+        command += &format!(" ({error})");
+    }
+    let (at, node, outcome) = (entry.at.clone(), entry.node.clone(), entry.outcome.clone());
+    vec![at, node, actor, outcome, command]
+}

@@ -1,0 +1,274 @@
+//! Searches in the trace and the audit log, and the logins of an account.
+
+use mailrook_admin_api::{
+    AccountLoginsInfo, AdminReply, AdminRequest, AuditEntryInfo, FailedLoginInfo, LoginInfo,
+    MessageTrace, QueueEntryName, TRACED_MESSAGES_MAX, TraceClientInfo, TraceEventInfo, TraceReply,
+    TraceRequest, TraceResult, TraceRetention, TraceStepInfo,
+};
+use mailrook_auth::account_logins;
+use mailrook_store_api::policies;
+use mailrook_trace::{
+    Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, TraceEvent, TraceQuery, TraceSettings,
+    read_audit, search,
+};
+use mailrook_types::{Address, Domain, Timestamp};
+
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Maximum length of a query; longer than any address or `Message-ID` that the trace keeps.
+const QUERY_BYTES_MAX: usize = 400;
+
+/// Number of audit entries after which a page ends.
+const AUDIT_PAGE: usize = 100;
+
+impl RequestHandler {
+    pub(super) async fn handle_trace(&self, request: TraceRequest) -> AdminResult {
+        let reply = match request {
+            TraceRequest::Search {
+                query,
+                since_ms,
+                until_ms,
+                limit,
+            } => {
+                if !(1..=TRACED_MESSAGES_MAX).contains(&limit) {
+                    let text = format!("the limit must be between 1 and {TRACED_MESSAGES_MAX}");
+                    return Err(AdminError::Invalid(text));
+                }
+                let query = TraceQuery {
+                    terms: self.search_terms(&query).await?,
+                    since: since_ms.map(Timestamp),
+                    until: until_ms.map(Timestamp),
+                    limit: limit as usize,
+                };
+                TraceReply::Trace(self.search_trace(&query).await?)
+            }
+            TraceRequest::Retention { days } => {
+                TraceReply::Retention(self.set_trace_retention(days).await?)
+            }
+            TraceRequest::Logins { address } => TraceReply::Logins(self.logins(&address).await?),
+            TraceRequest::Audit {
+                text,
+                since_ms,
+                until_ms,
+            } => {
+                let text = text.unwrap_or_default().trim().to_lowercase();
+                let (since, until) = (since_ms.map(Timestamp), until_ms.map(Timestamp));
+                let select = |entry: &AuditEntry| contains(&audit_entry_info(entry), &text);
+                let page = read_audit(&*self.tables, since, until, AUDIT_PAGE, select).await?;
+                TraceReply::Audit {
+                    entries: page.entries.iter().map(audit_entry_info).collect(),
+                    next_until_ms: page.unread_until.map(|until| until.0),
+                }
+            }
+        };
+        let trace_reply = Box::new(reply);
+        Ok(AdminReply::Trace { trace_reply })
+    }
+
+    /// Returns the terms that a query may mean.
+    async fn search_terms(&self, query: &str) -> Result<Vec<String>, AdminError> {
+        let mut terms = spellings(query)?;
+        let id = match QueueEntryName::parse(&terms[0].to_lowercase()) {
+            Ok(QueueEntryName::Message(message)) => message,
+            Ok(QueueEntryName::Job(job)) => job.message(),
+            Err(_) => return Ok(terms),
+        };
+        terms.push(id.to_string());
+        // The trace learns the queue ID at the first delivery attempt.
+        match Box::pin(self.handle_queue(AdminRequest::QueueShow { id })).await {
+            Ok(AdminReply::QueuedMessage { queued_message }) => terms.push(queued_message.log_id),
+            Ok(_) | Err(AdminError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(terms)
+    }
+
+    async fn search_trace(&self, query: &TraceQuery) -> Result<TraceResult, AdminError> {
+        let found = search(&*self.tables, query).await?;
+        let retention_days = self.trace_retention().await?;
+        let [dropped_events, dropped_refusals] = found.dropped;
+        let messages = found.messages.into_iter().map(|message| MessageTrace {
+            log_id: message.id,
+            events: message.events.into_iter().map(event_info).collect(),
+        });
+        Ok(TraceResult {
+            messages: messages.collect(),
+            more: found.has_more,
+            incomplete: found.is_incomplete,
+            dropped_events,
+            dropped_refusals,
+            retention_days,
+        })
+    }
+
+    async fn trace_retention(&self) -> Result<u32, AdminError> {
+        let stored = policies::get::<TraceSettings>(&*self.directory, TraceSettings::key());
+        let settings = stored.await?.map(|stored| stored.value);
+        Ok(settings.unwrap_or_default().retention_days)
+    }
+
+    async fn set_trace_retention(&self, days: Option<u32>) -> Result<TraceRetention, AdminError> {
+        let current = self.trace_retention().await?;
+        let retention_days = days.unwrap_or(current);
+        if retention_days > RETENTION_DAYS_MAX {
+            let text = format!("trace events can be kept for at most {RETENTION_DAYS_MAX} days");
+            return Err(AdminError::Invalid(text));
+        }
+        let changed = retention_days != current;
+        if changed {
+            let change = policies::put(TraceSettings::key(), &TraceSettings { retention_days });
+            policies::change(&*self.directory, vec![change]).await??;
+        }
+        Ok(TraceRetention {
+            retention_days,
+            changed,
+        })
+    }
+
+    async fn logins(&self, address: &Address) -> Result<AccountLoginsInfo, AdminError> {
+        let account = self.known_account(address).await?.id;
+        let logins = account_logins(&*self.tables, account).await?;
+        let last = logins.last.into_iter().map(|login| LoginInfo {
+            at: login.at.rfc3339(),
+            protocol: login.protocol,
+            client: login.client,
+            credential: login.detail,
+        });
+        let failed = logins.failed.into_iter().map(|login| FailedLoginInfo {
+            at: login.at.rfc3339(),
+            protocol: login.protocol,
+            client: login.client,
+            cause: login.detail,
+            count: login.count,
+        });
+        Ok(AccountLoginsInfo {
+            last: last.collect(),
+            failed: failed.collect(),
+        })
+    }
+}
+
+/// Returns the query without its decoration, followed by its canonical form if it has one.
+fn spellings(query: &str) -> Result<Vec<String>, AdminError> {
+    let query = query.trim_start_matches('\u{feff}').trim();
+    let inner = query
+        .rsplit_once('<')
+        .and_then(|(_, rest)| rest.split_once('>'));
+    let bare = inner.map_or(query, |(inner, _)| inner).trim();
+    let ip = bare
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let bare = ip.unwrap_or(bare);
+    let is_pattern = bare.starts_with('*') && !bare.starts_with("*@");
+    if bare.is_empty() || is_pattern || bare.len() > QUERY_BYTES_MAX || bare.contains(' ') {
+        return Err(AdminError::Invalid(
+            "specify one whole address, domain, Message-ID, log ID, queue ID or IP address"
+                .to_owned(),
+        ));
+    }
+    let name = bare.trim_start_matches(['*', '@']).trim_end_matches('.');
+    let canonical = match name.parse::<std::net::IpAddr>() {
+        Ok(ip) => Some(ip.to_canonical().to_string()),
+        Err(_) if name.contains('@') => Address::parse_lenient(name).ok().map(|to| to.to_string()),
+        Err(_) => Domain::parse_lenient(name)
+            .ok()
+            .map(|name| name.to_string()),
+    };
+    Ok([bare.to_owned()].into_iter().chain(canonical).collect())
+}
+
+fn event_info((node, event): (String, TraceEvent)) -> TraceEventInfo {
+    let steps = event.steps.into_iter().map(|step| TraceStepInfo {
+        step: step.topic.into_owned(),
+        recipient: step.address,
+        text: step.text,
+    });
+    TraceEventInfo {
+        at: event.at.rfc3339(),
+        node,
+        log_id: event.id,
+        queue_id: event.queue_id,
+        client: event.client.map(|client| TraceClientInfo {
+            service: client.service.into_owned(),
+            ip: client.ip,
+            helo: client.helo,
+            tls: client.tls.map(String::from),
+            user: client.user,
+        }),
+        sender: event.sender,
+        author: event.author,
+        message_id: event.message_id,
+        subject: event.subject,
+        bytes: event.size,
+        steps: steps.collect(),
+    }
+}
+
+fn audit_entry_info(entry: &AuditEntry) -> AuditEntryInfo {
+    let (actor, login_user, login_user_verified) = match &entry.actor {
+        Actor::Unix {
+            user,
+            login,
+            is_login_verified,
+        } => (user.clone(), login.clone(), *is_login_verified),
+        Actor::Token(ip) => (format!("token from {ip}"), None, false),
+    };
+    let (outcome, error) = match &entry.outcome {
+        AuditOutcome::Started => ("started", None),
+        AuditOutcome::Done => ("done", None),
+        AuditOutcome::Refused(why) => ("refused", Some(why.clone())),
+        AuditOutcome::Failed(why) => ("failed", Some(why.clone())),
+    };
+    AuditEntryInfo {
+        at: entry.at.rfc3339(),
+        node: entry.node.clone(),
+        actor,
+        login_user,
+        login_user_verified,
+        command: entry.command.clone(),
+        subject: entry.subject.clone(),
+        outcome: outcome.to_owned(),
+        error,
+    }
+}
+
+/// True if a field of the entry contains the text, which is in lower case. The command also matches
+/// as it is typed, with spaces.
+fn contains(entry: &AuditEntryInfo, text: &str) -> bool {
+    let typed = entry.command.replace('-', " ");
+    let optional = [&entry.login_user, &entry.subject, &entry.error];
+    [
+        &entry.node,
+        &entry.actor,
+        &entry.command,
+        &typed,
+        &entry.outcome,
+    ]
+    .into_iter()
+    .chain(optional.into_iter().flatten())
+    .any(|field| field.to_lowercase().contains(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trace_query_is_taken_as_people_type_it() {
+        for (typed, meant) in [
+            (" Ann Lee <ann@Example.test.> ", "ann@example.test"),
+            ("ann@bücher.test", "ann@xn--bcher-kva.test"),
+            ("@Example.test", "example.test"),
+            ("*@example.test", "example.test"),
+            ("Message-ID: <a$1@[10.0.0.1]>", "a$1@[10.0.0.1]"),
+            ("[2001:DB8:0::1]", "2001:db8::1"),
+            ("\u{feff}5kx0c2m9rt.1", "5kx0c2m9rt.1"),
+        ] {
+            let terms = spellings(typed).unwrap();
+            assert!(terms.iter().any(|term| term == meant), "{terms:?}");
+        }
+        for wrong in ["", "<>", "the invoice", "*.example.test"] {
+            assert!(spellings(wrong).is_err(), "{wrong}");
+        }
+    }
+}
