@@ -4,6 +4,7 @@
 //! connection's messages are delivered with a marker header. Each such failure is counted.
 
 use std::{
+    net::IpAddr,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
@@ -21,13 +22,15 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::{metrics::count, server::SmtpServerState};
+use crate::{access_rules, metrics::count, server::SmtpServerState};
 
 /// Wrapper that keeps a filter session from blocking or crashing the connection.
 pub(crate) struct GuardedFilterSession {
     shared: Arc<SmtpServerState>,
     /// Timeout for each filter call before the message data.
     step_timeout: Duration,
+    /// Address of the client, if it delivers inbound mail.
+    inbound_client: Option<IpAddr>,
     /// Filter state. The mutex is never contended; it lets the driver's `&self` cross threads,
     /// although a filter session is only `Send`.
     state: Mutex<State>,
@@ -78,6 +81,7 @@ impl GuardedFilterSession {
         let mut filter = GuardedFilterSession {
             shared,
             step_timeout: time_limit,
+            inbound_client: client.ip.filter(|_| client.service == SmtpServiceKind::Mx),
             state: Mutex::new(state),
         };
         if let Some(visit) = visit.and_then(|visit| filter.take_result(visit)) {
@@ -102,7 +106,17 @@ impl GuardedFilterSession {
         let State::Active(visit) = self.state.get_mut() else {
             return Ok(());
         };
-        let said = run_guarded(self.step_timeout, async { visit.on_connect().await }).await;
+        let may_be_exempt = match self.inbound_client {
+            Some(client) => access_rules::may_allow(&self.shared, client).await,
+            None => false,
+        };
+        let step = async {
+            if may_be_exempt {
+                visit.expect_exemptions();
+            }
+            visit.on_connect().await
+        };
+        let said = run_guarded(self.step_timeout, step).await;
         self.take_result(said).unwrap_or(Ok(()))
     }
 

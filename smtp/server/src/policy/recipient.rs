@@ -6,7 +6,7 @@ use mailrook_store_api::{
     AccountDirectory, StoreError,
     meta::{ExternalRecipient, LocalRecipient, MetaAnswer, MetaQuery, RecipientResolution},
 };
-use mailrook_types::{Address, Domain, LocalPart, Timestamp};
+use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 
 use super::{
     local_user::{self, AddressOrigin},
@@ -54,6 +54,36 @@ impl RecipientRoute {
     /// True if all copies go to mailboxes in this cluster.
     pub(crate) fn is_local(&self) -> bool {
         self.remote == RemoteDelivery::NoRemote && self.external.is_empty()
+    }
+
+    /// Addresses that get the message, each with its account. Those of `targets` come first.
+    pub(crate) fn destinations(&self) -> impl Iterator<Item = (&Address, Option<AccountId>)> {
+        let remote: &[Address] = match &self.remote {
+            RemoteDelivery::NoRemote => &[],
+            RemoteDelivery::Relayed => std::slice::from_ref(&self.address),
+            RemoteDelivery::Forwarded(to) => to.as_slice(),
+        };
+        let here = (self.targets.iter()).map(|to| (&to.address, Some(to.account)));
+        let external = self.external.iter().map(|to| (&to.address, to.account));
+        let remote = remote.iter().map(|to| (to, None));
+        here.chain(external).chain(remote)
+    }
+
+    /// Keeps only the destinations whose address `keep` accepts.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Address) -> bool) {
+        self.targets.retain(|to| keep(&to.address));
+        self.external.retain(|to| keep(&to.address));
+        let is_remote = match &mut self.remote {
+            RemoteDelivery::NoRemote => false,
+            RemoteDelivery::Relayed => keep(&self.address),
+            RemoteDelivery::Forwarded(to) => {
+                to.retain(keep);
+                !to.is_empty()
+            }
+        };
+        if !is_remote {
+            self.remote = RemoteDelivery::NoRemote;
+        }
     }
 }
 

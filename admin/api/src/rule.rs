@@ -1,0 +1,269 @@
+//! Access rules, and the senders who may write to an alias.
+
+use std::net::IpAddr;
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+/// Request about access rules. Patterns are sent as they were typed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum RuleRequest {
+    /// Adds a rule, or changes the one with the same scope and conditions.
+    Add { rule: Box<NewRule> },
+    /// Lists rules by id: those of one domain or account, or all.
+    List {
+        #[serde(default)]
+        scope: RuleScope,
+        #[serde(default)]
+        after: Option<String>,
+    },
+    /// Removes all of these rules, or none if an id is unknown.
+    Remove { ids: Vec<String> },
+    /// Reports which rules would decide on a message.
+    Test { message: Box<RuleTestMessage> },
+    /// Replaces the senders who may write to an alias; without any, only reports them.
+    AliasSenders {
+        alias: Address,
+        #[serde(default)]
+        senders: Vec<String>,
+    },
+}
+
+/// Recipients that a rule applies to; the whole site if neither field is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleScope {
+    pub domain: Option<Domain>,
+    pub account: Option<Address>,
+}
+
+/// Conditions of a rule, all of which must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RuleConditions {
+    pub sender: Option<String>,
+    pub client: Option<String>,
+    pub recipient: Option<String>,
+    pub header: Option<String>,
+    pub origin: RuleOrigin,
+}
+
+/// Way in which mail arrives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+pub enum RuleOrigin {
+    /// Mail from other servers
+    #[default]
+    Inbound,
+    /// Mail from users, devices and local programs
+    Submitted,
+    /// All mail
+    Any,
+}
+
+/// Treatment of the mail that a rule matches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+pub enum RuleAction {
+    /// Refuse the mail in the SMTP session
+    Reject,
+    /// Bypass greylisting, block lists and the spam score
+    Allow,
+    /// Deliver to Junk
+    Junk,
+    /// Accept the mail and drop it
+    Discard,
+    /// Keep the mail in the queue until it is released
+    Hold,
+}
+
+/// Rule to add.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewRule {
+    #[serde(default)]
+    pub scope: RuleScope,
+    pub conditions: RuleConditions,
+    pub action: RuleAction,
+    pub expires_in_seconds: Option<u64>,
+    pub comment: Option<String>,
+    /// Text of the rejection.
+    pub message: Option<String>,
+}
+
+/// Message to try the rules on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RuleTestMessage {
+    /// Envelope sender; `None` for the null sender.
+    pub sender: Option<Address>,
+    pub recipient: Address,
+    pub client: Option<IpAddr>,
+    /// Header fields. Without a `From`, the sender is the author.
+    #[serde(default)]
+    pub headers: Vec<String>,
+    /// True if SPF or DKIM proves the sender and the author.
+    #[serde(default)]
+    pub proven: bool,
+    /// Account that submits the message; `None` for inbound mail.
+    pub login: Option<Address>,
+}
+
+/// Reply to a [`RuleRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum RuleReply {
+    /// Result of adding a rule.
+    Added {
+        change: RuleChange,
+        rule: Box<RuleInfo>,
+        warning: Option<String>,
+    },
+    /// Page of rules.
+    Rules { rules: Vec<RuleInfo> },
+    /// Rules that were removed.
+    Removed { removed: Vec<RuleInfo> },
+    /// Result of a test.
+    Tested {
+        /// Reason why an alias refuses the sender, whatever the rules say.
+        alias_refusal: Option<String>,
+        /// True if the rules reject the recipient before the message data.
+        rejected_at_rcpt: bool,
+        destinations: Vec<RuleTestDestination>,
+        /// Number of further destinations, which are not listed.
+        omitted: usize,
+    },
+    /// Senders who may write to an alias.
+    AliasSenders {
+        alias: Address,
+        senders: Vec<String>,
+        changed: bool,
+    },
+}
+
+/// Effect of adding a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RuleChange {
+    Added,
+    Changed,
+    Unchanged,
+}
+
+/// An access rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleInfo {
+    pub id: String,
+    pub scope: RuleScope,
+    pub conditions: RuleConditions,
+    /// The conditions as one line.
+    pub description: String,
+    pub action: RuleAction,
+    pub expires: Option<String>,
+    pub expired: bool,
+    pub comment: Option<String>,
+    pub message: Option<String>,
+    pub created: String,
+    /// Number of decisions; `None` except in a list, or if the counts cannot be read.
+    pub hits: Option<u64>,
+    pub last_hit: Option<String>,
+}
+
+/// Result of a test for one account or remote address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleTestDestination {
+    pub address: Address,
+    /// Action of the deciding rule; `None` if no rule applies.
+    pub action: Option<RuleAction>,
+    /// Matching rules, the strongest first.
+    pub matches: Vec<RuleTestMatch>,
+}
+
+/// Rule that matches in a test.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleTestMatch {
+    pub rule: RuleInfo,
+    pub decides: bool,
+    /// Reason why the rule decides, or does not.
+    pub reason: String,
+}
+
+impl RuleAction {
+    /// Name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            RuleAction::Reject => "reject",
+            RuleAction::Allow => "allow",
+            RuleAction::Junk => "junk",
+            RuleAction::Discard => "discard",
+            RuleAction::Hold => "hold",
+        }
+    }
+}
+
+impl RuleScope {
+    /// The account, the domain, or `site`.
+    pub fn name(&self) -> String {
+        match (&self.account, &self.domain) {
+            (Some(account), _) => account.to_string(),
+            (None, Some(domain)) => domain.to_string(),
+            (None, None) => "site".to_owned(),
+        }
+    }
+}
+
+impl RuleRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            RuleRequest::Add { .. } => "rule-add",
+            RuleRequest::List { .. } => "rule-list",
+            RuleRequest::Remove { .. } => "rule-remove",
+            RuleRequest::Test { .. } => "rule-test",
+            RuleRequest::AliasSenders { .. } => "alias-senders",
+        }
+    }
+
+    /// Target and new value, for the audit log.
+    pub fn subject(&self) -> Option<String> {
+        match self {
+            RuleRequest::Add { rule } => Some(rule.subject()),
+            RuleRequest::Remove { ids } => Some(format!("{ids:?}")),
+            RuleRequest::AliasSenders { alias, senders } => Some(format!("{alias}: {senders:?}")),
+            RuleRequest::List { .. } | RuleRequest::Test { .. } => None,
+        }
+    }
+
+    /// True if the request changes anything.
+    pub fn is_audited(&self) -> bool {
+        match self {
+            RuleRequest::Add { .. } | RuleRequest::Remove { .. } => true,
+            RuleRequest::AliasSenders { senders, .. } => !senders.is_empty(),
+            RuleRequest::List { .. } | RuleRequest::Test { .. } => false,
+        }
+    }
+}
+
+impl NewRule {
+    fn subject(&self) -> String {
+        let of = &self.conditions;
+        let mut text = format!("{}: {}", self.scope.name(), self.action.name());
+        for (name, pattern) in [
+            ("sender", &of.sender),
+            ("client", &of.client),
+            ("recipient", &of.recipient),
+            ("header", &of.header),
+        ] {
+            text.extend(pattern.iter().map(|pattern| format!(" {name} {pattern:?}")));
+        }
+        text += match of.origin {
+            RuleOrigin::Inbound => "",
+            RuleOrigin::Submitted => " origin submitted",
+            RuleOrigin::Any => " origin any",
+        };
+        text.extend((self.expires_in_seconds).map(|seconds| format!(" expires {seconds}s")));
+        text
+    }
+}

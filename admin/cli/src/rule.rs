@@ -1,0 +1,338 @@
+//! `mailrook rule …` and `mailrook alias senders`
+
+use std::net::IpAddr;
+
+use clap::{ArgGroup, Args, Subcommand};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo,
+    RuleOrigin, RuleReply, RuleRequest, RuleScope, RuleTestDestination, RuleTestMessage,
+};
+use mailrook_config::TimeSpan;
+use mailrook_types::{Address, Domain};
+
+use super::{CliError, Context, output::table, unexpected_reply};
+
+/// Subcommands of `mailrook rule`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Add a rule, or change the rule that has the same conditions
+    #[command(
+        after_help = "Examples:\n  mailrook rule add --sender spam.example --action reject\n  \
+         mailrook rule add --sender @partner.example --action allow --domain example.org\n  \
+         mailrook rule add --client 192.0.2.0/24 --action reject --expires 2w\n  \
+         mailrook rule add --header 'Subject: overdue invoice' --action hold\n\n\
+         All given conditions must hold. An allow rule for a sender holds only if SPF or DKIM \
+         proves that sender."
+    )]
+    Add(Box<AddArguments>),
+    /// List the rules with their hit counts
+    #[command(
+        after_help = "Examples:\n  mailrook rule list\n  mailrook rule list --account alice@example.org --json"
+    )]
+    List(ScopeArguments),
+    /// Remove rules
+    #[command(after_help = "Example:\n  mailrook rule remove 7kq2m9xd")]
+    Remove {
+        /// Rule ids, as `rule list` shows them
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Show which rule would decide on a message, and why
+    #[command(
+        after_help = "Examples:\n  mailrook rule test --sender a@spam.example --recipient alice@example.org\n  \
+         mailrook rule test --sender a@partner.example --proven --recipient team@example.org --client 192.0.2.7"
+    )]
+    Test(Box<TestArguments>),
+}
+
+/// Arguments that select the recipients of a rule.
+#[derive(Debug, Args)]
+pub struct ScopeArguments {
+    /// Local domain that the rule belongs to
+    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
+    domain: Option<Domain>,
+    /// Account that the rule belongs to
+    #[arg(long, value_parser = parse_address)]
+    account: Option<Address>,
+}
+
+/// Arguments of `mailrook rule add`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("condition").required(true).multiple(true)))]
+pub struct AddArguments {
+    /// Envelope sender or From address: ann@example.org, @example.org, example.org (with
+    /// subdomains), *.example.org, ann@ or <>
+    #[arg(long, group = "condition", value_name = "PATTERN")]
+    sender: Option<String>,
+    /// IP address or network of the SMTP client
+    #[arg(long, group = "condition", value_name = "NETWORK")]
+    client: Option<String>,
+    /// Envelope recipient, or the address that it resolves to; same forms as --sender
+    #[arg(long, group = "condition", value_name = "PATTERN")]
+    recipient: Option<String>,
+    /// Header field that contains a text, in which * stands for any text
+    #[arg(long, group = "condition", value_name = "NAME: TEXT")]
+    header: Option<String>,
+    /// Treatment of the matching mail
+    #[arg(long, value_enum, ignore_case = true)]
+    action: RuleAction,
+    #[command(flatten)]
+    scope: ScopeArguments,
+    /// Mail that the rule applies to
+    #[arg(long, value_enum, ignore_case = true, default_value = "inbound")]
+    origin: RuleOrigin,
+    /// Remove the rule after this time, such as 12h or 2w
+    #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME")]
+    expires: Option<TimeSpan>,
+    /// Note for administrators
+    #[arg(long, value_name = "TEXT")]
+    comment: Option<String>,
+    /// Text that a reject rule replies to the sender
+    #[arg(long, value_name = "TEXT")]
+    message: Option<String>,
+}
+
+/// Arguments of `mailrook rule test`.
+#[derive(Debug, Args)]
+pub struct TestArguments {
+    /// Envelope sender, or <> for a bounce
+    #[arg(long, value_name = "ADDRESS")]
+    sender: String,
+    /// Envelope recipient
+    #[arg(long, value_parser = parse_address, value_name = "ADDRESS")]
+    recipient: Address,
+    /// IP address of the SMTP client
+    #[arg(long, value_name = "IP")]
+    client: Option<IpAddr>,
+    /// Header field; may be repeated. Without a From, the sender is the author
+    #[arg(long, value_name = "NAME: VALUE")]
+    header: Vec<String>,
+    /// Assume that SPF or DKIM proves the sender
+    #[arg(long)]
+    proven: bool,
+    /// Assume that this account submits the message
+    #[arg(long, value_parser = parse_address, value_name = "ACCOUNT")]
+    login: Option<Address>,
+}
+
+impl From<ScopeArguments> for RuleScope {
+    fn from(ScopeArguments { domain, account }: ScopeArguments) -> RuleScope {
+        RuleScope { domain, account }
+    }
+}
+
+/// Runs the command.
+pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
+    let request = match command {
+        Command::List(scope) => return list(&scope.into(), context),
+        Command::Remove { ids } => RuleRequest::Remove { ids },
+        Command::Add(add) => RuleRequest::Add {
+            rule: Box::new(new_rule(*add)),
+        },
+        Command::Test(test) => RuleRequest::Test {
+            message: Box::new(test_message(*test)?),
+        },
+    };
+    ask_and_print(request, context)
+}
+
+/// Sets the senders who may write to an alias, or shows them if `senders` is empty.
+pub(super) fn alias_senders(
+    alias: Address,
+    senders: Vec<String>,
+    context: &Context,
+) -> Result<(), CliError> {
+    ask_and_print(RuleRequest::AliasSenders { alias, senders }, context)
+}
+
+/// Describes the senders of an alias; `None` stands for anyone.
+pub(super) fn senders_text(senders: Option<&[String]>) -> String {
+    match senders {
+        None => "anyone".to_owned(),
+        // The accounts that were listed have been removed.
+        Some([]) => "nobody".to_owned(),
+        Some(senders) => senders.join(", "),
+    }
+}
+
+fn new_rule(add: AddArguments) -> NewRule {
+    NewRule {
+        scope: add.scope.into(),
+        conditions: RuleConditions {
+            sender: add.sender,
+            client: add.client,
+            recipient: add.recipient,
+            header: add.header,
+            origin: add.origin,
+        },
+        action: add.action,
+        expires_in_seconds: add.expires.map(|TimeSpan(time)| time.as_secs()),
+        comment: add.comment,
+        message: add.message,
+    }
+}
+
+fn test_message(test: TestArguments) -> Result<RuleTestMessage, CliError> {
+    let sender = Some(bare(&test.sender)).filter(|sender| !sender.is_empty());
+    let sender = sender.map(parse_address).transpose();
+    Ok(RuleTestMessage {
+        sender: sender.map_err(|why| CliError::Usage(format!("invalid --sender: {why}")))?,
+        recipient: test.recipient,
+        client: test.client,
+        headers: test.header,
+        proven: test.proven,
+        login: test.login,
+    })
+}
+
+/// Removes the blanks, angle brackets and trailing dot around a pasted name.
+fn bare(text: &str) -> &str {
+    let is_around = |c: char| c.is_whitespace() || matches!(c, '<' | '>' | '\u{feff}');
+    text.trim_matches(is_around).trim_end_matches('.')
+}
+
+fn parse_address(text: &str) -> Result<Address, String> {
+    Address::parse(bare(text)).map_err(|error| error.to_string())
+}
+
+fn parse_domain(text: &str) -> Result<Domain, String> {
+    Domain::parse(bare(text).trim_start_matches('@')).map_err(|error| error.to_string())
+}
+
+fn ask(request: RuleRequest, context: &Context) -> Result<RuleReply, CliError> {
+    match context.ask(&AdminRequest::Rule(request))? {
+        AdminReply::Rule { rule_reply } => Ok(*rule_reply),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+fn ask_and_print(request: RuleRequest, context: &Context) -> Result<(), CliError> {
+    let is_change = request.is_audited();
+    let reply = ask(request, context)?;
+    context.output.print(&reply, || text(&reply, is_change));
+    if let RuleReply::Added {
+        warning: Some(warning),
+        ..
+    } = &reply
+    {
+        context.output.warn(warning);
+    }
+    Ok(())
+}
+
+fn list(scope: &RuleScope, context: &Context) -> Result<(), CliError> {
+    let mut all: Vec<RuleInfo> = Vec::new();
+    loop {
+        let (scope, after) = (scope.clone(), all.last().map(|last| last.id.clone()));
+        match ask(RuleRequest::List { scope, after }, context)? {
+            RuleReply::Rules { rules } if rules.is_empty() => break,
+            RuleReply::Rules { rules } => all.extend(rules),
+            other => {
+                let rule_reply = Box::new(other);
+                return Err(unexpected_reply(&AdminReply::Rule { rule_reply }));
+            }
+        }
+    }
+    all.sort_by(|a, b| a.created.cmp(&b.created));
+    context.output.print(&all, || rule_table(&all));
+    if all.iter().any(|rule| rule.hits.is_none()) {
+        let text = "the hit counts cannot be read now; `mailrook status` shows why";
+        context.output.warn(text);
+    }
+    Ok(())
+}
+
+fn text(reply: &RuleReply, is_change: bool) -> String {
+    match reply {
+        RuleReply::Added { change, rule, .. } => match change {
+            RuleChange::Added => format!("Added {}.", summary(rule)),
+            RuleChange::Changed => format!("Changed {}.", summary(rule)),
+            RuleChange::Unchanged => format!("Nothing changed. There is {}.", summary(rule)),
+        },
+        RuleReply::Rules { rules } => rule_table(rules),
+        RuleReply::Removed { removed } => {
+            let line = |rule: &RuleInfo| format!("Removed {}.", summary(rule));
+            removed.iter().map(line).collect::<Vec<_>>().join("\n")
+        }
+        RuleReply::Tested {
+            alias_refusal: Some(why),
+            ..
+        } => format!("Rejected: {why}."),
+        RuleReply::Tested {
+            rejected_at_rcpt,
+            destinations,
+            omitted,
+            ..
+        } => test_text(*rejected_at_rcpt, destinations, *omitted),
+        RuleReply::AliasSenders {
+            alias,
+            senders,
+            changed,
+        } => {
+            let start = match is_change && !changed {
+                true => "Nothing changed. ",
+                false => "",
+            };
+            let senders = senders_text(Some(senders.as_slice()));
+            format!("{start}{alias} accepts mail from: {senders}")
+        }
+    }
+}
+
+fn summary(rule: &RuleInfo) -> String {
+    let (id, action, scope) = (&rule.id, rule.action.name(), rule.scope.name());
+    let mut text = format!("rule {id} ({scope}): {action} {}", rule.description);
+    text.extend(rule.expires.iter().map(|at| format!(", until {at}")));
+    text
+}
+
+fn rule_table(rules: &[RuleInfo]) -> String {
+    let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
+    let row = |rule: &RuleInfo| {
+        vec![
+            rule.id.clone(),
+            rule.scope.name(),
+            rule.action.name().to_owned(),
+            rule.description.clone(),
+            or_dash(&rule.hits.map(|hits| hits.to_string())),
+            or_dash(&rule.last_hit),
+            match rule.expired {
+                true => "expired".to_owned(),
+                false => or_dash(&rule.expires),
+            },
+            or_dash(&rule.comment),
+        ]
+    };
+    let heads = [
+        "ID", "SCOPE", "ACTION", "MATCHES", "HITS", "LAST HIT", "EXPIRES", "COMMENT",
+    ];
+    let rows: Vec<Vec<String>> = rules.iter().map(row).collect();
+    table(&heads, &rows, "There are no rules.")
+}
+
+fn test_text(is_at_rcpt: bool, destinations: &[RuleTestDestination], omitted: usize) -> String {
+    let mut lines = Vec::new();
+    for to in destinations {
+        let action = to.action.map_or("no rule applies", RuleAction::name);
+        lines.push(format!("{}: {action}", to.address));
+        for one in &to.matches {
+            let role = if one.decides { "decides" } else { "skipped" };
+            lines.push(format!("  {role}  {}; {}", summary(&one.rule), one.reason));
+        }
+    }
+    if omitted > 0 {
+        lines.push(format!("{omitted} more addresses are not shown."));
+    }
+    let actions = || destinations.iter().map(|to| to.action);
+    let is_dropped = |action: Option<RuleAction>| {
+        matches!(action, Some(RuleAction::Reject | RuleAction::Discard))
+    };
+    if is_at_rcpt {
+        lines.push("The recipient is rejected at RCPT, before the header is known.".to_owned());
+    } else if actions().any(|one| one == Some(RuleAction::Reject)) && !actions().all(is_dropped) {
+        let text = "Others accept the message, so each rejected copy goes to Junk, or is held if \
+                    it has no mailbox here.";
+        lines.push(text.to_owned());
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,160 @@
+//! `rule test`: tries the rules on a described message, without counting hits.
+
+use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
+use mailrook_rules::{
+    AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, RuleIndex, RuleMatch,
+    RuleMatcher, SenderProof,
+};
+use mailrook_smtp_server::header_authors;
+use mailrook_store_api::{meta::RecipientResolution, policies};
+use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
+
+use super::info::{ScopeNames, rule_info};
+use crate::{AdminError, RequestHandler};
+
+/// Maximum number of destinations in a reply, which keeps it readable.
+const DESTINATIONS_MAX: usize = 200;
+
+impl RequestHandler {
+    pub(super) async fn test_rules(&self, test: RuleTestMessage) -> Result<RuleReply, AdminError> {
+        let (directory, recipient) = (&*self.directory, &test.recipient);
+        let user = match &test.login {
+            Some(login) => Some(self.known_account(login).await?),
+            None => None,
+        };
+        let targets = self.test_targets(recipient, user.is_some()).await?;
+        let canonical = directory.canonical_address(recipient).await?;
+        let sender = (test.sender.clone()).map_or(ReversePath::Null, ReversePath::Address);
+        let writer = match &user {
+            Some(user) => AliasSender::User(user.id, &user.address),
+            None => AliasSender::Remote(&sender),
+        };
+        let aliases = AliasRestrictions::default();
+        let alias_refusal = match aliases.check(directory, recipient, writer).await? {
+            AliasAccess::Denied(alias) => Some(format!("{alias} does not permit this sender")),
+            AliasAccess::NeedsProof(alias) if !test.proven => Some(format!(
+                "{alias} permits this sender only if SPF or DKIM proves it"
+            )),
+            AliasAccess::NeedsProof(_) | AliasAccess::Permitted => None,
+        };
+        let index = RuleIndex::new(policies::list(directory, None).await?);
+        let envelope = Envelope {
+            sender: &sender,
+            login: user.as_ref().map(|user| &user.address),
+            client: test.client,
+            is_submitted: user.is_some(),
+            now: Timestamp::now(),
+        };
+        let mut all = Vec::with_capacity(targets.len());
+        for (address, account) in &targets {
+            all.push(Destination {
+                recipient,
+                canonical: &canonical,
+                address,
+                account: *account,
+            });
+        }
+        let mut matcher = RuleMatcher::new(&index, envelope);
+        let rejected_at_rcpt = all.iter().all(|to| matcher.early_rejection(*to).is_some());
+        if !rejected_at_rcpt {
+            let (header, authors) = test_header(&test)?;
+            matcher = matcher.with_header(header.as_bytes(), &authors);
+        }
+        let proof = SenderProof {
+            envelope: test.proven || user.is_some(),
+            author: test.proven && user.is_none(),
+        };
+        let (mut names, mut destinations) = (ScopeNames::default(), Vec::new());
+        for to in all.iter().take(DESTINATIONS_MAX) {
+            let mut found = matcher.matches(*to);
+            found.retain(|one| !rejected_at_rcpt || one.rule.conditions.header.is_none());
+            let explained = self.explain_matches(to.address, &found, proof, &mut names);
+            destinations.push(explained.await?);
+        }
+        Ok(RuleReply::Tested {
+            alias_refusal,
+            rejected_at_rcpt,
+            omitted: all.len() - destinations.len(),
+            destinations,
+        })
+    }
+
+    /// Addresses and accounts that a recipient resolves to.
+    async fn test_targets(
+        &self,
+        recipient: &Address,
+        may_relay: bool,
+    ) -> Result<Vec<(Address, Option<AccountId>)>, AdminError> {
+        let why = match self.directory.resolve(recipient).await? {
+            RecipientResolution::Local {
+                accounts,
+                elsewhere,
+                external,
+            } => {
+                let here = (accounts.into_iter()).map(|to| (to.address, Some(to.account)));
+                let external = external.into_iter().map(|to| (to.address, to.account));
+                let remote = elsewhere.into_iter().map(|to| (to, None));
+                return Ok(here.chain(external).chain(remote).collect());
+            }
+            RecipientResolution::NotLocal if may_relay => {
+                return Ok(vec![(recipient.clone(), None)]);
+            }
+            RecipientResolution::NotLocal => "is not local; for outbound mail, give --login",
+            RecipientResolution::NoSuchUser => "does not exist",
+            RecipientResolution::TooManyTargets => "expands to too many addresses",
+        };
+        Err(AdminError::Refused(format!(
+            "the recipient is refused before any rule applies: {recipient} {why}"
+        )))
+    }
+
+    async fn explain_matches(
+        &self,
+        address: &Address,
+        found: &[RuleMatch<'_>],
+        proof: SenderProof,
+        names: &mut ScopeNames,
+    ) -> Result<RuleTestDestination, AdminError> {
+        let deciding = found.iter().position(|one| one.holds(proof));
+        let mut matches = Vec::with_capacity(found.len());
+        for (at, one) in found.iter().enumerate() {
+            let reason = match deciding.map(|at| found[at]) {
+                _ if !one.holds(proof) => "neither SPF nor DKIM proves the sender".to_owned(),
+                Some(winner) if deciding != Some(at) => {
+                    format!("rule {} {}", winner.rule.id, winner.advantage_over(one))
+                }
+                _ if one.by_envelope => "matches the envelope sender".to_owned(),
+                _ if one.by_author => "matches the From header".to_owned(),
+                _ => "matches".to_owned(),
+            };
+            let scope = names.of(&*self.directory, one.scope).await?;
+            matches.push(RuleTestMatch {
+                rule: rule_info(one.rule, scope),
+                decides: deciding == Some(at),
+                reason,
+            });
+        }
+        Ok(RuleTestDestination {
+            address: address.clone(),
+            action: deciding.map(|at| matches[at].rule.action),
+            matches,
+        })
+    }
+}
+
+/// Header of the test message, and its authors.
+fn test_header(test: &RuleTestMessage) -> Result<(String, Vec<Address>), AdminError> {
+    let mut header = String::new();
+    for field in &test.headers {
+        if !field.contains(':') {
+            let text = format!("{field:?} is not a header field; use \"Subject: some text\"");
+            return Err(AdminError::Invalid(text));
+        }
+        header += &format!("{}\r\n", field.trim());
+    }
+    if let (Some(sender), true) = (&test.sender, header_authors(header.as_bytes()).is_empty()) {
+        header += &format!("From: {sender}\r\n");
+    }
+    let authors = header_authors(header.as_bytes());
+    Ok((header, authors))
+}

@@ -1,0 +1,171 @@
+//! Restrictions on the senders who may write to an alias.
+//!
+//! A restricted alias owns one record without a target, and one for each account or group that is
+//! named as a sender. The directory keeps those references, so a permission follows a rename, and
+//! is not inherited by a new account with an old address.
+
+use std::collections::HashMap;
+
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{PolicyKind, PolicySubject, RecipientResolution},
+    policies::{Policy, PolicyCache, Stored},
+};
+use mailrook_types::{AccountId, Address, ReversePath};
+use serde::{Deserialize, Serialize};
+
+use crate::MailboxPattern;
+
+/// Senders who may write to an alias. A record with a target has the default value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AliasSenders {
+    /// True for all users, devices and local programs.
+    pub local: bool,
+    /// True for everyone whom the alias resolves to.
+    pub members: bool,
+    /// Further senders.
+    pub patterns: Vec<MailboxPattern>,
+}
+
+impl Policy for AliasSenders {
+    const KIND: PolicyKind = PolicyKind::ALIAS_SENDERS;
+}
+
+/// Sender of mail to an alias.
+#[derive(Clone, Copy, Debug)]
+pub enum AliasSender<'a> {
+    /// Logged-in user, or the owner of a Sieve script, with the account's address.
+    User(AccountId, &'a Address),
+    /// Device with a relay permission, or a local program. Its sender address is only a claim.
+    Device,
+    /// Another server, with the envelope sender that it claims.
+    Remote(&'a ReversePath),
+}
+
+/// Permission of a sender to write to a recipient.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AliasAccess {
+    /// No restriction stands in the way.
+    Permitted,
+    /// This alias permits the envelope sender, if SPF or DKIM proves it.
+    NeedsProof(Address),
+    /// This alias does not permit the sender.
+    Denied(Address),
+}
+
+/// Cache of the restrictions of all aliases.
+pub struct AliasRestrictions(PolicyCache<AliasSenders, HashMap<Address, Restriction>>);
+
+struct Restriction {
+    senders: AliasSenders,
+    accounts: Vec<AccountId>,
+    /// Aliases whose members are permitted.
+    groups: Vec<Address>,
+}
+
+impl Default for AliasRestrictions {
+    fn default() -> AliasRestrictions {
+        AliasRestrictions(PolicyCache::new(by_alias))
+    }
+}
+
+impl AliasRestrictions {
+    /// Checks the sender against every alias that mail for `recipient` passes.
+    pub async fn check(
+        &self,
+        directory: &dyn AccountDirectory,
+        recipient: &Address,
+        sender: AliasSender<'_>,
+    ) -> Result<AliasAccess, StoreError> {
+        let restrictions = self.0.get(directory).await?;
+        let mut access = AliasAccess::Permitted;
+        if restrictions.is_empty() {
+            return Ok(access);
+        }
+        for alias in directory.traversed_aliases(recipient).await? {
+            let Some(restriction) = restrictions.get(&alias.to_lowercase()) else {
+                continue;
+            };
+            if !restriction.permits(directory, sender).await? {
+                return Ok(AliasAccess::Denied(alias));
+            }
+            if let AliasSender::Remote(_) = sender {
+                access = AliasAccess::NeedsProof(alias);
+            }
+        }
+        Ok(access)
+    }
+}
+
+impl Restriction {
+    async fn permits(
+        &self,
+        directory: &dyn AccountDirectory,
+        sender: AliasSender<'_>,
+    ) -> Result<bool, StoreError> {
+        let (account, address) = match sender {
+            AliasSender::Device => return Ok(self.senders.local),
+            AliasSender::Remote(ReversePath::Null) => return Ok(false),
+            AliasSender::Remote(ReversePath::Address(address)) => (None, address),
+            AliasSender::User(account, address) => (Some(account), address),
+        };
+        let patterns = MailboxPattern::matching(address);
+        if account.is_some_and(|id| self.senders.local || self.accounts.contains(&id))
+            || (self.senders.patterns.iter()).any(|one| patterns.contains(one))
+        {
+            return Ok(true);
+        }
+        for group in &self.groups {
+            if is_member(&directory.resolve(group).await?, account, address) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// A member with a mailbox here counts only with a login; any other by its address.
+fn is_member(group: &RecipientResolution, account: Option<AccountId>, address: &Address) -> bool {
+    let RecipientResolution::Local {
+        accounts,
+        elsewhere,
+        external,
+    } = group
+    else {
+        return false;
+    };
+    if account.is_some() {
+        return accounts.iter().any(|one| Some(one.account) == account)
+            || external.iter().any(|one| one.account == account);
+    }
+    let address = address.to_lowercase();
+    let at_backends = external.iter().map(|one| &one.address);
+    (elsewhere.iter().chain(at_backends)).any(|one| one.to_lowercase() == address)
+}
+
+fn by_alias(mut records: Vec<Stored<AliasSenders>>) -> HashMap<Address, Restriction> {
+    let mut all: HashMap<Address, Restriction> = HashMap::new();
+    records.sort_by_key(|record| record.key.target.is_some());
+    for Stored { key, value, .. } in records {
+        let PolicySubject::Alias(alias) = key.owner else {
+            continue;
+        };
+        let alias = alias.to_lowercase();
+        let Some(target) = key.target else {
+            let restriction = Restriction {
+                accounts: Vec::new(),
+                groups: value.members.then(|| alias.clone()).into_iter().collect(),
+                senders: value,
+            };
+            all.insert(alias, restriction);
+            continue;
+        };
+        // A restored account may bring back its permission for an alias that is open by now.
+        match (all.get_mut(&alias), target) {
+            (Some(known), PolicySubject::Account(id)) => known.accounts.push(id),
+            (Some(known), PolicySubject::Alias(group)) => known.groups.push(group),
+            _ => {}
+        }
+    }
+    all
+}

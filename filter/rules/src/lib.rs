@@ -1,0 +1,26 @@
+//! Access rules for mail, and restrictions on the senders who may write to an alias.
+//!
+//! A [`Rule`] is a policy record of the site, a domain or an account. Front ends compile all rules
+//! into a [`RuleIndex`]; for each message, a [`RuleMatcher`] finds the rule that decides at each
+//! [`Destination`]. The cost depends on the number of matching rules, not of all rules.
+//!
+//! *Architecture Invariant:* this crate decides and counts. It knows no SMTP session, verifies
+//! neither SPF nor DKIM, and delivers nothing.
+
+mod alias_senders;
+mod header;
+mod hits;
+mod index;
+mod matcher;
+mod pattern;
+mod rule;
+#[cfg(test)]
+mod tests;
+
+pub use alias_senders::{AliasAccess, AliasRestrictions, AliasSender, AliasSenders};
+pub use header::HeaderPattern;
+pub use hits::{HitCounter, Hits, forget_hits, read_hits};
+pub use index::RuleIndex;
+pub use matcher::{Destination, Envelope, RuleMatch, RuleMatcher, SenderProof};
+pub use pattern::{ClientPattern, MailboxPattern};
+pub use rule::{Action, Conditions, Origin, Rule};

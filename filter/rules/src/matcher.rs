@@ -1,0 +1,237 @@
+//! Finds the rules that match one message, in their order of precedence.
+//!
+//! The narrowest scope wins; then the rule with more patterns; then the narrower pattern for the
+//! recipient, the sender, the client and the header, in this order; then the stricter action.
+
+use std::{cmp::Reverse, collections::HashSet, net::IpAddr};
+
+use mailrook_store_api::meta::PolicySubject;
+use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
+
+use crate::{
+    Action, ClientPattern, HeaderPattern, MailboxPattern, Origin, Rule, RuleIndex,
+    index::RulesByScope,
+};
+
+/// Facts about a message that are known before its data.
+#[derive(Clone, Copy, Debug)]
+pub struct Envelope<'a> {
+    /// Sender in MAIL.
+    pub sender: &'a ReversePath,
+    /// Address of the logged-in user, which counts as a sender too.
+    pub login: Option<&'a Address>,
+    /// Address of the SMTP client; `None` on a Unix socket.
+    pub client: Option<IpAddr>,
+    /// True for mail from a user, a device or a local program.
+    pub is_submitted: bool,
+    /// Current time, for the expiry of rules.
+    pub now: Timestamp,
+}
+
+/// Account or address that a recipient resolves to.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination<'a> {
+    /// Address in RCPT.
+    pub recipient: &'a Address,
+    /// Same address, with an alias domain replaced by the domain that it stands for.
+    pub canonical: &'a Address,
+    /// Address of the account, or the remote address.
+    pub address: &'a Address,
+    /// The account, if there is one.
+    pub account: Option<AccountId>,
+}
+
+/// Senders of a message that are proven, by SPF, DKIM or a login.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SenderProof {
+    /// True if the envelope sender is proven.
+    pub envelope: bool,
+    /// True if `From` has a single address, and that is proven.
+    pub author: bool,
+}
+
+impl SenderProof {
+    /// Proof of both senders.
+    pub const ALL: SenderProof = SenderProof {
+        envelope: true,
+        author: true,
+    };
+}
+
+/// Rule whose patterns match.
+#[derive(Clone, Copy, Debug)]
+pub struct RuleMatch<'a> {
+    /// The rule.
+    pub rule: &'a Rule,
+    /// Owner of the rule.
+    pub scope: &'a PolicySubject,
+    /// True if the rule's sender pattern matches the envelope sender or the login.
+    pub by_envelope: bool,
+    /// True if the rule's sender pattern matches an address in `From`.
+    pub by_author: bool,
+}
+
+impl RuleMatch<'_> {
+    /// False for an allow rule whose sender is not proven.
+    pub fn holds(&self, proof: SenderProof) -> bool {
+        self.rule.action != Action::Allow
+            || self.rule.conditions.sender.is_none()
+            || (self.by_envelope && proof.envelope)
+            || (self.by_author && proof.author)
+    }
+
+    /// Reason why this rule takes precedence over a weaker one, to follow "rule ID".
+    pub fn advantage_over(&self, weaker: &RuleMatch<'_>) -> &'static str {
+        let (own, other) = (precedence(*self), precedence(*weaker));
+        if own.0 != other.0 {
+            "has a narrower scope"
+        } else if own.1 != other.1 {
+            "has more conditions"
+        } else if own.2 != other.2 {
+            "has a more specific condition"
+        } else {
+            "is at least as strict"
+        }
+    }
+}
+
+/// Rules that may apply to one message.
+#[derive(Debug)]
+pub struct RuleMatcher<'a> {
+    index: &'a RuleIndex,
+    client: Option<IpAddr>,
+    origin: Origin,
+    now: Timestamp,
+    senders: HashSet<MailboxPattern>,
+    authors: HashSet<MailboxPattern>,
+    /// Header patterns that match; `None` before the message data.
+    headers: Option<HashSet<&'a HeaderPattern>>,
+    /// Rules that are filed under the message's senders, client or header patterns.
+    pub(crate) candidates: Vec<&'a RulesByScope>,
+}
+
+impl<'a> RuleMatcher<'a> {
+    /// Looks up the envelope.
+    pub fn new(index: &'a RuleIndex, envelope: Envelope<'_>) -> RuleMatcher<'a> {
+        let of_sender = match envelope.sender {
+            ReversePath::Address(sender) => MailboxPattern::matching(sender),
+            ReversePath::Null => vec![MailboxPattern::null_sender()],
+        };
+        let of_login = envelope.login.map(MailboxPattern::matching);
+        let senders = of_sender.into_iter().chain(of_login.into_iter().flatten());
+        let senders: HashSet<MailboxPattern> = senders.collect();
+        let by_sender = senders.iter().filter_map(|one| index.by_sender.get(one));
+        let by_client = (envelope.client.into_iter()).flat_map(|client| index.of_client(client));
+        let candidates = by_sender.chain(by_client).collect();
+        RuleMatcher {
+            index,
+            client: envelope.client,
+            origin: match envelope.is_submitted {
+                true => Origin::Submitted,
+                false => Origin::Inbound,
+            },
+            now: envelope.now,
+            senders,
+            authors: HashSet::new(),
+            headers: None,
+            candidates,
+        }
+    }
+
+    /// Looks up the header of `message`, whose `From` has the addresses `authors`.
+    #[must_use]
+    pub fn with_header(mut self, message: &[u8], authors: &[Address]) -> RuleMatcher<'a> {
+        let index = self.index;
+        self.authors = authors.iter().flat_map(MailboxPattern::matching).collect();
+        let headers = index.headers.find(message);
+        let authors = self.authors.difference(&self.senders);
+        let by_author = authors.filter_map(|one| index.by_sender.get(one));
+        let by_header = headers.iter().filter_map(|one| index.by_header.get(*one));
+        self.candidates.extend(by_author.chain(by_header));
+        self.headers = Some(headers);
+        self
+    }
+
+    /// Returns the rule that decides at a destination.
+    pub fn decide(&self, to: Destination<'_>, proof: SenderProof) -> Option<&'a Rule> {
+        let mut matches = self.matches(to).into_iter();
+        matches.find(|one| one.holds(proof)).map(|one| one.rule)
+    }
+
+    /// Returns the rule that rejects a destination by the envelope alone. There is none if a rule
+    /// with a higher precedence matches the envelope, and waits for a proof or for the header.
+    pub fn early_rejection(&self, to: Destination<'_>) -> Option<&'a Rule> {
+        let mut rules = self.matches(to).into_iter().map(|one| one.rule);
+        let first =
+            rules.find(|rule| rule.action != Action::Reject || rule.conditions.header.is_none());
+        first.filter(|rule| rule.action == Action::Reject)
+    }
+
+    /// Returns the rules whose patterns match at a destination, the strongest first. Before the
+    /// message data, the header pattern of a rule that has other patterns counts as matching.
+    pub fn matches(&self, to: Destination<'_>) -> Vec<RuleMatch<'a>> {
+        let index = self.index;
+        let mut names = vec![to.recipient, to.canonical, to.address];
+        names.dedup();
+        let recipients = names.into_iter().flat_map(MailboxPattern::matching);
+        let recipients: HashSet<MailboxPattern> = recipients.collect();
+        let by_recipient = (recipients.iter()).filter_map(|one| index.by_recipient.get(one));
+        let mut scopes = vec![
+            PolicySubject::Site,
+            PolicySubject::Domain(to.canonical.domain.clone()),
+            PolicySubject::Domain(to.address.domain.clone()),
+        ];
+        scopes.extend(to.account.map(PolicySubject::Account));
+        scopes.dedup();
+        let mut found = Vec::new();
+        for by_scope in self.candidates.iter().copied().chain(by_recipient) {
+            for (scope, rules) in scopes.iter().filter_map(|one| by_scope.get_key_value(one)) {
+                let rules = rules.iter();
+                found.extend(rules.filter_map(|rule| self.check(rule, scope, &recipients)));
+            }
+        }
+        found.sort_by_cached_key(|one| Reverse(precedence(*one)));
+        found
+    }
+
+    fn check(
+        &self,
+        rule: &'a Rule,
+        scope: &'a PolicySubject,
+        recipients: &HashSet<MailboxPattern>,
+    ) -> Option<RuleMatch<'a>> {
+        let of = &rule.conditions;
+        let sender = of.sender.as_ref();
+        let by_envelope = sender.is_some_and(|one| self.senders.contains(one));
+        let by_author = sender.is_some_and(|one| self.authors.contains(one));
+        let has_client =
+            |network: ClientPattern| self.client.is_some_and(|client| network.contains(client));
+        let has_header = |pattern: &HeaderPattern| {
+            (self.headers.as_ref()).is_none_or(|found| found.contains(pattern))
+        };
+        let is_match = !rule.has_expired(self.now)
+            && (of.origin == Origin::Any || of.origin == self.origin)
+            && (sender.is_none() || by_envelope || by_author)
+            && of.client.is_none_or(has_client)
+            && (of.recipient.as_ref()).is_none_or(|one| recipients.contains(one))
+            && of.header.as_ref().is_none_or(has_header);
+        is_match.then_some(RuleMatch {
+            rule,
+            scope,
+            by_envelope,
+            by_author,
+        })
+    }
+}
+
+/// The id comes last, so that all nodes agree on a tie.
+fn precedence(of: RuleMatch<'_>) -> (u8, usize, [usize; 4], Action, &str) {
+    let scope = match of.scope {
+        PolicySubject::Account(_) => 2,
+        PolicySubject::Domain(_) => 1,
+        _ => 0,
+    };
+    let (rule, conditions) = (of.rule, &of.rule.conditions);
+    let (count, specificity) = (conditions.count(), conditions.specificity());
+    (scope, count, specificity, rule.action, &rule.id)
+}

@@ -1,0 +1,253 @@
+//! Patterns, precedence and hit counts.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_store_api::{memory::MemoryCluster, meta::PolicySubject, policies::Stored};
+use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
+
+use super::*;
+
+const NOW: Timestamp = Timestamp(1000);
+const ANN: AccountId = AccountId(1);
+
+fn address(text: &str) -> Address {
+    Address::parse(text).unwrap()
+}
+
+/// Parses `ID SCOPE ACTION; KIND PATTERN; …`.
+fn stored(line: &str) -> Stored<Rule> {
+    let mut parts = line.split("; ");
+    let head: Vec<&str> = parts.next().unwrap().split(' ').collect();
+    let actions = [Action::Allow, Action::Junk, Action::Hold, Action::Reject];
+    let mut rule = Rule {
+        id: head[0].to_owned(),
+        conditions: Conditions::default(),
+        action: *actions.iter().find(|a| a.to_string() == head[2]).unwrap(),
+        expires: None,
+        comment: None,
+        message: None,
+        created: NOW,
+    };
+    for part in parts {
+        let of = &mut rule.conditions;
+        match part.split_once(' ').unwrap() {
+            ("sender", text) => of.sender = Some(MailboxPattern::parse(text).unwrap()),
+            ("recipient", text) => of.recipient = Some(MailboxPattern::parse(text).unwrap()),
+            ("client", text) => of.client = Some(ClientPattern::parse(text).unwrap()),
+            ("header", text) => of.header = Some(HeaderPattern::parse(text).unwrap()),
+            ("origin", "submitted") => of.origin = Origin::Submitted,
+            ("expires", text) => rule.expires = Some(Timestamp(text.parse().unwrap())),
+            other => panic!("{other:?}"),
+        }
+    }
+    let scope = match head[1] {
+        "site" => PolicySubject::Site,
+        "ann" => PolicySubject::Account(ANN),
+        "bob" => PolicySubject::Account(AccountId(2)),
+        domain => PolicySubject::Domain(Domain::parse(domain).unwrap()),
+    };
+    Stored {
+        key: rule.key(scope),
+        value: rule,
+        version: 1,
+        modified: NOW,
+    }
+}
+
+fn index(lines: &[&str]) -> RuleIndex {
+    RuleIndex::new(lines.iter().map(|line| stored(line)).collect())
+}
+
+/// Matcher for mail from `Eve+x@mail.far.test` at 192.0.2.7.
+fn envelope_matcher(index: &RuleIndex) -> RuleMatcher<'_> {
+    let envelope = Envelope {
+        sender: &ReversePath::Address(address("Eve+x@mail.far.test")),
+        login: None,
+        client: Some("::ffff:192.0.2.7".parse().unwrap()),
+        is_submitted: false,
+        now: NOW,
+    };
+    RuleMatcher::new(index, envelope)
+}
+
+fn matcher(index: &RuleIndex) -> RuleMatcher<'_> {
+    let message = b"Subject: Your =?utf-8?q?R=C3=89SUM=C3=89?=\r\n   is overdue\r\nList-Id:\r\n\r\nX-Body: a\r\n";
+    envelope_matcher(index).with_header(message, &[address("boss@author.test")])
+}
+
+/// Runs `check` for `ann@b.test`, reached through the alias `team@a.test`.
+fn for_ann<T>(check: impl FnOnce(Destination<'_>) -> T) -> T {
+    let (team, ann) = (address("team@a.test"), address("ann@b.test"));
+    check(Destination {
+        recipient: &team,
+        canonical: &team,
+        address: &ann,
+        account: Some(ANN),
+    })
+}
+
+fn matching_ids(index: &RuleIndex) -> Vec<&str> {
+    let matches = for_ann(|to| matcher(index).matches(to));
+    matches.iter().map(|one| one.rule.id.as_str()).collect()
+}
+
+#[test]
+fn patterns_are_read_as_people_type_them() {
+    for (typed, canonical) in [
+        ("\u{feff} <Ann@Example.ORG.> ", "ann@example.org"),
+        ("*@example.org", "@example.org"),
+        ("Bücher.example.", "xn--bcher-kva.example"),
+        (".example.org", "@*.example.org"),
+        ("*.xyz", "@*.xyz"),
+        ("Abuse@*", "abuse@"),
+        ("<>", "<>"),
+    ] {
+        assert_eq!(MailboxPattern::parse(typed).unwrap().to_string(), canonical);
+    }
+    for wrong in ["", "@", "*", "ann", "a*@b.test", "a b@c.test", "192.0.2.7"] {
+        assert!(MailboxPattern::parse(wrong).is_err(), "{wrong:?}");
+    }
+    let client = |text| ClientPattern::parse(text).map(|one| one.to_string());
+    assert_eq!(client(" [2001:DB8::]/32").unwrap(), "2001:db8::/32");
+    assert_eq!(client("::ffff:192.0.2.7").unwrap(), "192.0.2.7");
+    assert!(client("192.0.2.7/24").unwrap_err().contains("192.0.2.0/24"));
+    assert!(client("192.0.2.0/33").is_err() && client("mx.example.org").is_err());
+    for wrong in ["invoice", "/^Subject: x/", "Subject: /x/", "Subject: ***"] {
+        assert!(HeaderPattern::parse(wrong).is_err(), "{wrong:?}");
+    }
+}
+
+#[test]
+fn each_condition_matches_what_it_names() {
+    for (conditions, expected) in [
+        ("sender eve@mail.far.test", true),
+        ("sender eve+y@mail.far.test", false),
+        ("sender far.test", true),
+        ("sender ar.test", false),
+        ("sender @far.test", false),
+        ("sender *.far.test", true),
+        ("sender *.mail.far.test", false),
+        ("sender boss@author.test", true),
+        ("sender <>", false),
+        ("client 192.0.2.0/24", true),
+        ("client 192.0.3.0/24", false),
+        ("client ::/0", false),
+        ("recipient team@", true),
+        ("recipient ann@b.test", true),
+        ("recipient ann@a.test", false),
+        ("header subject: résumé is OVERDUE", true),
+        ("header Subject: your*overdue", true),
+        ("header Subject: overdue*your", false),
+        ("header Subject: subject", false),
+        ("header List-Id:", true),
+        ("header List-Id: overdue", false),
+        ("header X-Body:", false),
+        ("sender far.test; client 192.0.2.7; header List-Id:", true),
+        ("sender far.test; client 192.0.2.8", false),
+        ("sender far.test; recipient @c.test", false),
+        ("sender far.test; header To:", false),
+        ("sender far.test; origin submitted", false),
+        ("sender far.test; expires 1001", true),
+        ("sender far.test; expires 1000", false),
+    ] {
+        let index = index(&[&format!("r site reject; {conditions}")]);
+        assert_eq!(matching_ids(&index) == ["r"], expected, "{conditions}");
+    }
+}
+
+#[test]
+fn narrower_rules_come_first() {
+    let index = index(&[
+        "9 site reject; header List-Id:",
+        "8 site reject; client 192.0.0.0/16",
+        "7 site junk; client 192.0.2.0/24",
+        "6 site reject; sender far.test",
+        "5 site junk; sender eve@mail.far.test",
+        "4 site allow; recipient team@",
+        "3 site junk; client 192.0.2.7; header List-Id:",
+        "2 a.test junk; header List-Id:",
+        "1 b.test hold; header List-Id:",
+        "0 ann junk; header List-Id:",
+        "x bob reject; sender far.test",
+        "y c.test reject; sender far.test",
+    ]);
+    assert_eq!(matching_ids(&index).concat(), "0123456789");
+}
+
+#[test]
+fn allow_needs_proof_of_the_sender_that_it_matches() {
+    let index = index(&[
+        "allow site allow; sender boss@author.test",
+        "reject site reject; client 192.0.2.7",
+    ]);
+    let decide = |envelope, author| {
+        let rule = for_ann(|to| matcher(&index).decide(to, SenderProof { envelope, author }));
+        rule.unwrap().id.clone()
+    };
+    assert_eq!(decide(false, true), "allow");
+    assert_eq!(decide(true, false), "reject");
+}
+
+#[test]
+fn rejection_waits_for_an_exception_that_matches_the_envelope() {
+    let is_early = |other: &str| {
+        let index = index(&["r site reject; sender far.test", other]);
+        for_ann(|to| envelope_matcher(&index).early_rejection(to)).is_some()
+    };
+    assert!(is_early("a site allow; sender boss@far.test"));
+    assert!(is_early("a site reject; sender far.test; header To:"));
+    assert!(!is_early("a site allow; sender eve@mail.far.test"));
+    assert!(!is_early("a site junk; sender far.test; header To:"));
+}
+
+#[test]
+fn block_lists_wait_only_for_a_possible_allow_rule() {
+    let may_allow = |line| index(&[line]).may_allow("192.0.2.7".parse().unwrap(), NOW);
+    assert!(may_allow("r ann allow; sender far.test"));
+    assert!(may_allow("r site allow; client 192.0.2.0/24"));
+    assert!(!may_allow("r site allow; client 192.0.3.0/24"));
+    assert!(!may_allow("r site allow; sender far.test; expires 1000"));
+    assert!(!may_allow("r site junk; sender far.test"));
+}
+
+#[test]
+fn rules_that_anyone_could_exploit_are_refused() {
+    let check = |line| stored(line).value.check();
+    assert!(check("r site allow; sender *.far.test").is_ok());
+    assert!(check("r site allow; sender eve@").is_err());
+    assert!(check("r site allow; sender <>").is_err());
+    assert!(check("r site allow; header X-Secret: 1").is_err());
+    assert!(check("r site reject").is_err());
+}
+
+#[test]
+fn unrelated_rules_are_not_examined() {
+    let line = |n: u32| match n % 3 {
+        0 => format!("{n} site reject; sender u{n}@far.test"),
+        1 => format!("{n} site reject; client 10.{}.{}.0/24", n / 256, n % 256),
+        _ => format!("{n} site reject; header Subject: offer {n}"),
+    };
+    let mut rules: Vec<_> = (0..10_000).map(|n| stored(&line(n))).collect();
+    rules.push(stored("r site junk; header Subject: overdue"));
+    let index = RuleIndex::new(rules);
+    assert_eq!(matcher(&index).candidates.len(), 1);
+    assert_eq!(matching_ids(&index), ["r"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hits_of_all_processes_add_up() {
+    let tables = MemoryCluster::new();
+    let now = Timestamp::now();
+    for _ in 0..2 {
+        let counter = HitCounter::new(Arc::new(tables.connect_process()));
+        for _ in 0..2 {
+            counter.count("r", now);
+            counter.count("r", now);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    }
+    let hits = read_hits(&tables).await.unwrap()["r"];
+    assert_eq!((hits.count, hits.last), (8, Some(now)));
+    forget_hits(&tables, &["r".to_owned()]).await.unwrap();
+    assert!(read_hits(&tables).await.unwrap().is_empty());
+}

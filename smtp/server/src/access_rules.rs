@@ -1,0 +1,219 @@
+//! The site's access rules and alias restrictions, and their check at RCPT.
+//!
+//! A transaction reads the rules at its first recipient, so that an unavailable directory cannot
+//! hold up a message whose recipients were accepted. `delivery::rules` applies them to the message.
+
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+
+use mailrook_rules::{
+    AliasAccess, AliasRestrictions, AliasSender, Destination, Envelope, HitCounter, Rule,
+    RuleIndex, RuleMatcher,
+};
+use mailrook_smtp_proto::{EnhancedCode, MailCommand, ReplyCode, SmtpReply};
+use mailrook_store_api::{StoreError, meta::LoginAccount, policies::PolicyCache};
+use mailrook_types::{Address, ReversePath, Timestamp};
+use tokio::time::timeout;
+
+use crate::{
+    OutgoingMailDependencies,
+    policy::{self, recipient::RecipientRoute},
+    server::SmtpServerState,
+    transaction::MailTransaction,
+};
+
+/// Maximum delay of the greeting for reading the rules, which is normally a local read.
+const GREETING_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Maximum number of addresses in `From` that are matched. RFC 5322 §3.6.2 sets no limit, and
+/// nearly all mail has one.
+const AUTHORS_MAX: usize = 32;
+
+/// Caches and counters that all sessions share.
+pub(crate) struct AccessRules {
+    rules: PolicyCache<Rule, RuleIndex>,
+    aliases: AliasRestrictions,
+    hits: Option<Arc<HitCounter>>,
+}
+
+/// State of the rules for one transaction.
+#[derive(Default)]
+pub(crate) struct TransactionRules {
+    /// The rules; `None` if there are none.
+    pub(crate) index: Option<Arc<RuleIndex>>,
+    /// Recipients in an alias domain, with the address that each stands for.
+    canonical: HashMap<Address, Address>,
+    /// Recipients that need a proof of the envelope sender, with the alias that demands it.
+    pub(crate) needs_proof: HashMap<Address, Address>,
+}
+
+/// Client of a session, as rules see it.
+#[derive(Clone, Copy)]
+pub(crate) struct RuleClient<'a> {
+    /// Logged-in user.
+    pub(crate) user: Option<&'a LoginAccount>,
+    /// True for a client with a relay permission; `user` is then its pseudo account.
+    pub(crate) is_device: bool,
+    pub(crate) ip: Option<IpAddr>,
+}
+
+impl AccessRules {
+    pub(crate) fn new(outgoing: Option<&OutgoingMailDependencies>) -> Arc<AccessRules> {
+        Arc::new(AccessRules {
+            rules: PolicyCache::new(RuleIndex::new),
+            aliases: AliasRestrictions::default(),
+            hits: outgoing.map(|outgoing| HitCounter::new(Arc::clone(&outgoing.tables))),
+        })
+    }
+
+    /// Counts and traces the decisions of rules, once for each rule.
+    pub(crate) fn record(&self, mut rules: Vec<&Rule>) {
+        rules.sort_by(|a, b| a.id.cmp(&b.id));
+        rules.dedup_by(|a, b| a.id == b.id);
+        for rule in rules {
+            let (id, action, conditions) = (&rule.id, rule.action, &rule.conditions);
+            mailrook_trace::note("rule", format_args!("rule {id} ({conditions}): {action}"));
+            if let Some(hits) = &self.hits {
+                hits.count(id, Timestamp::now());
+            }
+        }
+    }
+}
+
+impl TransactionRules {
+    /// Accounts and addresses that a recipient resolves to, in the order of
+    /// [`RecipientRoute::destinations`].
+    pub(crate) fn destinations<'a>(&'a self, route: &'a RecipientRoute) -> Vec<Destination<'a>> {
+        let recipient = &route.address;
+        let canonical = self.canonical.get(recipient).unwrap_or(recipient);
+        let destination = |(address, account)| Destination {
+            recipient,
+            canonical,
+            address,
+            account,
+        };
+        route.destinations().map(destination).collect()
+    }
+}
+
+impl<'a> RuleClient<'a> {
+    pub(crate) fn envelope(self, sender: &'a ReversePath) -> Envelope<'a> {
+        let login = self.user.filter(|_| !self.is_device);
+        Envelope {
+            sender,
+            login: login.map(|user| &user.record.address),
+            client: self.ip,
+            is_submitted: self.user.is_some(),
+            now: Timestamp::now(),
+        }
+    }
+
+    fn alias_sender(self, sender: &'a ReversePath) -> AliasSender<'a> {
+        match self.user {
+            _ if self.is_device => AliasSender::Device,
+            Some(user) => AliasSender::User(user.record.id, &user.record.address),
+            None => AliasSender::Remote(sender),
+        }
+    }
+}
+
+/// True if an allow rule could apply to this client's mail, or if the rules cannot be read.
+pub(crate) async fn may_allow(shared: &SmtpServerState, client: IpAddr) -> bool {
+    let index = shared.rules.rules.get(&*shared.dependencies.directory);
+    match timeout(GREETING_LOOKUP_TIMEOUT, Box::pin(index)).await {
+        Ok(Ok(index)) => index.may_allow(client, Timestamp::now()),
+        Ok(Err(_)) | Err(_) => true,
+    }
+}
+
+/// Rejects a recipient if the sender may not write to it, or if the envelope shows that rules
+/// reject all of its destinations.
+pub(crate) async fn check_recipient(
+    shared: &SmtpServerState,
+    client: RuleClient<'_>,
+    transaction: &mut MailTransaction,
+    route: &RecipientRoute,
+) -> Result<(), SmtpReply> {
+    let directory = &*shared.dependencies.directory;
+    let defer = |error: StoreError| policy::store_unreachable(&error);
+    let (mail, state) = (&transaction.mail, &mut transaction.rules);
+    let access = alias_access(shared, client, mail, &route.address).await;
+    match access.map_err(defer)? {
+        AliasAccess::Permitted => {}
+        AliasAccess::NeedsProof(alias) => {
+            state.needs_proof.insert(route.address.clone(), alias);
+        }
+        AliasAccess::Denied(alias) => {
+            mailrook_trace::note("rule", format_args!("{alias} does not permit this sender"));
+            let text = format!("you are not permitted to send to {}", route.address);
+            return Err(rejection(text));
+        }
+    }
+    if transaction.recipients.is_empty() {
+        let index = shared.rules.rules.get(directory).await.map_err(defer)?;
+        state.index = Some(index).filter(|index| !index.is_empty());
+    }
+    let Some(index) = state.index.clone() else {
+        return Ok(());
+    };
+    let canonical = directory.canonical_address(&route.address).await;
+    let canonical = canonical.map_err(defer)?;
+    if canonical != route.address {
+        state.canonical.insert(route.address.clone(), canonical);
+    }
+    let matcher = RuleMatcher::new(&index, client.envelope(&mail.reverse_path));
+    let destinations = state.destinations(route).into_iter();
+    let rules: Option<Vec<&Rule>> = destinations.map(|to| matcher.early_rejection(to)).collect();
+    let rules = rules.unwrap_or_default();
+    let reply = rules.first().copied().map(rule_rejection);
+    shared.rules.record(rules);
+    reply.map_or(Ok(()), Err)
+}
+
+async fn alias_access(
+    shared: &SmtpServerState,
+    client: RuleClient<'_>,
+    mail: &MailCommand,
+    recipient: &Address,
+) -> Result<AliasAccess, StoreError> {
+    let directory = &*shared.dependencies.directory;
+    let sender = client.alias_sender(&mail.reverse_path);
+    let aliases = &shared.rules.aliases;
+    let access = aliases.check(directory, recipient, sender).await?;
+    // A bounce to an SRS address does not reach the catch-all that the directory finds for it.
+    if let (AliasAccess::Denied(_), ReversePath::Null, Some(outgoing)) =
+        (&access, &mail.reverse_path, &shared.outgoing)
+    {
+        let srs = &outgoing.srs_rewriter;
+        let original = srs.original_sender(recipient, Timestamp::now()).await?;
+        if original.is_some() {
+            return Ok(AliasAccess::Permitted);
+        }
+    }
+    Ok(access)
+}
+
+/// Reply of a reject rule. It names the rule, so that a complaint leads to it.
+pub(crate) fn rule_rejection(rule: &Rule) -> SmtpReply {
+    let text = rule.message.as_deref().unwrap_or("access denied");
+    rejection(format!("{text} (rule {})", rule.id))
+}
+
+/// RFC 3463 §3.8: delivery not authorised, message refused.
+pub(crate) fn rejection(text: String) -> SmtpReply {
+    SmtpReply::new(
+        ReplyCode::MailboxUnavailable550,
+        EnhancedCode::NOT_AUTHORISED,
+        text,
+    )
+}
+
+/// Addresses in the `From` fields of a message, as access rules match them.
+pub fn header_authors(message: &[u8]) -> Vec<Address> {
+    mailrook_mime::parse_header_fields(message)
+        .filter(|field| field.has_name("From"))
+        .take(AUTHORS_MAX)
+        .flat_map(|field| mailrook_mime::parse_address_list(field.value))
+        .filter_map(|author| policy::author::envelope_address(&author))
+        .take(AUTHORS_MAX)
+        .collect()
+}

@@ -1,0 +1,330 @@
+//! Applies the access rules to a complete message.
+//!
+//! Each account or remote address has a verdict of its own, but SMTP has one reply for all of them.
+//! A message is rejected only if nobody is to get it. Otherwise a bounce would be backscatter, and
+//! dropping a copy a silent loss; so a rejected copy goes to Junk, or on hold if it has no mailbox
+//! here or is for a restricted alias.
+
+use std::collections::HashSet;
+
+use mailrook_dns::DnsName;
+use mailrook_filter_api::{
+    DeliveryInstructions, SenderAuthentication, SpamExemption, SpamExemptions,
+};
+use mailrook_mailauth::{AuthenticationResults, DkimResult, DmarcResult, SpfIdentity, SpfResult};
+use mailrook_rules::{Action, Destination, Rule, RuleMatcher, SenderProof};
+use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply, SmtpServiceKind};
+use mailrook_types::{AccountId, Address, ReversePath};
+
+use super::{DeliveryContext, held::HeldDestinations};
+use crate::{
+    access_rules::{RuleClient, TransactionRules, header_authors, rejection, rule_rejection},
+    transaction::AcceptedRecipient,
+};
+
+/// Rules of a transaction, with its message looked up.
+pub(super) struct MessageRules<'a> {
+    state: &'a TransactionRules,
+    sender: ReversePath,
+    authors: Vec<Address>,
+    matcher: Option<RuleMatcher<'a>>,
+}
+
+/// Allow rules for the recipients of a message, as the spam filter asks for them.
+pub(super) struct AllowRules<'a> {
+    pub(super) rules: &'a MessageRules<'a>,
+    pub(super) rcpts: &'a [AcceptedRecipient],
+}
+
+/// Verdict for one account or remote address.
+struct Verdict<'a> {
+    address: Address,
+    /// The account, if its mailbox is here.
+    mailbox: Option<AccountId>,
+    cause: Option<Cause<'a>>,
+}
+
+#[derive(Clone, Copy)]
+enum Cause<'a> {
+    Rule(&'a Rule),
+    /// This alias demands a proof of the sender, which is missing.
+    Unproven(&'a Address),
+}
+
+impl<'a> MessageRules<'a> {
+    /// Returns `None` if neither a rule nor a restriction can apply.
+    pub(super) fn new(
+        context: &DeliveryContext<'_>,
+        state: &'a TransactionRules,
+        sender: &ReversePath,
+        message: &[u8],
+    ) -> Option<MessageRules<'a>> {
+        if state.index.is_none() && state.needs_proof.is_empty() {
+            return None;
+        }
+        let client = RuleClient {
+            user: context.user,
+            is_device: context.permission.is_some(),
+            ip: context.trace.ip,
+        };
+        let authors = header_authors(message);
+        let matcher = state.index.as_deref().map(|index| {
+            RuleMatcher::new(index, client.envelope(sender)).with_header(message, &authors)
+        });
+        Some(MessageRules {
+            state,
+            sender: sender.clone(),
+            authors,
+            matcher,
+        })
+    }
+
+    /// Removes the destinations that do not get the message, and returns those to hold. A recipient
+    /// with a reply of its own is added to `refused`; an error applies to all recipients.
+    pub(super) fn apply(
+        &self,
+        context: &DeliveryContext<'_>,
+        rcpts: &mut [AcceptedRecipient],
+        instructions: &mut DeliveryInstructions,
+        refused: &mut Vec<(usize, SmtpReply)>,
+    ) -> Result<HeldDestinations, SmtpReply> {
+        let (proof, is_inconclusive) = self.proof(context, &instructions.authentication);
+        let of_all = |proof: SenderProof| -> Vec<Vec<Verdict<'a>>> {
+            let verdicts = rcpts.iter().map(|rcpt| self.verdicts(rcpt, proof));
+            verdicts.collect()
+        };
+        let verdicts = of_all(proof);
+        let all = || verdicts.iter().flatten();
+        if is_inconclusive {
+            let if_proven = of_all(SenderProof::ALL);
+            let mut pairs = all().zip(if_proven.iter().flatten());
+            if pairs.any(|(now, proven)| now.is_dropped() && !proven.is_dropped()) {
+                return Err(deferral(
+                    "the sender cannot be verified now, try again later",
+                ));
+            }
+        }
+        record(context, all());
+        let has_own_replies = context.trace.service == SmtpServiceKind::Lmtp;
+        let for_all = match context.user {
+            _ if has_own_replies => None,
+            // A user sees the reply, and can send the message again to the others.
+            Some(_) => verdicts.iter().find_map(|of_rcpt| refusal(of_rcpt.iter())),
+            None => refusal(all()),
+        };
+        if let Some(reply) = for_all {
+            return Err(reply);
+        }
+        let mut plan = RulePlan::default();
+        for (at, (rcpt, verdicts)) in rcpts.iter_mut().zip(&verdicts).enumerate() {
+            match refusal(verdicts.iter()).filter(|_| has_own_replies) {
+                Some(reply) => {
+                    rcpt.exclude();
+                    refused.push((at, reply));
+                }
+                None => plan.add(at, rcpt, verdicts),
+            }
+        }
+        if !plan.held.is_empty() && context.shared.outgoing.is_none() {
+            return Err(deferral(
+                "the message must be held, and this server has no queue",
+            ));
+        }
+        (instructions.junk_accounts).extend(plan.junk.difference(&plan.delivered));
+        Ok(plan.held)
+    }
+
+    fn verdicts(&self, rcpt: &AcceptedRecipient, proof: SenderProof) -> Vec<Verdict<'a>> {
+        let route = &rcpt.resolved;
+        let state = self.state;
+        let unproven = (state.needs_proof.get(&route.address)).filter(|_| !proof.envelope);
+        let verdict = |(at, to): (usize, Destination<'_>)| {
+            let rule = self.decide(to, proof);
+            let overrides = rule.is_some_and(|rule| rule.action == Action::Discard);
+            Verdict {
+                address: to.address.clone(),
+                mailbox: to.account.filter(|_| at < route.targets.len()),
+                cause: match unproven {
+                    Some(alias) if !overrides => Some(Cause::Unproven(alias)),
+                    _ => rule.map(Cause::Rule),
+                },
+            }
+        };
+        let destinations = state.destinations(route).into_iter();
+        destinations.enumerate().map(verdict).collect()
+    }
+
+    fn decide(&self, to: Destination<'_>, proof: SenderProof) -> Option<&'a Rule> {
+        self.matcher.as_ref()?.decide(to, proof)
+    }
+
+    /// Returns the proven senders, and true if a retry could prove more.
+    fn proof(
+        &self,
+        context: &DeliveryContext<'_>,
+        authentication: &SenderAuthentication,
+    ) -> (SenderProof, bool) {
+        match authentication {
+            SenderAuthentication::Checked(results) => {
+                let mut signatures = results.dkim.iter();
+                let is_inconclusive = results.spf.result == SpfResult::TempError
+                    || results.dmarc.result == DmarcResult::TempError
+                    || signatures.any(|one| one.result() == DkimResult::TempError);
+                (self.proven_by(results), is_inconclusive)
+            }
+            SenderAuthentication::Unavailable => (SenderProof::default(), true),
+            // MAIL has checked a user's sender. A trusted gateway passes on forged ones too.
+            SenderAuthentication::Trusted | SenderAuthentication::NotChecked => {
+                let (envelope, author) = (context.user.is_some(), false);
+                (SenderProof { envelope, author }, false)
+            }
+        }
+    }
+
+    fn proven_by(&self, results: &AuthenticationResults) -> SenderProof {
+        let AuthenticationResults {
+            spf, dkim, dmarc, ..
+        } = results;
+        let domain_of = |address: &Address| DnsName::parse(address.domain.as_str()).ok();
+        let by_spf = |domain: &DnsName| {
+            (spf.identity, spf.result) == (SpfIdentity::MailFrom, SpfResult::Pass)
+                && spf.domain.as_ref() == Some(domain)
+        };
+        let by_any = |domain: DnsName| {
+            let passed = dkim.iter().filter(|one| one.result() == DkimResult::Pass);
+            let mut signers = passed.filter_map(|one| one.signer.as_ref());
+            by_spf(&domain)
+                || signers.any(|signer| signer.domain == domain)
+                || (dmarc.result == DmarcResult::Pass && dmarc.author_domain == Some(domain))
+        };
+        let author = match &self.authors[..] {
+            [author] if domain_of(author).is_some_and(by_any) => Some(author.to_lowercase()),
+            _ => None,
+        };
+        let envelope = match &self.sender {
+            ReversePath::Address(sender) => {
+                domain_of(sender).is_some_and(|domain| by_spf(&domain))
+                    || author == Some(sender.to_lowercase())
+            }
+            ReversePath::Null => false,
+        };
+        SenderProof {
+            envelope,
+            author: author.is_some(),
+        }
+    }
+}
+
+impl SpamExemptions for AllowRules<'_> {
+    fn exemption(&self, authentication: &AuthenticationResults) -> SpamExemption {
+        let proof = self.rules.proven_by(authentication);
+        let verdicts = (self.rcpts.iter()).flat_map(|rcpt| self.rules.verdicts(rcpt, proof));
+        let (allowed, others): (Vec<Verdict<'_>>, Vec<Verdict<'_>>) =
+            verdicts.partition(|one| one.action() == Some(Action::Allow));
+        let mut accounts: Vec<AccountId> = allowed.iter().filter_map(|one| one.mailbox).collect();
+        accounts.sort_unstable();
+        SpamExemption {
+            accounts,
+            is_for_any: !allowed.is_empty(),
+            is_for_all: !allowed.is_empty() && others.is_empty(),
+            has_other_forwards: others.iter().any(|one| one.mailbox.is_none()),
+        }
+    }
+}
+
+impl Verdict<'_> {
+    fn action(&self) -> Option<Action> {
+        self.cause.map(|cause| match cause {
+            Cause::Rule(rule) => rule.action,
+            Cause::Unproven(_) => Action::Reject,
+        })
+    }
+
+    fn is_dropped(&self) -> bool {
+        matches!(self.action(), Some(Action::Reject | Action::Discard))
+    }
+
+    fn reply(&self) -> Option<SmtpReply> {
+        match self.cause? {
+            Cause::Rule(rule) => (rule.action == Action::Reject).then(|| rule_rejection(rule)),
+            Cause::Unproven(_) => {
+                let text = "the recipient accepts this sender only if SPF or DKIM proves it";
+                Some(rejection(text.to_owned()))
+            }
+        }
+    }
+}
+
+/// Treatment of the destinations of an accepted message.
+#[derive(Default)]
+struct RulePlan {
+    held: HeldDestinations,
+    junk: HashSet<AccountId>,
+    /// Accounts that some recipient reaches without a restriction; that outweighs `junk`.
+    delivered: HashSet<AccountId>,
+}
+
+impl RulePlan {
+    fn add(&mut self, at: usize, rcpt: &mut AcceptedRecipient, verdicts: &[Verdict<'_>]) {
+        let mut discarded = HashSet::new();
+        for verdict in verdicts {
+            let address = &verdict.address;
+            let is_by_rule = matches!(verdict.cause, Some(Cause::Rule(_)));
+            match verdict.action() {
+                None | Some(Action::Allow) => self.delivered.extend(verdict.mailbox),
+                Some(Action::Junk) => self.junk.extend(verdict.mailbox),
+                Some(Action::Discard) => discarded.extend([address]),
+                Some(Action::Hold) => self.held.extend([(at, address.clone())]),
+                Some(Action::Reject) if is_by_rule && verdict.mailbox.is_some() => {
+                    note_accepted_for_others(address, "goes to Junk");
+                    self.junk.extend(verdict.mailbox);
+                }
+                Some(Action::Reject) => {
+                    note_accepted_for_others(address, "is held");
+                    self.held.insert((at, address.clone()));
+                }
+            }
+        }
+        if !discarded.is_empty() {
+            rcpt.split_off(|address| discarded.contains(address));
+        }
+    }
+}
+
+/// Returns the rejection if there is one, and none of these destinations is to get the message.
+fn refusal<'a, 'r: 'a>(
+    mut verdicts: impl Iterator<Item = &'a Verdict<'r>> + Clone,
+) -> Option<SmtpReply> {
+    let is_unwanted = verdicts.clone().all(Verdict::is_dropped);
+    verdicts.find_map(Verdict::reply).filter(|_| is_unwanted)
+}
+
+fn record<'a, 'r: 'a>(
+    context: &DeliveryContext<'_>,
+    verdicts: impl Iterator<Item = &'a Verdict<'r>>,
+) {
+    let (mut rules, mut aliases) = (Vec::new(), HashSet::new());
+    for cause in verdicts.filter_map(|verdict| verdict.cause) {
+        match cause {
+            Cause::Rule(rule) => rules.push(rule),
+            Cause::Unproven(alias) => aliases.extend([alias]),
+        }
+    }
+    for alias in aliases {
+        let text = "permits this sender, but neither SPF nor DKIM proves it";
+        mailrook_trace::note("rule", format_args!("{alias} {text}"));
+    }
+    context.shared.rules.record(rules);
+}
+
+fn note_accepted_for_others(address: &Address, outcome: &str) {
+    let text = "not rejected, because others accept the message";
+    mailrook_trace::note(
+        "rule",
+        format_args!("{text}: the copy for {address} {outcome}"),
+    );
+}
+
+fn deferral(text: &'static str) -> SmtpReply {
+    SmtpReply::new(ReplyCode::LocalError451, EnhancedCode::NOT_AUTHORISED, text)
+}

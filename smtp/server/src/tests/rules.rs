@@ -1,0 +1,271 @@
+//! Access rules, and restrictions on the senders of aliases.
+
+use mailrook_rules::{
+    Action, AliasSenders, Conditions, HeaderPattern, MailboxPattern, Origin, Rule,
+};
+use mailrook_smtp_proto::SmtpServiceKind;
+use mailrook_store_api::{
+    AccountDirectory, MailQueue,
+    meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
+    policies,
+    shard::DeliveryJobAction,
+};
+use mailrook_types::{Address, Domain, ShardId, Timestamp};
+
+use super::{
+    direct_submission::submission,
+    rig::{Client, Rig},
+    sieve::script,
+    submission::user,
+};
+use crate::SubmissionRefusal;
+
+const USER1: &str = "user1@example.test";
+const USER2: &str = "user2@example.test";
+const BOTH: &str = "both@example.test";
+/// Alias for `user1` and `x@elsewhere.test`.
+const AWAY: &str = "away@example.test";
+const SHARD: ShardId = ShardId(1);
+
+fn address(text: &str) -> Address {
+    Address::parse(text).unwrap()
+}
+
+fn sender(pattern: &str) -> Conditions {
+    Conditions {
+        sender: Some(MailboxPattern::parse(pattern).unwrap()),
+        ..Conditions::default()
+    }
+}
+
+fn subject() -> Conditions {
+    Conditions {
+        header: Some(HeaderPattern::parse("Subject: offer").unwrap()),
+        ..Conditions::default()
+    }
+}
+
+/// Adds a rule of an account, or of the site.
+async fn add(rig: &Rig, account: Option<&str>, action: Action, conditions: Conditions) {
+    let scope = match account {
+        Some(name) => {
+            let record = rig.twin.account_by_address(&address(name)).await.unwrap();
+            PolicySubject::Account(record.unwrap().id)
+        }
+        None => PolicySubject::Site,
+    };
+    let rule = Rule {
+        id: action.to_string(),
+        conditions,
+        action,
+        expires: None,
+        comment: None,
+        message: None,
+        created: Timestamp::now(),
+    };
+    let changes = vec![policies::put(rule.key(scope), &rule)];
+    policies::change(&rig.twin, changes).await.unwrap().unwrap();
+}
+
+async fn restrict_to_members(rig: &Rig, alias: &str) {
+    let owner = PolicySubject::Alias(address(alias));
+    let senders = AliasSenders {
+        members: true,
+        ..AliasSenders::default()
+    };
+    let change = policies::put(PolicyKey::of(PolicyKind::ALIAS_SENDERS, owner), &senders);
+    let changed = policies::change(&rig.twin, vec![change]).await;
+    changed.unwrap().unwrap();
+}
+
+async fn client(rig: &Rig, service: SmtpServiceKind) -> Client {
+    let mut client = rig.connect(service);
+    client.hello().await;
+    client
+}
+
+/// Sends an offer with `user1` as its author to recipients that RCPT accepts, and expects `reply`.
+async fn offer(client: &mut Client, from: &str, to: &[&str], reply: &str) {
+    let rcpts = to.iter().map(|to| format!("C: RCPT TO:<{to}>\nS: 250\n"));
+    let rcpts: String = rcpts.collect();
+    let text = format!("From: {USER1}\nSubject: An offer\nC:\ntext");
+    let script =
+        format!("C: MAIL FROM:<{from}>\nS: 250\n{rcpts}C: DATA\nS: 354\n{text}\nC: .\nS: {reply}");
+    client.talk(&script).await;
+}
+
+async fn rcpt(client: &mut Client, from: &str, to: &str, reply: &str) {
+    let script = format!("C: MAIL FROM:<{from}>\nS: 250\nC: RCPT TO:<{to}>\nS: {reply}");
+    client.talk(&format!("{script}\nC: RSET\nS: 250")).await;
+}
+
+/// Messages in INBOX and in Junk.
+async fn counts(rig: &Rig, user: &str) -> (usize, usize) {
+    (rig.count(user).await, rig.mail(user, "Junk").await.len())
+}
+
+async fn held(rig: &Rig) -> u64 {
+    rig.twin.summary(SHARD).await.unwrap().held
+}
+
+#[tokio::test]
+async fn an_accounts_rule_rejects_only_its_own_mail() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER1), Action::Reject, sender("client.test")).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    let rejected = "550 5.7.1 access denied (rule reject)";
+    for to in [USER1, "Sales+x@example.test"] {
+        rcpt(&mut mx, "a@client.test", to, rejected).await;
+    }
+    offer(&mut mx, "a@client.test", &[BOTH], "250").await;
+    assert_eq!(counts(&rig, USER1).await, (0, 1));
+    assert_eq!(counts(&rig, USER2).await, (1, 0));
+    assert_eq!(rig.jobs().await, 0, "no bounce");
+}
+
+#[tokio::test]
+async fn a_rejection_after_the_data_loses_no_copy() {
+    let rig = Rig::open().await;
+    add(&rig, None, Action::Reject, subject()).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    offer(&mut mx, "a@client.test", &[AWAY, USER2], "550 5.7.1").await;
+    add(&rig, Some(USER2), Action::Junk, subject()).await;
+    offer(&mut mx, "a@client.test", &[AWAY, USER2], "250").await;
+    assert_eq!(counts(&rig, USER1).await, (0, 1));
+    assert_eq!(counts(&rig, USER2).await, (0, 1));
+    assert_eq!((rig.jobs().await, held(&rig).await), (1, 1));
+    assert_eq!(rig.queued().await[0].to(), ["x@elsewhere.test"]);
+
+    let mut lmtp = client(&rig, SmtpServiceKind::Lmtp).await;
+    offer(&mut lmtp, "a@client.test", &[USER1, USER2], "550\nS: 250").await;
+    assert_eq!(counts(&rig, USER1).await, (0, 1));
+    assert_eq!(counts(&rig, USER2).await, (0, 2));
+}
+
+#[tokio::test]
+async fn held_mail_is_delivered_on_release_and_discarded_mail_never() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER1), Action::Hold, sender(USER1)).await;
+    add(&rig, Some(USER2), Action::Discard, subject()).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    let to = [BOTH, "small@example.test"];
+    offer(&mut mx, "a@client.test", &to, "250").await;
+    assert_eq!(rig.count("small@example.test").await, 1);
+    assert_eq!((rig.count(USER1).await, held(&rig).await), (0, 1));
+
+    let (jobs, _) = rig.twin.list_jobs(SHARD, None, None, 9).await.unwrap();
+    let ids = jobs.iter().map(|job| job.id).collect();
+    let released = rig.twin.change_jobs(SHARD, ids, DeliveryJobAction::Unhold);
+    assert_eq!(released.await.unwrap(), 1);
+    rig.run_queue().await;
+    assert_eq!(counts(&rig, USER1).await, (1, 0));
+    assert_eq!(counts(&rig, USER2).await, (0, 0));
+}
+
+#[tokio::test]
+async fn mail_that_cannot_be_held_is_deferred_for_all() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER1), Action::Hold, subject()).await;
+    rig.abroad.set_reachable(false);
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    offer(&mut mx, "a@client.test", &[BOTH], "451").await;
+    assert_eq!((rig.count(USER1).await, rig.count(USER2).await), (0, 0));
+}
+
+#[tokio::test]
+async fn only_rules_for_submitted_mail_apply_to_users() {
+    let rig = Rig::open().await;
+    add(&rig, None, Action::Reject, sender("example.test")).await;
+    let mut own = user(&rig).await;
+    offer(&mut own, USER1, &[USER2], "250").await;
+    let origin = Origin::Submitted;
+    add(
+        &rig,
+        None,
+        Action::Hold,
+        Conditions {
+            origin,
+            ..subject()
+        },
+    )
+    .await;
+    offer(&mut own, USER1, &["x@far.test"], "250").await;
+    assert_eq!((rig.jobs().await, held(&rig).await), (1, 1));
+    let conditions = Conditions {
+        origin,
+        ..subject()
+    };
+    add(&rig, Some(USER2), Action::Reject, conditions).await;
+    offer(&mut own, USER1, &["y@far.test", USER2], "550 5.7.1").await;
+    assert_eq!((rig.jobs().await, rig.count(USER2).await), (1, 1));
+}
+
+#[tokio::test]
+async fn no_other_address_leads_past_a_restricted_alias() {
+    let rig = Rig::open().await;
+    restrict_to_members(&rig, BOTH).await;
+    for command in [
+        MetaCommand::AddAlias {
+            address: address("outer@example.test"),
+            targets: vec![address("Both+x@example.test")],
+        },
+        MetaCommand::SetCatchAll {
+            domain: Domain::parse("other.test").unwrap(),
+            target: Some(address(BOTH)),
+        },
+    ] {
+        rig.twin.command(command).await.unwrap();
+    }
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    let mut member = user(&rig).await;
+    for to in [
+        "BOTH@example.test",
+        "both+x@example.test",
+        "outer@example.test",
+        "any@other.test",
+    ] {
+        // A member's address is only a claim.
+        rcpt(&mut mx, USER1, to, "550 5.7.1").await;
+        rcpt(&mut member, USER1, to, "250").await;
+    }
+}
+
+#[tokio::test]
+async fn a_direct_submission_obeys_a_restricted_alias() {
+    let rig = Rig::open().await;
+    let (alias, targets) = ("two@example.test", vec![address(USER2)]);
+    let add = MetaCommand::AddAlias {
+        address: address(alias),
+        targets,
+    };
+    rig.twin.command(add).await.unwrap();
+    restrict_to_members(&rig, alias).await;
+    let refused = rig.front.submit(submission(&rig, &[alias]).await).await;
+    let is_refused = matches!(refused, Err(SubmissionRefusal::Recipients(..)));
+    assert!(is_refused, "{refused:?}");
+}
+
+#[tokio::test]
+async fn an_unproven_member_reaches_nobody_behind_the_alias() {
+    let rig = Rig::trusting().await;
+    restrict_to_members(&rig, AWAY).await;
+    let mut gateway = client(&rig, SmtpServiceKind::Mx).await;
+    offer(&mut gateway, "x@elsewhere.test", &[AWAY], "550 5.7.1").await;
+    offer(&mut gateway, "x@elsewhere.test", &[AWAY, USER2], "250").await;
+    assert_eq!(counts(&rig, USER1).await, (0, 0));
+    assert_eq!(rig.count(USER2).await, 1);
+    assert_eq!((rig.jobs().await, held(&rig).await), (2, 2));
+}
+
+#[tokio::test]
+async fn a_redirect_reaches_a_restricted_alias_only_for_a_member() {
+    let rig = Rig::open().await;
+    let alias = "staff@example.test";
+    restrict_to_members(&rig, alias).await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    for (owner, jobs) in [(USER2, 0), (USER1, 1)] {
+        script(&rig, owner, &format!("redirect \"{alias}\";")).await;
+        mx.message(owner, "Subject: x\nC:\ntext", "250").await;
+        assert_eq!(rig.jobs().await, jobs, "{owner}");
+    }
+}
