@@ -141,11 +141,11 @@ pub enum Access {
     Full,
 }
 
-/// Parses an existing address, ignoring the blanks and angle brackets of a pasted one.
+/// Parses an existing address, ignoring surrounding blanks, angle brackets and a trailing dot.
 fn parse_address(text: &str) -> Result<Address, String> {
     let text =
         text.trim_matches(|c: char| matches!(c, '<' | '>' | '\u{feff}') || c.is_whitespace());
-    Address::parse(text).map_err(|error| error.to_string())
+    Address::parse(text.strip_suffix('.').unwrap_or(text)).map_err(|error| error.to_string())
 }
 
 /// Runs the command.

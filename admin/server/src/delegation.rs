@@ -222,6 +222,12 @@ impl RequestHandler {
                  share` and `mailrook account send-as add`"
             )));
         }
+        if present.is_none() && self.party(address).await.is_ok() {
+            return Err(AdminError::Refused(format!(
+                "{address} is an alias. To replace it with a team mailbox, first run `mailrook \
+                 alias remove {address}`"
+            )));
+        }
         if present.is_none() {
             self.change(MetaCommand::AddAccount(NewAccount {
                 address: address.clone(),

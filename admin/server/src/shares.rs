@@ -58,7 +58,7 @@ impl RequestHandler {
             return Ok(DONE);
         }
         let note = format!(
-            "Changed the ACL, but {with} has the rights {} to {mailbox} of {owner}, through a group \
+            "{with} has the rights {} to {mailbox} of {owner}, through a group \
              or a share of the whole account.",
             rights | further
         );

@@ -137,6 +137,7 @@ async fn a_team_mailbox_has_no_login_and_is_shared_with_its_members() {
     assert_eq!(account().await, None);
     assert!(refusal(&team("team-add", "ann", &["cy"]).await).contains("can log in"));
 
+    assert!(refusal(&team("team-add", "sales", &["cy"]).await).contains("is an alias"));
     let reply = team("team-add", "info", &["cy", "sales", "Cy"]).await;
     assert_eq!(reply["account_created"], true);
     assert_eq!(reply["added"].as_array().unwrap().len(), 4);
