@@ -5,7 +5,9 @@ use mailrook_admin_api::{AdminReply, AdminRequest, JournalInfo, JournalReply, Jo
 use mailrook_types::{Address, Domain};
 
 use super::{
-    CliError, Context, new_address,
+    CliError, Context,
+    dkim::parse_domain,
+    new_address,
     output::{counted, table},
     unexpected_reply,
 };
@@ -40,7 +42,7 @@ pub struct JournalArguments {
     #[arg(value_parser = new_address::parse)]
     to: Address,
     /// Cover only the mail of this domain
-    #[arg(long, value_parser = Domain::parse, conflicts_with = "account")]
+    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Cover only the mail of this account
     #[arg(long, value_parser = Address::parse)]

@@ -68,7 +68,8 @@ fn send(node: &Node, to: &[&str], subject: &str) {
 
 #[test]
 fn phishing_is_journaled_found_exported_and_removed() {
-    let machines = site(archive().0);
+    let (port, _) = archive();
+    let machines = site(port);
     let node = &machines.nodes[0];
     let run = |line: &str| node.run(&words(line));
     let done = |line: &str| node.done(&words(line));
@@ -122,6 +123,22 @@ fn phishing_is_journaled_found_exported_and_removed() {
     assert_eq!(imap.line().trim_end(), "* 1 EXPUNGE");
     // The other message and both reports remain.
     assert!(done("message search").contains("Found 3 messages"));
+
+    done(&format!(
+        "backend add old --imap 127.0.0.1:{port} --lmtp 127.0.0.1:{port}"
+    ));
+    done("account add carl@a.test --no-password");
+    done("backend assign old carl@a.test");
+    let (code, said, warned) = run("message search --domain A.test.");
+    assert!(
+        code == 3 && said.contains("Found 3 messages"),
+        "{said}{warned}"
+    );
+    assert!(
+        warned.contains("carl@a.test: its mail is at the back end old"),
+        "{warned}"
+    );
+
     for command in [
         "journal-add",
         "message-search",

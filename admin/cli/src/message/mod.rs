@@ -15,6 +15,7 @@ use mailrook_types::{Address, Domain, Timestamp, UidSet};
 pub use self::remove::{RemoveArguments, run_remove};
 use super::{
     CliError, Context,
+    dkim::parse_domain,
     output::{counted, one_line, table},
     point_in_time::parse_past,
     unexpected_reply,
@@ -30,7 +31,7 @@ const SUBJECT_CHARS_MAX: usize = 60;
 #[derive(Debug, Args)]
 pub struct SearchArguments {
     /// Search only the accounts of this domain
-    #[arg(long, value_parser = Domain::parse, conflicts_with = "account")]
+    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Search only this account; may be repeated
     #[arg(long, value_parser = Address::parse)]

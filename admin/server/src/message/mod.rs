@@ -41,6 +41,15 @@ impl RequestHandler {
         let scan = Scan::new(&*self.mailstore, criteria, cursor);
         let mut page = scan.run(&accounts).await;
         page.unsearched.extend(unsearched);
+        // An empty last page would be a second entry in the audit log.
+        if let Some(next) = &page.next
+            && self
+                .accounts_to_search(search, &next.account)
+                .await?
+                .is_empty()
+        {
+            page.next = None;
+        }
         Ok(page)
     }
 

@@ -129,7 +129,7 @@ async fn pages_cover_each_message_once() {
     }
     let pages = pages(&server, json!({"subject": "x"})).await.unwrap();
     let sizes: Vec<usize> = pages.iter().map(|page| page.messages.len()).collect();
-    assert_eq!(sizes, [1000, 105, 0]);
+    assert_eq!(sizes, [1000, 105]);
     let messages = pages.iter().flat_map(|page| &page.messages);
     let distinct: std::collections::BTreeSet<_> =
         messages.map(|one| (&one.location, one.uid)).collect();
