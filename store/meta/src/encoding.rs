@@ -1,4 +1,4 @@
-//! Encodings of the types that have fields for back ends.
+//! Encodings of the types that have fields for back ends and alias domains.
 //!
 //! Records are not self-describing, and nodes below [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS) must
 //! decode all that they are sent. A `bool`, an `Option` and an enum are each encoded as a variant
@@ -102,13 +102,29 @@ enum UnknownUsers {
     Rejected,
     CatchAll(Address),
     Backend(String),
+    WithAliases {
+        catch_all: Option<Address>,
+        backend: Option<String>,
+        alias_of: Option<Domain>,
+        alias_domains: Vec<Domain>,
+        renaming_from: Option<Domain>,
+    },
 }
 
 impl From<DomainRecord> for EncodedDomain {
     fn from(record: DomainRecord) -> EncodedDomain {
+        // A domain that is the target of a rename has the old one as an alias.
+        let has_aliases = record.alias_of.is_some() || !record.alias_domains.is_empty();
         EncodedDomain {
             domain: record.domain,
             unknown_users: match (record.backend, record.catch_all) {
+                (backend, catch_all) if has_aliases => UnknownUsers::WithAliases {
+                    catch_all,
+                    backend,
+                    alias_of: record.alias_of,
+                    alias_domains: record.alias_domains,
+                    renaming_from: record.renaming_from,
+                },
                 (Some(backend), _) => UnknownUsers::Backend(backend),
                 (None, Some(target)) => UnknownUsers::CatchAll(target),
                 (None, None) => UnknownUsers::Rejected,
@@ -120,16 +136,40 @@ impl From<DomainRecord> for EncodedDomain {
 
 impl From<EncodedDomain> for DomainRecord {
     fn from(encoded: EncodedDomain) -> DomainRecord {
-        let (catch_all, backend) = match encoded.unknown_users {
-            UnknownUsers::Rejected => (None, None),
-            UnknownUsers::CatchAll(target) => (Some(target), None),
-            UnknownUsers::Backend(backend) => (None, Some(backend)),
-        };
+        let mut record = DomainRecord::new(encoded.domain, encoded.created);
+        match encoded.unknown_users {
+            UnknownUsers::Rejected => {}
+            UnknownUsers::CatchAll(target) => record.catch_all = Some(target),
+            UnknownUsers::Backend(backend) => record.backend = Some(backend),
+            UnknownUsers::WithAliases {
+                catch_all,
+                backend,
+                alias_of,
+                alias_domains,
+                renaming_from,
+            } => {
+                record.catch_all = catch_all;
+                record.backend = backend;
+                record.alias_of = alias_of;
+                record.alias_domains = alias_domains;
+                record.renaming_from = renaming_from;
+            }
+        }
+        record
+    }
+}
+
+impl DomainRecord {
+    /// Creates the record of a domain that rejects unknown users and has no alias domains.
+    pub(crate) fn new(domain: Domain, created: Timestamp) -> DomainRecord {
         DomainRecord {
-            domain: encoded.domain,
-            catch_all,
-            created: encoded.created,
-            backend,
+            domain,
+            catch_all: None,
+            created,
+            backend: None,
+            alias_of: None,
+            alias_domains: Vec::new(),
+            renaming_from: None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Resolution of an address to its recipients.
 //!
-//! The first match counts: an account or alias with exactly this address; `user` for `user+mailbox`; the domain's
+//! An address in an alias domain stands for the same local part in the primary domain. Then
+//! the first match counts: an account or alias with exactly this address; `user` for `user+mailbox`; the domain's
 //! back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1, RFC 2142); the domain's
 //! catch-all. Mail for a `postmaster`
 //! that is neither account nor alias goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's
@@ -15,8 +16,9 @@ use mailrook_kv::KvError;
 use mailrook_types::{AccountId, Address, LocalPart, MailboxName};
 
 use crate::{
-    AccountHome, AccountRecord, ExternalRecipient, LocalRecipient, RecipientResolution, key,
-    tables::{SUBADDRESS_SEPARATOR, Tables},
+    AccountHome, AccountRecord, AliasRecord, DomainRecord, ExternalRecipient, LocalRecipient,
+    RecipientResolution, key,
+    tables::{SUBADDRESS_SEPARATOR, Tables, in_domain},
 };
 
 /// Setting with the recipient for every `postmaster` that is neither account nor alias.
@@ -38,10 +40,11 @@ const ROUTING_OPERATORS: [char; 3] = ['%', '!', '@'];
 /// Result of resolving an address by one step, without following aliases.
 enum AddressMeaning {
     Account(Box<AccountRecord>, Option<MailboxName>),
-    Forward(Vec<Address>, Option<MailboxName>),
+    Alias(AliasRecord, Option<MailboxName>),
+    /// Catch-all, or recipient of `postmaster` or `abuse`.
+    Fallback(Address),
     /// Unknown user of a domain with this back end.
     Backend(String),
-    Elsewhere,
     Unknown,
 }
 
@@ -58,8 +61,10 @@ pub(crate) struct ExpandedAddresses {
     pub(crate) accounts: Vec<LocalRecipient>,
     pub(crate) elsewhere: Vec<Address>,
     pub(crate) external: Vec<ExternalRecipient>,
-    /// Every visited address, as it was spelt.
+    /// Every visited address, as it was spelt but in its primary domain.
     pub(crate) visited: Vec<Address>,
+    /// Every alias that was followed, as its record spells it.
+    pub(crate) aliases: Vec<Address>,
     /// Length of the longest chain of aliases.
     pub(crate) depth: usize,
 }
@@ -101,32 +106,34 @@ pub(crate) fn domain_backend_of(
         catch_all: false,
         settings: false,
     };
-    Ok(match address_meaning(tables, address, rules)? {
+    let Some(domain) = tables.primary_domain(&address.domain)? else {
+        return Ok(None);
+    };
+    let address = in_domain(address, &domain.domain);
+    Ok(match address_meaning(tables, domain, &address, rules)? {
         AddressMeaning::Backend(backend) => Some(backend),
         _ => None,
     })
+}
+
+/// Returns the aliases that mail for `address` passes, outermost first.
+pub(crate) fn traversed_aliases(
+    tables: Tables<'_>,
+    address: &Address,
+) -> Result<Vec<Address>, KvError> {
+    match expand_for_delivery(tables, address) {
+        Ok(found) => Ok(found.aliases),
+        // No mail is accepted for such an address.
+        Err(ExpansionError::TooMany) => Ok(Vec::new()),
+        Err(ExpansionError::Failed(error)) => Err(error),
+    }
 }
 
 fn find(tables: Tables<'_>, address: &Address) -> Result<RecipientResolution, ExpansionError> {
     if tables.domain(&address.domain)?.is_none() {
         return Ok(RecipientResolution::NotLocal);
     }
-    let all = FallbackRules {
-        catch_all: true,
-        settings: true,
-    };
-    let mut found = expand(tables, std::slice::from_ref(address), all)?;
-    if found.is_empty() && reserved_setting(&address.local).is_some() {
-        // The account in the setting may be gone.
-        found = expand(
-            tables,
-            std::slice::from_ref(address),
-            FallbackRules {
-                settings: false,
-                ..all
-            },
-        )?;
-    }
+    let found = expand_for_delivery(tables, address)?;
     if found.is_empty() {
         return Ok(RecipientResolution::NoSuchUser);
     }
@@ -135,6 +142,24 @@ fn find(tables: Tables<'_>, address: &Address) -> Result<RecipientResolution, Ex
         elsewhere: found.elsewhere,
         external: found.external,
     })
+}
+
+fn expand_for_delivery(
+    tables: Tables<'_>,
+    address: &Address,
+) -> Result<ExpandedAddresses, ExpansionError> {
+    let from = std::slice::from_ref(address);
+    let mut rules = FallbackRules {
+        catch_all: true,
+        settings: true,
+    };
+    let found = expand(tables, from, rules)?;
+    if !found.is_empty() || reserved_setting(&address.local).is_none() {
+        return Ok(found);
+    }
+    // The account in the setting may be gone.
+    rules.settings = false;
+    expand(tables, from, rules)
 }
 
 impl ExpandedAddresses {
@@ -204,52 +229,67 @@ fn expand_until(
         .filter(|address| seen.insert(key::folded(address)))
         .map(|address| (address.clone(), None, 0))
         .collect();
-    while let Some((address, detail, depth)) = waiting.pop_front() {
+    while let Some((mut address, detail, depth)) = waiting.pop_front() {
         if enough(&found) {
             break;
         }
         if seen.len() > VISITED_MAX {
             return Err(ExpansionError::TooMany);
         }
+        let Some(domain) = tables.primary_domain(&address.domain)? else {
+            found.visited.push(address.clone());
+            found.elsewhere.push(address);
+            continue;
+        };
+        if domain.domain != address.domain {
+            address.domain = domain.domain.clone();
+            if !seen.insert(key::folded(&address)) {
+                continue;
+            }
+        }
         found.visited.push(address.clone());
-        match address_meaning(tables, &address, rules)? {
+        let (targets, detail) = match address_meaning(tables, domain, &address, rules)? {
             AddressMeaning::Account(record, own_detail) => {
                 if accounts.insert(record.id) {
                     found.add_account(*record, own_detail.or(detail));
                 }
+                continue;
             }
-            AddressMeaning::Forward(targets, own_detail) => {
-                found.depth = found.depth.max(depth + 1);
-                let detail = own_detail.or(detail);
-                waiting.extend(
-                    targets
-                        .into_iter()
-                        .filter(|target| seen.insert(key::folded(target)))
-                        .map(|target| (target, detail.clone(), depth + 1)),
-                );
+            AddressMeaning::Alias(alias, own_detail) => {
+                found.aliases.push(alias.address);
+                (alias.targets, own_detail.or(detail))
             }
-            AddressMeaning::Backend(backend) => found.external.push(ExternalRecipient {
-                address,
-                account: None,
-                backend,
-                is_switching: false,
-            }),
-            AddressMeaning::Elsewhere => found.elsewhere.push(address),
-            AddressMeaning::Unknown => {}
-        }
+            AddressMeaning::Fallback(target) => (vec![target], detail),
+            AddressMeaning::Backend(backend) => {
+                found.external.push(ExternalRecipient {
+                    address,
+                    account: None,
+                    backend,
+                    is_switching: false,
+                });
+                continue;
+            }
+            AddressMeaning::Unknown => continue,
+        };
+        found.depth = found.depth.max(depth + 1);
+        waiting.extend(
+            targets
+                .into_iter()
+                .filter(|target| seen.insert(key::folded(target)))
+                .map(|target| (target, detail.clone(), depth + 1)),
+        );
     }
     Ok(found)
 }
 
+/// Resolves an address of the primary domain `domain` by one step.
 fn address_meaning(
     tables: Tables<'_>,
+    domain: DomainRecord,
     address: &Address,
     rules: FallbackRules,
 ) -> Result<AddressMeaning, KvError> {
-    let Some(domain) = tables.domain(&address.domain)? else {
-        return Ok(AddressMeaning::Elsewhere);
-    };
-    if let Some(step) = exact(tables, address, None)? {
+    if let Some(step) = exact(tables, &domain, address, None)? {
         return Ok(step);
     }
     let mut user = address.clone();
@@ -259,21 +299,21 @@ fn address_meaning(
         let mailbox = MailboxName::parse(detail).ok();
         let mailbox = mailbox.filter(|name| !name.has_wildcards());
         user.local = local;
-        if let Some(step) = exact(tables, &user, mailbox)? {
+        if let Some(step) = exact(tables, &domain, &user, mailbox)? {
             return Ok(step);
         }
     }
-    if let Some(backend) = domain.record.backend {
+    if let Some(backend) = domain.backend {
         return Ok(match address.local.as_str().contains(ROUTING_OPERATORS) {
             true => AddressMeaning::Unknown,
             false => AddressMeaning::Backend(backend),
         });
     }
     if let Some(setting) = reserved_setting(&user.local) {
-        return reserved_meaning(tables, &user, setting, rules);
+        return reserved_meaning(tables, &domain, &user, setting, rules);
     }
-    Ok(match domain.record.catch_all {
-        Some(target) if rules.catch_all => AddressMeaning::Forward(vec![target], None),
+    Ok(match domain.catch_all {
+        Some(target) if rules.catch_all => AddressMeaning::Fallback(target),
         _ => AddressMeaning::Unknown,
     })
 }
@@ -291,14 +331,23 @@ fn with_subaddress(address: Address, mailbox: Option<MailboxName>) -> Address {
 
 fn exact(
     tables: Tables<'_>,
+    domain: &DomainRecord,
     address: &Address,
     mailbox: Option<MailboxName>,
 ) -> Result<Option<AddressMeaning>, KvError> {
+    let stored;
+    let address = match domain.renaming_from {
+        Some(_) => {
+            stored = tables.canonical_address(address)?;
+            &stored
+        }
+        None => address,
+    };
     if let Some(record) = tables.account_by_address(address)? {
         return Ok(Some(AddressMeaning::Account(Box::new(record), mailbox)));
     }
     let alias = tables.alias(address)?;
-    Ok(alias.map(|alias| AddressMeaning::Forward(alias.targets, mailbox)))
+    Ok(alias.map(|alias| AddressMeaning::Alias(alias, mailbox)))
 }
 
 /// Name of the setting for a local part that exists in every domain.
@@ -311,6 +360,7 @@ pub(crate) fn reserved_setting(local: &LocalPart) -> Option<&'static str> {
 
 fn reserved_meaning(
     tables: Tables<'_>,
+    domain: &DomainRecord,
     address: &Address,
     setting: &str,
     rules: FallbackRules,
@@ -319,22 +369,23 @@ fn reserved_meaning(
         && let Some(target) = tables
             .setting(setting)?
             .and_then(|value| setting_address(&value))
-        && key::folded(&target) != key::folded(address)
+        && key::folded(&tables.primary_address(&target)?) != key::folded(address)
     {
-        return Ok(AddressMeaning::Forward(vec![target], None));
+        return Ok(AddressMeaning::Fallback(target));
     }
     if setting == SETTING_ABUSE {
         let local =
             LocalPart::parse(SETTING_POSTMASTER).map_err(|e| KvError::Engine(e.to_string()))?;
-        return Ok(AddressMeaning::Forward(
-            vec![Address {
-                local,
-                domain: address.domain.clone(),
-            }],
-            None,
-        ));
+        return Ok(AddressMeaning::Fallback(Address {
+            local,
+            domain: address.domain.clone(),
+        }));
     }
-    let oldest = match tables.oldest_account(Some(&address.domain))? {
+    let mut candidates = Vec::new();
+    for name in [&domain.domain].into_iter().chain(&domain.renaming_from) {
+        candidates.extend(tables.oldest_account(Some(name))?);
+    }
+    let oldest = match candidates.into_iter().min_by_key(|record| record.id.0) {
         Some(record) => Some(record),
         None => tables.oldest_account(None)?,
     };

@@ -5,14 +5,14 @@ use mailrook_types::{AccountId, Address, ShardId};
 
 use super::{CommandHandler, HandlerError, HandlerResult};
 use crate::{
-    AccountHome, AccountRecord, Credential, ForeignPassword, LEVEL_APP_PASSWORDS, MetaRefusal,
-    MetaReply, NewAccount, PendingAccountRemoval, key,
+    AccountHome, AccountRecord, AliasRecord, Credential, ForeignPassword, LEVEL_APP_PASSWORDS,
+    MetaRefusal, MetaReply, NewAccount, PendingAccountRemoval, PolicySubject, key,
     tables::{delete, put},
 };
 
 impl CommandHandler<'_, '_> {
     pub(super) fn add_account(&mut self, new: NewAccount, home: AccountHome) -> HandlerResult {
-        let mut row = self.require_domain(&new.address.domain)?;
+        let mut row = self.require_primary_domain(&new.address.domain)?;
         if let Some(present) = self.tables().account_by_address(&new.address)? {
             // Either a retry of the command, or a different account with the same address.
             return if is_as_asked(&present, &new) && present.home == home {
@@ -69,6 +69,7 @@ impl CommandHandler<'_, '_> {
         self.replace_target(&record.address, None)?;
         self.unlink_account(&record);
         self.end_move_of(record.id)?;
+        self.replace_policy_subject(&PolicySubject::Account(record.id), None)?;
         delete(self.view, key::account(record.id));
         self.index_foreign_passwords(record.id, None);
         if self.tables().second_factor(record.id)?.is_some() {
@@ -96,27 +97,65 @@ impl CommandHandler<'_, '_> {
 
     pub(super) fn rename_account(&mut self, from: Address, to: Address) -> HandlerResult {
         let mut record = self.require_account(&from)?;
-        self.require_domain(&to.domain)?;
+        self.require_primary_domain(&to.domain)?;
         if key::folded(&from) != key::folded(&to) {
             self.refuse_taken(&to)?;
         }
-        let old_domain = record.address.domain.clone();
         // Aliases name the account, and follow it.
         self.replace_target(&record.address, Some(&to))?;
-        self.unlink_account(&record);
-        record.address = to;
-        self.link_account(&record);
-        self.put_account(&record);
+        self.readdress_account(&mut record, to)?;
         self.claim_from_backend(&record)?;
-        if old_domain != record.address.domain {
-            let mut left = self.require_domain(&old_domain)?;
+        Ok(MetaReply::Account(Box::new(record)))
+    }
+
+    pub(super) fn rename_account_with_alias(
+        &mut self,
+        from: Address,
+        to: Address,
+        keep_old_address: bool,
+    ) -> HandlerResult {
+        let old = self.require_account(&from)?.address;
+        self.require_primary_domain(&old.domain)?;
+        self.require_primary_domain(&to.domain)?;
+        if let Some(alias) = self.tables().alias(&to)?
+            && let [only] = alias.targets.as_slice()
+            && key::folded(&self.tables().primary_address(only)?) == key::folded(&old)
+        {
+            // This frees the address, so the rename cannot be refused any more.
+            self.remove_alias(to.clone(), &[])?;
+        }
+        let reply = self.rename_account(from, to.clone())?;
+        if keep_old_address && key::folded(&old) != key::folded(&to) {
+            let mut row = self.require_domain(&old.domain)?;
+            row.aliases += 1;
+            self.put_domain(&row);
+            self.insert_alias(&AliasRecord {
+                address: old,
+                targets: vec![to],
+            });
+        }
+        Ok(reply)
+    }
+
+    /// Stores an account under a free address of a local domain.
+    pub(super) fn readdress_account(
+        &mut self,
+        record: &mut AccountRecord,
+        to: Address,
+    ) -> Result<(), HandlerError> {
+        self.unlink_account(record);
+        let old = std::mem::replace(&mut record.address, to);
+        self.link_account(record);
+        self.put_account(record);
+        if old.domain != record.address.domain {
+            let mut left = self.require_domain(&old.domain)?;
             left.accounts -= 1;
             self.put_domain(&left);
             let mut joined = self.require_domain(&record.address.domain)?;
             joined.accounts += 1;
             self.put_domain(&joined);
         }
-        Ok(MetaReply::Account(Box::new(record)))
+        Ok(())
     }
 
     pub(super) fn set_enabled(&mut self, address: Address, enabled: bool) -> HandlerResult {
@@ -160,8 +199,7 @@ impl CommandHandler<'_, '_> {
 
     /// Refuses an address that is already in use. Accounts and aliases share one address namespace.
     pub(super) fn refuse_taken(&self, address: &Address) -> Result<(), HandlerError> {
-        let tables = self.tables();
-        if tables.account_by_address(address)?.is_some() || tables.alias(address)?.is_some() {
+        if self.tables().is_taken(address)? {
             return Err(MetaRefusal::AddressTaken(address.clone()).into());
         }
         Ok(())

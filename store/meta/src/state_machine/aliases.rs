@@ -7,7 +7,7 @@ use mailrook_types::{Address, LocalPart};
 
 use super::{CommandHandler, HandlerError, HandlerResult, limit};
 use crate::{
-    AliasRecord, MetaRefusal, MetaReply, key,
+    AliasRecord, MetaRefusal, MetaReply, PolicySubject, key,
     resolve::{ExpandedAddresses, FallbackRules, expand, reaches_anyone, reserved_setting},
     tables::{Referrer, ReferrerKind, SUBADDRESS_SEPARATOR, Tables, delete, put},
 };
@@ -29,12 +29,12 @@ const ALL_FALLBACKS: FallbackRules = FallbackRules {
 
 impl CommandHandler<'_, '_> {
     pub(super) fn add_alias(&mut self, address: Address, targets: Vec<Address>) -> HandlerResult {
-        let mut row = self.require_domain(&address.domain)?;
-        if self.tables().account_by_address(&address)?.is_some() {
-            return Err(MetaRefusal::AddressTaken(address).into());
-        }
+        let mut row = self.require_primary_domain(&address.domain)?;
         let present = self.tables().alias(&address)?;
         let is_new = present.is_none();
+        if is_new {
+            self.refuse_taken(&address)?;
+        }
         let mut alias = present.unwrap_or(AliasRecord {
             address,
             targets: Vec::new(),
@@ -89,7 +89,7 @@ impl CommandHandler<'_, '_> {
         from: &Address,
         to: Option<&Address>,
     ) -> Result<(), HandlerError> {
-        for referrer in self.tables().referrers(from, usize::MAX)? {
+        for referrer in self.tables().referrers_in_all_domains(from, usize::MAX)? {
             let successor = match to {
                 Some(to) => Some(replace_target_address(&referrer.target, from, to)),
                 None => None,
@@ -100,21 +100,7 @@ impl CommandHandler<'_, '_> {
                 }
                 ReferrerKind::CatchAll(domain) => {
                     let mut row = self.require_domain(&domain)?;
-                    let mark = key::catch_all_referrer(&domain);
-                    delete(self.view, key::referrer(&referrer.target, &mark));
-                    if let Some(target) = &successor {
-                        let from = ReferrerKind::CatchAll(domain);
-                        put(
-                            self.view,
-                            key::referrer(target, &mark),
-                            &Referrer {
-                                target: target.clone(),
-                                from,
-                            },
-                        );
-                    }
-                    row.record.catch_all = successor;
-                    self.put_domain(&row);
+                    self.put_catch_all(&mut row, successor);
                 }
             }
         }
@@ -163,10 +149,19 @@ impl CommandHandler<'_, '_> {
             return Ok(());
         }
         delete(self.view, key::alias(&alias.address));
+        self.replace_policy_subject(&PolicySubject::Alias(alias.address.clone()), None)?;
         let mut row = self.require_domain(&alias.address.domain)?;
         row.aliases -= 1;
         self.put_domain(&row);
         Ok(())
+    }
+
+    /// Stores a new alias with the references to its targets.
+    pub(super) fn insert_alias(&mut self, alias: &AliasRecord) {
+        for target in &alias.targets {
+            self.link_target(&alias.address, target);
+        }
+        put(self.view, key::alias(&alias.address), alias);
     }
 
     fn link_target(&mut self, alias: &Address, target: &Address) {
@@ -224,7 +219,7 @@ impl CommandHandler<'_, '_> {
                 if present + down.visited.len() > ALIAS_EXPANSION_MAX {
                     return Err(too_many());
                 }
-                for referrer in tables.referrers(address, CHECK_WORK_MAX)? {
+                for referrer in tables.referrers_in_all_domains(address, CHECK_WORK_MAX)? {
                     work += 1;
                     if let ReferrerKind::Alias(from) = referrer.from
                         && seen.insert(key::folded(&from))
@@ -248,6 +243,7 @@ impl CommandHandler<'_, '_> {
 fn leads_to(tables: Tables<'_>, visited: &[Address], address: &Address) -> Result<bool, KvError> {
     let wanted = key::folded(address);
     for other in visited {
+        let other = &tables.primary_address(other)?;
         if key::folded(other) == wanted {
             return Ok(true);
         }
@@ -258,18 +254,17 @@ fn leads_to(tables: Tables<'_>, visited: &[Address], address: &Address) -> Resul
             local,
             domain: other.domain.clone(),
         };
-        let own = tables.account_by_address(other)?.is_some() || tables.alias(other)?.is_some();
-        if key::folded(&base) == wanted && !own {
+        if key::folded(&base) == wanted && !tables.is_taken(other)? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Replaces `from` in `target`, which is the same address or a subaddress of it. A subaddress that would become too
-/// long is dropped.
+/// Replaces `from` in `target`, which is the same address or a subaddress of it, possibly in an alias domain. A
+/// subaddress that would become too long is dropped.
 fn replace_target_address(target: &Address, from: &Address, to: &Address) -> Address {
-    if key::folded(target) == key::folded(from) {
+    if target.local.to_lowercase().as_str() == from.local.to_lowercase().as_str() {
         return to.clone();
     }
     let detail = target

@@ -2,9 +2,9 @@
 
 use mailrook_types::{Address, Domain};
 
-use super::{CommandHandler, HandlerResult};
+use super::{CommandHandler, HandlerResult, domain_aliases::refuse_addresses};
 use crate::{
-    DomainRecord, MetaRefusal, MetaReply, key,
+    DomainRecord, MetaRefusal, MetaReply, PolicySubject, key,
     resolve::{FallbackRules, reaches_anyone},
     tables::{DomainRow, Referrer, ReferrerKind, delete, put},
 };
@@ -16,38 +16,31 @@ impl CommandHandler<'_, '_> {
             return Err(MetaRefusal::NoSuchDomain(domain).into());
         }
         if self.tables().domain(&domain)?.is_none() {
-            let record = DomainRecord {
-                domain,
-                catch_all: None,
-                created: self.now,
-                backend: None,
-            };
-            self.put_domain(&DomainRow {
-                record,
-                accounts: 0,
-                aliases: 0,
-            });
+            self.put_domain(&self.new_domain(domain));
         }
         Ok(MetaReply::Done)
     }
 
+    pub(super) fn new_domain(&self, domain: Domain) -> DomainRow {
+        DomainRow {
+            record: DomainRecord::new(domain, self.now),
+            accounts: 0,
+            aliases: 0,
+        }
+    }
+
     pub(super) fn remove_domain(&mut self, domain: Domain) -> HandlerResult {
         let row = self.require_domain(&domain)?;
-        let (accounts, aliases) = (row.accounts, row.aliases);
-        if accounts + aliases > 0 {
-            return Err(MetaRefusal::DomainInUse {
-                domain,
-                accounts,
-                aliases,
-            }
-            .into());
-        }
+        refuse_addresses(&row)?;
+        self.check_alias_removal(&row.record)?;
+        self.unlink_domain_alias(&row.record)?;
         self.unlink_catch_all(&row);
         if row.record.backend.is_some() {
             self.recheck_all_sessions()?;
         }
         self.count_domain(row.record.backend.as_deref(), -1)?;
         self.remove_shared_scripts(&domain)?;
+        self.replace_policy_subject(&PolicySubject::Domain(domain.clone()), None)?;
         delete(self.view, key::domain(&domain));
         Ok(MetaReply::Done)
     }
@@ -57,7 +50,7 @@ impl CommandHandler<'_, '_> {
         domain: Domain,
         target: Option<Address>,
     ) -> HandlerResult {
-        let mut row = self.require_domain(&domain)?;
+        let mut row = self.require_primary_domain(&domain)?;
         if let Some(target) = &target {
             if row.record.backend.is_some() {
                 return Err(MetaRefusal::CatchAllWithBackend(domain).into());
@@ -71,18 +64,24 @@ impl CommandHandler<'_, '_> {
                 return Err(MetaRefusal::NoSuchAccount(target.clone()).into());
             }
         }
-        self.unlink_catch_all(&row);
+        self.put_catch_all(&mut row, target);
+        Ok(MetaReply::Done)
+    }
+
+    /// Stores a domain with another catch-all, and updates the reference to its target.
+    pub(super) fn put_catch_all(&mut self, row: &mut DomainRow, target: Option<Address>) {
+        self.unlink_catch_all(row);
         if let Some(target) = &target {
+            let domain = &row.record.domain;
             let referrer = Referrer {
                 target: target.clone(),
                 from: ReferrerKind::CatchAll(domain.clone()),
             };
-            let key = key::referrer(target, &key::catch_all_referrer(&domain));
+            let key = key::referrer(target, &key::catch_all_referrer(domain));
             put(self.view, key, &referrer);
         }
         row.record.catch_all = target;
-        self.put_domain(&row);
-        Ok(MetaReply::Done)
+        self.put_domain(row);
     }
 
     fn unlink_catch_all(&mut self, row: &DomainRow) {

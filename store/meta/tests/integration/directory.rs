@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
 mod backends;
+mod domain_aliases;
+mod policies;
 
 use mailrook_kv::{KvStore, MemoryStore, ReadView, StateMachine, WriteOverlay};
 use mailrook_meta::{

@@ -254,6 +254,9 @@ fn records_without_a_back_end_keep_the_bytes_of_older_releases() {
     for catch_all in [None, Some(record.address.clone())] {
         let fields = (domain("a.test"), catch_all.clone(), Timestamp(1));
         let record = DomainRecord {
+            alias_of: None,
+            alias_domains: Vec::new(),
+            renaming_from: None,
             domain: domain("a.test"),
             catch_all,
             created: Timestamp(1),
@@ -338,6 +341,9 @@ fn back_end_settings_and_routes_keep_their_format() {
     let variants = (MasterLoginStyle::UserFirst('*'), DeliveryProtocol::Lmtp);
     assert_eq!(hex(&variants), "01012a00");
     let split = DomainRecord {
+        alias_of: None,
+        alias_domains: Vec::new(),
+        renaming_from: None,
         domain: domain("a.test"),
         catch_all: None,
         created: Timestamp(0),
