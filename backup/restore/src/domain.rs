@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 use clap::Args;
-use mailrook_admin_api::AdminRequest;
+use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::meta::AccountRecord;
+use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject};
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
@@ -15,9 +15,11 @@ use super::{
     account::AccountRestore,
     account_report::AccountReport,
     account_state::DirectoryState,
+    current_names::CurrentNames,
     live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
-    routes::{Route, RouteSource, by_account, past_domains, past_routes},
+    policies::restore_domain_policies,
+    routes::{Route, RouteSource, by_account, past_domains, removed_aliases},
     selection::Selection,
     sieve::restore_domain_scripts,
 };
@@ -73,7 +75,8 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
 /// Warns about accounts that were removed before the latest recovery point. The removal may have
 /// been intentional.
 fn warn_of_removed_accounts(restore: &AccountRestore<'_>, domain: &Domain) -> Result<(), CliError> {
-    let is_wanted = |address: &Address| address.domain == *domain;
+    let names = CurrentNames::load(restore.directory, restore.live)?;
+    let is_wanted = |address: &Address| names.domain(&address.domain) == names.domain(domain);
     for account in restore.directory.removed_accounts(&is_wanted, usize::MAX)? {
         let record = &account.record;
         let is_back = matches!(restore.live.locate(record, restore.context), Ok(Some(_)));
@@ -95,44 +98,34 @@ fn restore_domain(
     arguments: &DomainArguments,
     losses: &mut Losses,
 ) -> Result<usize, CliError> {
-    let (live, context, domain) = (restore.live, restore.context, &arguments.domain);
-    let domains = past_domains(restore.directory)?;
-    if !domains.iter().any(|record| record.domain == *domain) {
-        return Err(CliError::Refused(format!(
-            "the domain {domain} did not exist {}: select another time with --at",
-            restore.source.target_time_text()
-        )));
-    }
-    if !restore.dry_run && !live.has_domain(domain) {
-        let add = AdminRequest::DomainAdd {
-            domain: domain.clone(),
-            without_keys: false,
-        };
-        context.ask(&add)?;
-        context.output.warn(&format!(
-            "{domain} was created again, and may have new DKIM keys: publish the records that \
-             `mailrook domain dns {domain}` prints"
-        ));
-    }
-    restore_domain_scripts(restore, domain, losses)?;
+    let (live, context) = (restore.live, restore.context);
+    let names = CurrentNames::load(restore.directory, live)?;
+    let domain = &names.domain(&arguments.domain);
+    restore_names(restore, &names, domain, losses)?;
     // Removed aliases are restored completely, after the accounts. Existing aliases only regain
     // restored accounts as targets.
     let is_gone = |route: &Route| match &route.from {
         RouteSource::Alias(alias) => alias.domain == *domain && live.alias(alias).is_none(),
         RouteSource::CatchAll(of) => of == domain && live.catch_all(of).is_none(),
     };
-    let (gone, others): (Vec<Route>, Vec<Route>) = past_routes(restore.directory)?
+    let (gone, others): (Vec<Route>, Vec<Route>) = names
+        .routes(restore.directory)?
         .into_iter()
         .partition(is_gone);
+    let mut subjects = vec![PolicySubject::Domain(domain.clone())];
+    let leads_here = others.iter().filter(|route| route.target.domain == *domain);
+    subjects.extend(removed_aliases(gone.iter().chain(leads_here), live));
     let others = by_account(&others);
     // Current address of each account; `None` if it has none.
     let mut addresses: HashMap<Address, Option<Address>> = HashMap::new();
-    let accounts = restore.directory.accounts()?;
+    let accounts = restore.directory.accounts()?.into_iter();
+    let accounts = Vec::from_iter(accounts.map(|record| names.record(record)));
     let mut restored = 0;
     for record in accounts
         .iter()
         .filter(|record| record.address.domain == *domain)
     {
+        subjects.push(PolicySubject::Account(record.id));
         let key = record.address.to_lowercase();
         let routes = others.get(&key).map(Vec::as_slice).unwrap_or_default();
         let address = addresses.entry(key).or_default();
@@ -166,7 +159,83 @@ fn restore_domain(
         routes.push(route);
     }
     restore_routes(restore, routes, domain, losses)?;
+    restore_domain_policies(restore, domain, &subjects, losses)?;
     Ok(restored)
+}
+
+/// Restores a domain itself: its name, its alias domains and its Sieve scripts.
+fn restore_names(
+    restore: &AccountRestore<'_>,
+    names: &CurrentNames,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let mut past = past_domains(restore.directory)?;
+    past.retain(|record| names.domain(&record.domain) == *domain);
+    if past.is_empty() {
+        return Err(CliError::Refused(format!(
+            "the domain {domain} did not exist {}: select another time with --at",
+            restore.source.target_time_text()
+        )));
+    }
+    if !restore.dry_run && !restore.live.has_domain(domain) {
+        let add = AdminRequest::DomainAdd {
+            domain: domain.clone(),
+            without_keys: false,
+        };
+        restore.context.ask(&add)?;
+        warn_of_new_keys(domain, restore.context);
+    }
+    for record in &past {
+        match record.alias_of {
+            Some(_) => restore_alias_domain(restore, record, domain, losses)?,
+            None => restore_domain_scripts(restore, &record.domain, losses)?,
+        }
+    }
+    Ok(())
+}
+
+fn restore_alias_domain(
+    restore: &AccountRestore<'_>,
+    record: &DomainRecord,
+    domain: &Domain,
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let (alias, live, context) = (&record.domain, restore.live, restore.context);
+    if live.primary_domain(alias) == domain {
+        return Ok(());
+    }
+    let what = format!("alias domain {alias} of {domain}");
+    let add = AdminRequest::Lifecycle(LifecycleRequest::DomainAliasAdd {
+        alias: alias.clone(),
+        domain: domain.clone(),
+    });
+    let verb = if live.has_domain(alias) {
+        "Changed since the backup, and left unchanged"
+    } else if restore.dry_run {
+        "Missing"
+    } else {
+        match context.ask(&add) {
+            Ok(_) => warn_of_new_keys(alias, context),
+            Err(CliError::Refused(why)) => {
+                losses.add(domain, format!("{what}: {why}"));
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        }
+        "Restored"
+    };
+    let note = format!("{verb}: {what}.");
+    let value = json!({ "domain": domain, "notes": [&note] });
+    context.output.print(&value, || note.clone());
+    Ok(())
+}
+
+fn warn_of_new_keys(domain: &Domain, context: &Context) {
+    context.output.warn(&format!(
+        "{domain} was created again, and may have new DKIM keys: publish the records that \
+         `mailrook domain dns {domain}` prints"
+    ));
 }
 
 /// Restores one account, and sets `address` once the account exists in the running cluster.

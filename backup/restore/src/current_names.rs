@@ -1,0 +1,100 @@
+//! Translation of the addresses in a backup into those of the running cluster, in which a domain
+//! may have been renamed or become an alias.
+
+use std::collections::HashMap;
+
+use mailrook_admin_cli::CliError;
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
+use mailrook_types::{Address, Domain};
+
+use super::{
+    account_state::DirectoryState,
+    live_directory::LiveDirectory,
+    routes::{Route, RouteSource, past_domains, past_routes},
+};
+
+/// Present primary domain for each domain that is or was an alias, or was renamed.
+pub(super) struct CurrentNames(HashMap<Domain, Domain>);
+
+impl CurrentNames {
+    pub(super) fn load(
+        directory: &DirectoryState<'_>,
+        live: &LiveDirectory,
+    ) -> Result<CurrentNames, CliError> {
+        let mut primaries = live.primaries.clone();
+        for record in past_domains(directory)? {
+            if let Some(primary) = record.alias_of {
+                let now = live.primaries.get(&primary).cloned();
+                primaries.insert(record.domain, now.unwrap_or(primary));
+            }
+        }
+        Ok(CurrentNames(primaries))
+    }
+
+    pub(super) fn domain(&self, domain: &Domain) -> Domain {
+        self.0.get(domain).unwrap_or(domain).clone()
+    }
+
+    pub(super) fn address(&self, address: &Address) -> Address {
+        Address {
+            local: address.local.clone(),
+            domain: self.domain(&address.domain),
+        }
+    }
+
+    pub(super) fn subject(&self, subject: &PolicySubject) -> PolicySubject {
+        match subject {
+            PolicySubject::Domain(domain) => PolicySubject::Domain(self.domain(domain)),
+            PolicySubject::Alias(alias) => PolicySubject::Alias(self.address(alias)),
+            PolicySubject::Site | PolicySubject::Account(_) => subject.clone(),
+        }
+    }
+
+    /// Returns every name that a subject may have in the backup.
+    pub(super) fn past_subjects(&self, subject: &PolicySubject) -> Vec<PolicySubject> {
+        let renamed = self.0.iter().filter_map(|(past, now)| match subject {
+            PolicySubject::Domain(domain) if domain == now => {
+                Some(PolicySubject::Domain(past.clone()))
+            }
+            PolicySubject::Alias(alias) if alias.domain == *now => {
+                let (local, domain) = (alias.local.clone(), past.clone());
+                Some(PolicySubject::Alias(Address { local, domain }))
+            }
+            _ => None,
+        });
+        [subject.clone()].into_iter().chain(renamed).collect()
+    }
+
+    /// Gives a backed-up account the address that it would have now.
+    pub(super) fn record(&self, mut record: AccountRecord) -> AccountRecord {
+        record.address = self.address(&record.address);
+        record
+    }
+
+    /// Finds a backed-up account by its address in any of its domains.
+    pub(super) fn find_account(
+        &self,
+        directory: &DirectoryState<'_>,
+        address: &Address,
+    ) -> Result<Option<AccountRecord>, CliError> {
+        let exact = directory.account(address)?.map(|record| *record);
+        if exact.is_some() || self.0.is_empty() {
+            return Ok(exact);
+        }
+        let wanted = self.address(address).to_lowercase();
+        let mut accounts = directory.accounts()?.into_iter();
+        Ok(accounts.find(|record| self.address(&record.address).to_lowercase() == wanted))
+    }
+
+    /// Returns all alias targets and catch-alls in the backup, under their present names.
+    pub(super) fn routes(&self, directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
+        let translate = |route: Route| Route {
+            from: match route.from {
+                RouteSource::Alias(alias) => RouteSource::Alias(self.address(&alias)),
+                RouteSource::CatchAll(domain) => RouteSource::CatchAll(self.domain(&domain)),
+            },
+            target: self.address(&route.target),
+        };
+        Ok(past_routes(directory)?.into_iter().map(translate).collect())
+    }
+}
