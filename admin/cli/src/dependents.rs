@@ -1,6 +1,6 @@
 //! Aliases and catch-alls that depend on an address, reported before and after its removal.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{AdminRequest, AliasInfo, DomainInfo};
 use mailrook_types::{Address, Domain};
@@ -27,7 +27,8 @@ pub struct Dependents {
 impl Dependents {
     /// Queries the server for the dependents of `address`.
     pub fn fetch(address: &Address, context: &Context) -> Result<Dependents, CliError> {
-        let (aliases, domains) = (alias::all(None, context)?, domain::all(context)?);
+        let (mut aliases, mut domains) = (alias::all(None, context)?, domain::all(context)?);
+        let address = &without_alias_domains(address, &mut aliases, &mut domains);
         let targets = (aliases.iter().flat_map(|alias| &alias.targets))
             .chain(domains.iter().flat_map(|domain| &domain.catch_all));
         let at_most = Dependents::find(address, &aliases, &domains, &HashSet::new());
@@ -93,6 +94,17 @@ impl Dependents {
         }
     }
 
+    /// Describes each alias and catch-all that points to the address.
+    pub fn references(&self) -> Vec<String> {
+        let shared =
+            (self.aliases.iter()).map(|alias| format!("the alias {alias}, among its targets"));
+        let sole = (self.sole_target_of.iter())
+            .map(|alias| format!("the alias {alias}, as its only target"));
+        let catch_alls =
+            (self.catch_alls.iter()).map(|domain| format!("the catch-all of {domain}"));
+        shared.chain(sole).chain(catch_alls).collect()
+    }
+
     /// Describes the effects of removing an account, one per line.
     pub fn account_removal(&self) -> String {
         [
@@ -126,6 +138,26 @@ impl Dependents {
         ]
         .concat()
     }
+}
+
+/// Moves all targets from alias domains to their primary domains, and returns `address` likewise.
+fn without_alias_domains(
+    address: &Address,
+    aliases: &mut [AliasInfo],
+    domains: &mut [DomainInfo],
+) -> Address {
+    let primaries: HashMap<Domain, Domain> = (domains.iter())
+        .filter_map(|info| Some((info.domain.clone(), info.alias_of.clone()?)))
+        .collect();
+    let mut address = address.clone();
+    let targets = aliases.iter_mut().flat_map(|alias| &mut alias.targets);
+    let catch_alls = domains.iter_mut().flat_map(|info| &mut info.catch_all);
+    for target in targets.chain(catch_alls).chain([&mut address]) {
+        if let Some(primary) = primaries.get(&target.domain) {
+            target.domain = primary.clone();
+        }
+    }
+    address
 }
 
 fn is_account(address: &Address, context: &Context) -> Result<bool, CliError> {

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, DomainInfo, zone_text};
 use mailrook_types::{Address, Domain};
 
-use super::{CliError, Context, confirm, output::table, unexpected_reply};
+use super::{CliError, Context, confirm, domain_alias, output::table, unexpected_reply};
 
 /// Subcommands of `mailrook domain`.
 #[derive(Debug, Subcommand)]
@@ -36,6 +36,16 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Manage alias domains, which have the same addresses as another domain
+    #[command(subcommand)]
+    Alias(domain_alias::Command),
+    /// Rename a domain with its accounts, aliases and settings; the old name stays as an alias domain
+    #[command(
+        after_help = "Examples:\n  mailrook domain rename example.org example.com --dry-run\n  mailrook domain \
+         rename example.org example.com\n\nRepeat the command to complete an interrupted rename. Remove the \
+         old name later with `mailrook domain alias remove`."
+    )]
+    Rename(domain_alias::RenameArguments),
     /// Show the DNS records to publish, in zone file format
     #[command(after_help = "Example:\n  mailrook domain dns example.org")]
     Dns {
@@ -64,6 +74,8 @@ pub enum Command {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (request, said) = match command {
         Command::List => return list(context),
+        Command::Alias(command) => return domain_alias::run(command, context),
+        Command::Rename(arguments) => return domain_alias::rename(&arguments, context),
         Command::Dns { domain } => return dns(domain, context),
         Command::Add { domain } => (
             AdminRequest::DomainAdd {
@@ -169,6 +181,13 @@ fn list(context: &Context) -> Result<(), CliError> {
                 row.push(domain.backend.as_deref().unwrap_or("-").to_owned());
             }
         }
+        if domains.iter().any(|domain| domain.alias_of.is_some()) {
+            heads.push("ALIAS OF");
+            for (row, domain) in rows.iter_mut().zip(&domains) {
+                let primary = domain.alias_of.as_ref();
+                row.push(primary.map_or("-".to_owned(), Domain::to_string));
+            }
+        }
         table(
             &heads,
             &rows,
@@ -176,5 +195,13 @@ fn list(context: &Context) -> Result<(), CliError> {
         )
     };
     context.output.print(&domains, text);
+    for domain in &domains {
+        if let Some(old) = &domain.renaming_from {
+            context.output.warn(&format!(
+                "the rename of {old} is incomplete: run `mailrook domain rename {old} {}`",
+                domain.domain
+            ));
+        }
+    }
     Ok(())
 }

@@ -1,0 +1,197 @@
+//! Alias domains, renames that keep the old name, and offboarding.
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+use crate::SessionsEnded;
+
+/// Request that adds a name, changes one, or retires an account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum LifecycleRequest {
+    /// Makes a new or empty domain an alias of `domain`, and gives it DKIM keys.
+    DomainAliasAdd { alias: Domain, domain: Domain },
+    /// Removes an alias domain with its DKIM keys.
+    DomainAliasRemove { alias: Domain },
+    /// Describes a rename without changing anything.
+    DomainRenamePlan { from: Domain, to: Domain },
+    /// Runs the next step of a rename. Repeat it until the reply says that the rename is complete.
+    DomainRename { from: Domain, to: Domain },
+    /// Changes an account's address. `to` may be an alias whose only target is the account.
+    AccountRename {
+        from: Address,
+        to: Address,
+        /// True makes `from` an alias of `to`.
+        #[serde(default)]
+        keep_old_address: bool,
+    },
+    /// Locks a user out for good, and passes on their mail.
+    AccountOffboard(OffboardingRequest),
+}
+
+/// State in which an offboarding leaves an account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OffboardingRequest {
+    pub address: Address,
+    /// Recipients of new mail; empty turns forwarding off.
+    #[serde(default)]
+    pub forward_to: Vec<Address>,
+    /// Text of the auto-reply; `None` turns it off.
+    #[serde(default)]
+    pub auto_reply: Option<String>,
+    /// Account that gets access to all mailboxes.
+    #[serde(default)]
+    pub hand_over_to: Option<Address>,
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl LifecycleRequest {
+    /// Name of the command in the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            LifecycleRequest::DomainAliasAdd { .. } => "domain-alias-add",
+            LifecycleRequest::DomainAliasRemove { .. } => "domain-alias-remove",
+            LifecycleRequest::DomainRenamePlan { .. } => "domain-rename-plan",
+            LifecycleRequest::DomainRename { .. } => "domain-rename",
+            LifecycleRequest::AccountRename { .. } => "account-rename",
+            LifecycleRequest::AccountOffboard(_) => "account-offboard",
+        }
+    }
+
+    /// Describes the request for the log.
+    pub fn subject(&self) -> Option<String> {
+        Some(match self {
+            LifecycleRequest::DomainAliasAdd { alias, domain } => format!("{alias} for {domain}"),
+            LifecycleRequest::DomainAliasRemove { alias } => alias.to_string(),
+            LifecycleRequest::DomainRenamePlan { from, to }
+            | LifecycleRequest::DomainRename { from, to } => format!("{from} to {to}"),
+            LifecycleRequest::AccountRename {
+                from,
+                to,
+                keep_old_address,
+            } => match keep_old_address {
+                true => format!("{from} to {to}, keeping the old address"),
+                false => format!("{from} to {to}"),
+            },
+            LifecycleRequest::AccountOffboard(request) => {
+                let mut parts = vec![request.address.to_string()];
+                let forward_to = request.forward_to.iter();
+                parts.extend(forward_to.map(|target| format!("forward to {target}")));
+                parts.extend(request.auto_reply.iter().map(|_| "auto-reply".to_owned()));
+                let hand_over_to = request.hand_over_to.iter();
+                parts.extend(hand_over_to.map(|successor| format!("hand over to {successor}")));
+                parts.join(", ")
+            }
+        })
+    }
+
+    /// True if the request changes anything.
+    pub fn is_audited(&self) -> bool {
+        match self {
+            LifecycleRequest::DomainRenamePlan { .. } => false,
+            LifecycleRequest::AccountOffboard(request) => !request.dry_run,
+            _ => true,
+        }
+    }
+}
+
+/// Reply to a [`LifecycleRequest`]. The rename of an account is answered with the account instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LifecycleReply {
+    DomainAlias(DomainAliasChange),
+    DomainRenamePlan(DomainRenamePlan),
+    DomainRename(DomainRenameProgress),
+    Offboarding(Offboarding),
+}
+
+/// Result of adding or removing an alias domain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainAliasChange {
+    pub alias: Domain,
+    /// Primary domain.
+    pub domain: Domain,
+    /// False if the alias existed already.
+    pub changed: bool,
+    pub warnings: Vec<String>,
+}
+
+/// Numbers of the records that name a domain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainRecordCounts {
+    pub accounts: u64,
+    pub aliases: u64,
+    /// Alias targets, catch-alls and postmaster settings that point into the domain.
+    pub targets: u64,
+    /// Sieve scripts of the domain.
+    pub scripts: u64,
+    /// Rules, grants and other policy records of the domain and its aliases.
+    pub policies: u64,
+}
+
+impl std::ops::AddAssign for DomainRecordCounts {
+    fn add_assign(&mut self, other: DomainRecordCounts) {
+        self.accounts += other.accounts;
+        self.aliases += other.aliases;
+        self.targets += other.targets;
+        self.scripts += other.scripts;
+        self.policies += other.policies;
+    }
+}
+
+/// Effects that the rename of a domain would have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainRenamePlan {
+    /// Number of accounts that have yet to move.
+    pub accounts: u64,
+    /// Number of aliases that have yet to move.
+    pub aliases: u64,
+    /// True if the old domain is an alias of the new one already.
+    pub has_begun: bool,
+    /// Obstacles, each with its remedy. The rename is refused unless this is empty.
+    pub conflicts: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Result of one step of a domain's rename.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DomainRenameProgress {
+    pub moved: DomainRecordCounts,
+    /// False if the request must be repeated.
+    pub complete: bool,
+    pub warnings: Vec<String>,
+}
+
+/// Result of an offboarding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offboarding {
+    pub user: Address,
+    pub steps: Vec<OffboardingStep>,
+    /// Connections and browser sessions that were closed.
+    pub sessions: SessionsEnded,
+    /// Descriptions of the grants and settings that still name the account.
+    pub references: Vec<String>,
+}
+
+/// One step of an offboarding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffboardingStep {
+    /// `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
+    pub step: String,
+    pub outcome: StepOutcome,
+    /// State after the step, or the cause of its failure.
+    pub detail: String,
+}
+
+/// Outcome of an [`OffboardingStep`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StepOutcome {
+    Changed,
+    Unchanged,
+    /// A dry run found something to change.
+    Planned,
+    Failed,
+}

@@ -1,0 +1,131 @@
+//! Handlers for alias domains, and for the rename of an account that keeps its old address.
+
+mod domain_rename;
+mod offboarding;
+
+use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
+use mailrook_store_api::meta::{DomainRecord, LEVEL_DOMAIN_ALIASES, MetaCommand, MetaRefusal};
+use mailrook_types::{Address, Domain};
+
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+impl RequestHandler {
+    pub(super) async fn handle_lifecycle(&self, request: LifecycleRequest) -> AdminResult {
+        let reply = match request {
+            LifecycleRequest::DomainAliasAdd { alias, domain } => {
+                LifecycleReply::DomainAlias(self.add_alias_domain(alias, domain).await?)
+            }
+            LifecycleRequest::DomainAliasRemove { alias } => {
+                LifecycleReply::DomainAlias(self.remove_alias_domain(alias).await?)
+            }
+            LifecycleRequest::DomainRenamePlan { from, to } => {
+                LifecycleReply::DomainRenamePlan(self.plan_domain_rename(&from, &to).await?)
+            }
+            LifecycleRequest::DomainRename { from, to } => {
+                LifecycleReply::DomainRename(self.advance_domain_rename(from, to).await?)
+            }
+            LifecycleRequest::AccountRename {
+                from,
+                to,
+                keep_old_address,
+            } => return self.rename_with_alias(from, to, keep_old_address).await,
+            LifecycleRequest::AccountOffboard(request) => {
+                LifecycleReply::Offboarding(self.offboard(&request).await?)
+            }
+        };
+        let lifecycle_reply = Box::new(reply);
+        Ok(AdminReply::Lifecycle { lifecycle_reply })
+    }
+
+    async fn add_alias_domain(
+        &self,
+        alias: Domain,
+        domain: Domain,
+    ) -> Result<DomainAliasChange, AdminError> {
+        let primary = self.require_domain_record(&domain).await?;
+        self.change(MetaCommand::AddDomainAlias {
+            alias: alias.clone(),
+            primary: domain.clone(),
+        })
+        .await?;
+        Ok(DomainAliasChange {
+            changed: !primary.alias_domains.contains(&alias),
+            warnings: self.ensure_dkim_keys(&alias).await?,
+            alias,
+            domain,
+        })
+    }
+
+    async fn remove_alias_domain(&self, alias: Domain) -> Result<DomainAliasChange, AdminError> {
+        let Some(domain) = self.require_domain_record(&alias).await?.alias_of else {
+            return Err(AdminError::Refused(format!(
+                "{alias} is not an alias domain; see `mailrook domain alias list`"
+            )));
+        };
+        self.remove_domain(alias.clone()).await?;
+        Ok(DomainAliasChange {
+            alias,
+            domain,
+            changed: true,
+            warnings: Vec::new(),
+        })
+    }
+
+    async fn rename_with_alias(&self, from: Address, to: Address, keep: bool) -> AdminResult {
+        let level = self.mailstore.has_feature_level(LEVEL_DOMAIN_ALIASES);
+        if level.await? {
+            let command = |from, to| MetaCommand::RenameAccountWithAlias {
+                from,
+                to,
+                keep_old_address: keep,
+            };
+            return self.rename_account(from, to, command).await;
+        }
+        // Until all nodes are upgraded, this takes two commands.
+        let command = |from, to| MetaCommand::RenameAccount { from, to };
+        let renamed = self.rename_account(from.clone(), to.clone(), command);
+        let renamed = renamed.await?;
+        if keep && from.to_lowercase() != to.to_lowercase() {
+            let alias = MetaCommand::AddAlias {
+                address: from.clone(),
+                targets: vec![to.clone()],
+            };
+            self.change(alias).await.map_err(|error| {
+                AdminError::Unavailable(format!(
+                    "the account was renamed, but its old address may be rejected; run `mailrook \
+                     alias add {from} {to}`: {error}"
+                ))
+            })?;
+        }
+        Ok(renamed)
+    }
+
+    /// Gives a local domain its first DKIM keys. Returns a warning if that fails.
+    async fn ensure_dkim_keys(&self, domain: &Domain) -> Result<Vec<String>, AdminError> {
+        if self.keys(domain).await?.keys().is_empty()
+            && let AdminReply::Noted { note, .. } = self.add_domain(domain.clone()).await?
+        {
+            return Ok(vec![note]);
+        }
+        Ok(Vec::new())
+    }
+
+    /// Looks up a local domain, in a cluster that supports alias domains.
+    async fn require_domain_record(&self, domain: &Domain) -> Result<DomainRecord, AdminError> {
+        self.require_lifecycle_level("alias domains and `domain rename` need")
+            .await?;
+        let record = self.directory.domain_record(domain).await?;
+        record.ok_or_else(|| MetaRefusal::NoSuchDomain(domain.clone()).into())
+    }
+
+    async fn require_lifecycle_level(&self, subject_needs: &str) -> Result<(), AdminError> {
+        let level = self.mailstore.has_feature_level(LEVEL_DOMAIN_ALIASES);
+        match level.await? {
+            true => Ok(()),
+            false => Err(AdminError::Refused(format!(
+                "{subject_needs} feature level {LEVEL_DOMAIN_ALIASES}, which the cluster has once all \
+                 nodes run this version"
+            ))),
+        }
+    }
+}

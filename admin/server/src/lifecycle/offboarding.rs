@@ -1,0 +1,332 @@
+//! Offboarding: a user is locked out for good, and their mail is passed on.
+//!
+//! The request describes a final state, and each step changes only what differs from it, so a
+//! repetition interrupts nothing. Unlike a lockout, it sets no new password and holds no mail.
+
+use mailrook_admin_api::{
+    AdminReply, ForwardingInfo, Offboarding, OffboardingRequest, OffboardingStep, SessionsEnded,
+    StepOutcome,
+};
+use mailrook_auth::{REVOCATION_DELAY_MAX, has_second_factor, turn_off_second_factor};
+use mailrook_net::SessionEndMessage;
+use mailrook_sieve_store::{Forwarding, Vacation};
+use mailrook_store_api::{
+    ShareAudience, SharingOwners,
+    delegation::{AccountShares, address_of},
+    meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySelection, PolicySubject},
+    policies,
+    shard::AclGrantee,
+};
+use mailrook_types::{Address, Rights};
+
+use crate::request_handler::{AdminError, RequestHandler, unexpected_answer};
+
+/// Difference that a step found, and the state after it.
+struct StepResult {
+    differs: bool,
+    detail: String,
+}
+
+/// One offboarding, after its request was validated.
+struct Offboarder<'a> {
+    handler: &'a RequestHandler,
+    request: &'a OffboardingRequest,
+    record: &'a AccountRecord,
+}
+
+impl RequestHandler {
+    pub(super) async fn offboard(
+        &self,
+        request: &OffboardingRequest,
+    ) -> Result<Offboarding, AdminError> {
+        let address = self.directory.canonical_address(&request.address).await?;
+        let record = self.known_account(&address).await?;
+        let run = Offboarder {
+            handler: self,
+            request,
+            record: &record,
+        };
+        let forward_to = run.validate().await?;
+        let successor = run.successor().await?;
+
+        // A user who can still log in could undo every later step.
+        let mut sessions = SessionsEnded::default();
+        let login = run.end_logins(&mut sessions).await.map_err(|error| {
+            AdminError::Unavailable(format!(
+                "{address} may not be locked out completely; repeat the command: {error}"
+            ))
+        })?;
+        let mut results = vec![("login", Ok(login))];
+        if record.home.is_here() {
+            results.push(("script", run.stop_script().await));
+            results.push(("forwarding", run.forward(forward_to).await));
+            results.push(("auto-reply", run.auto_reply().await));
+        }
+        if let Some(successor) = &successor {
+            results.push(("hand-over", run.hand_over(successor).await));
+        }
+        let mut references = Vec::new();
+        if let Err(error) = run.find_references(&mut references).await {
+            results.push(("references", Err(error)));
+        }
+        let steps = results.into_iter();
+        Ok(Offboarding {
+            user: record.address.clone(),
+            steps: steps.map(|(name, result)| run.step(name, result)).collect(),
+            sessions,
+            references,
+        })
+    }
+}
+
+impl Offboarder<'_> {
+    /// Checks the forwarding and the auto-reply, and returns the distinct forwarding targets.
+    async fn validate(&self) -> Result<Vec<Address>, AdminError> {
+        let (request, record, sieve) = (self.request, self.record, &self.handler.sieve);
+        let passes_mail_on = !request.forward_to.is_empty()
+            || request.auto_reply.is_some()
+            || request.hand_over_to.is_some();
+        if passes_mail_on {
+            if let Some(home) = record.home.external() {
+                return Err(AdminError::Refused(format!(
+                    "the mail of {} is at back end {}: set up forwarding, auto-reply and access there",
+                    record.address, home.backend
+                )));
+            }
+            let subject = "--forward-to, --auto-reply and --hand-over-to need";
+            self.handler.require_lifecycle_level(subject).await?;
+        }
+        if (request.auto_reply.as_ref()).is_some_and(|text| text.trim().is_empty()) {
+            return Err(AdminError::Invalid("the auto-reply is empty".to_owned()));
+        }
+        sieve.check_vacation(&self.vacation())?;
+        let targets = sieve.check_forwarding(record.id, request.forward_to.clone(), &[]);
+        Ok(targets.await?)
+    }
+
+    /// Looks up the account that gets the mailboxes.
+    async fn successor(&self) -> Result<Option<Box<AccountRecord>>, AdminError> {
+        let Some(address) = &self.request.hand_over_to else {
+            return Ok(None);
+        };
+        let address = self.handler.directory.canonical_address(address).await?;
+        let successor = self.handler.known_account(&address).await?;
+        let obstacle = if successor.id == self.record.id {
+            "is the account that is offboarded"
+        } else if !successor.enabled {
+            "is disabled"
+        } else if !successor.home.is_here() {
+            "lives at a back end"
+        } else {
+            return Ok(Some(successor));
+        };
+        Err(AdminError::Refused(format!(
+            "{address} {obstacle}: hand the mail over to another account"
+        )))
+    }
+
+    /// Disables the account and removes its credentials, so that enabling it lets nobody back in.
+    async fn end_logins(&self, sessions: &mut SessionsEnded) -> Result<StepResult, AdminError> {
+        let (handler, address) = (self.handler, &self.record.address);
+        let has_factor = has_second_factor(&*handler.directory, self.record.id).await?;
+        let result = StepResult {
+            differs: self.record.enabled || has_factor || !self.record.credentials.is_empty(),
+            detail: "disabled, without passwords or a second factor".to_owned(),
+        };
+        if self.request.dry_run {
+            return Ok(result);
+        }
+        let end_sessions =
+            || handler.end_sessions_of(address.clone(), SessionEndMessage::default());
+        *sessions = end_sessions().await?;
+        if !result.differs {
+            return Ok(result);
+        }
+        let disable = MetaCommand::SetEnabled {
+            address: address.clone(),
+            enabled: false,
+        };
+        handler.change(disable).await?;
+        // Requests in flight could still add a password or a script.
+        tokio::time::sleep(REVOCATION_DELAY_MAX).await;
+        sessions.unreached = end_sessions().await?.unreached;
+        if has_second_factor(&*handler.directory, self.record.id).await? {
+            turn_off_second_factor(&*handler.directory, address).await?;
+        }
+        let record = handler.known_account(address).await?;
+        for credential in &record.credentials {
+            let remove = MetaCommand::RemoveCredential {
+                address: address.clone(),
+                name: credential.name.clone(),
+            };
+            handler.change(remove).await?;
+        }
+        Ok(result)
+    }
+
+    /// Deactivates the user's script, which may redirect, reject or discard mail.
+    async fn stop_script(&self) -> Result<StepResult, AdminError> {
+        let sieve = &self.handler.sieve;
+        let before = sieve.list(self.record.id).await?;
+        let is_active = |id| before.active == Some(id);
+        let Some(script) = before.scripts.iter().find(|script| is_active(script.id)) else {
+            let (differs, detail) = (false, "none is active".to_owned());
+            return Ok(StepResult { differs, detail });
+        };
+        if !self.request.dry_run {
+            sieve.activate(self.record.id, None, None).await?;
+        }
+        Ok(StepResult {
+            differs: true,
+            detail: format!("{:?} is inactive, with any redirects in it", script.name),
+        })
+    }
+
+    async fn forward(&self, targets: Vec<Address>) -> Result<StepResult, AdminError> {
+        let sieve = &self.handler.sieve;
+        let before = sieve.list(self.record.id).await?.forwarding;
+        let before = ForwardingInfo {
+            keep_copy: before.keep_copy && !before.targets.is_empty(),
+            targets: before.targets,
+        };
+        // Copies in a mailbox that nobody reads would only fill its quota.
+        let keep_copy = !targets.is_empty() && self.request.hand_over_to.is_some();
+        let after = ForwardingInfo { targets, keep_copy };
+        let differs = before != after;
+        let detail = match differs && !before.targets.is_empty() {
+            true => format!("{after} (before: {before})"),
+            false => after.to_string(),
+        };
+        if differs && !self.request.dry_run {
+            let targets = after.targets;
+            let forwarding = Forwarding { targets, keep_copy };
+            sieve
+                .set_forwarding(self.record.id, forwarding, None)
+                .await?;
+        }
+        Ok(StepResult { differs, detail })
+    }
+
+    fn vacation(&self) -> Vacation {
+        Vacation {
+            is_enabled: self.request.auto_reply.is_some(),
+            text_body: self.request.auto_reply.clone(),
+            ..Vacation::default()
+        }
+    }
+
+    async fn auto_reply(&self) -> Result<StepResult, AdminError> {
+        let sieve = &self.handler.sieve;
+        let before = sieve.list(self.record.id).await?.vacation;
+        let (after, detail) = match self.request.auto_reply {
+            Some(_) => (self.vacation(), "on"),
+            None => {
+                let mut off = before.clone();
+                off.is_enabled = false;
+                (off, "off")
+            }
+        };
+        let (differs, detail) = (before != after, detail.to_owned());
+        if differs && !self.request.dry_run {
+            sieve.set_vacation(self.record.id, after, None).await?;
+        }
+        Ok(StepResult { differs, detail })
+    }
+
+    async fn hand_over(&self, successor: &AccountRecord) -> Result<StepResult, AdminError> {
+        let (handler, owner) = (self.handler, &self.record.address);
+        let differs = if self.request.dry_run {
+            let shares = AccountShares::read(&*handler.directory, self.record.id).await?;
+            let grantee = PolicySubject::Account(successor.id);
+            let is_full = |rights: Rights| rights | Rights::ADMINISTER == Rights::ALL;
+            let mut whole = shares.whole.into_iter();
+            !whole.any(|(subject, rights)| subject == grantee && is_full(rights))
+        } else {
+            let share = handler.share_account(owner, &successor.address, Rights::ALL);
+            share.await?
+        };
+        let detail = format!("{} has full access to all mailboxes", successor.address);
+        Ok(StepResult { differs, detail })
+    }
+
+    fn step(&self, name: &str, result: Result<StepResult, AdminError>) -> OffboardingStep {
+        let (outcome, detail) = match result {
+            Ok(result) if !result.differs => (StepOutcome::Unchanged, result.detail),
+            Ok(result) if self.request.dry_run => (StepOutcome::Planned, result.detail),
+            Ok(result) => (StepOutcome::Changed, result.detail),
+            Err(error) => (StepOutcome::Failed, error.to_string()),
+        };
+        OffboardingStep {
+            step: name.to_owned(),
+            outcome,
+            detail,
+        }
+    }
+
+    /// Describes the grants, shares and settings that name the account.
+    async fn find_references(&self, found: &mut Vec<String>) -> Result<(), AdminError> {
+        let (handler, id, user) = (self.handler, self.record.id, &self.record.address);
+        let selection = PolicySelection::Referring(PolicySubject::Account(id));
+        for record in policies::records(&*handler.directory, selection).await? {
+            found.extend(self.describe_policy(&record.key).await?);
+        }
+        if let Some(home) = self.record.home.external() {
+            found.push(format!(
+                "back end {} has the mail, the password and any forwarding of {user}",
+                home.backend
+            ));
+            return Ok(());
+        }
+        let shares = match handler.shares(user, None).await? {
+            AdminReply::Shares { shares } => shares,
+            other => return Err(unexpected_answer(&other)),
+        };
+        // Shares of the whole account were described with the other policy records.
+        for share in shares.into_iter().filter(|share| share.mailbox != "*") {
+            let (mailbox, with, rights) = (share.mailbox, share.with, share.rights);
+            found.push(format!("{with} has the rights {rights} to {mailbox:?}"));
+        }
+        let owners = SharingOwners::read(&*handler.tables, &ShareAudience::Account(id)).await?;
+        for owner in Vec::from_iter(owners.owners()) {
+            let grantees = vec![AclGrantee::Account(id)];
+            let shared = handler.mailstore.shared_mailboxes(owner, grantees).await?;
+            if shared.is_some_and(|shared| !shared.is_empty())
+                && let Some(owner) = handler.directory.account_by_id(owner).await?
+            {
+                found.push(format!("{} shares mailboxes with {user}", owner.address));
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes a record that links the account to something else; `None` for its own settings.
+    async fn describe_policy(&self, key: &PolicyKey) -> Result<Option<String>, AdminError> {
+        let owner = self.subject_name(&key.owner).await?;
+        let Some(target) = &key.target else {
+            let is_for_reports = key.kind == PolicyKind::REPORT_MAILBOX;
+            return Ok(is_for_reports.then(|| format!("{owner} receives DMARC and TLS reports")));
+        };
+        let target = self.subject_name(target).await?;
+        Ok(match key.kind {
+            PolicyKind::SEND_AS => Some(format!("{target} may send as {owner}")),
+            // A record with a name stands for a group in an ACL, which the shares show.
+            PolicyKind::ACCOUNT_SHARE if !key.name.is_empty() => None,
+            PolicyKind::ACCOUNT_SHARE => {
+                Some(format!("{target} has access to all mailboxes of {owner}"))
+            }
+            PolicyKind::JOURNAL => Some(format!("{target} receives the journal of {owner}")),
+            _ => Some(format!("a setting of {owner} names {target}")),
+        })
+    }
+
+    async fn subject_name(&self, subject: &PolicySubject) -> Result<String, AdminError> {
+        Ok(match subject {
+            PolicySubject::Site => "the site".to_owned(),
+            PolicySubject::Domain(domain) => domain.to_string(),
+            _ => match address_of(&*self.handler.directory, subject).await? {
+                Some(address) => address.to_string(),
+                None => "a removed account".to_owned(),
+            },
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! Domain renames, account renames and offboarding.
+
+use mailrook_store_api::{ShareAudience, SharingOwners};
+
+use super::*;
+
+/// Server with the accounts `ann` and `bob` in `a.test`.
+async fn server_with_users() -> Server {
+    let server = start();
+    for request in [
+        json!({"command": "domain-add", "domain": "a.test", "without_keys": true}),
+        json!({"command": "account-add", "address": "ann@a.test", "password": "secret"}),
+        json!({"command": "account-add", "address": "bob@a.test", "password": null}),
+    ] {
+        done(&server, request).await;
+    }
+    server
+}
+
+async fn done(server: &Server, request: Value) -> Value {
+    let reply = server.ask(request).await;
+    let has_failed = reply.get("refused").or(reply.get("unavailable")).is_some();
+    assert!(!has_failed, "{reply}");
+    reply
+}
+
+fn lifecycle(operation: &str, mut fields: Value) -> Value {
+    fields["command"] = "lifecycle".into();
+    fields["operation"] = operation.into();
+    fields
+}
+
+async fn show_ann(server: &Server) -> Value {
+    let show = json!({"command": "account-show", "address": "ann@a.test"});
+    done(server, show).await
+}
+
+fn outcomes(reply: &Value) -> Vec<&str> {
+    let steps = reply["lifecycle_reply"]["offboarding"]["steps"].as_array();
+    let steps = steps.unwrap().iter();
+    steps
+        .map(|step| step["outcome"].as_str().unwrap())
+        .collect()
+}
+
+#[tokio::test]
+async fn domain_rename_names_all_conflicts_and_keeps_domain_shares() {
+    let server = server_with_users().await;
+    for request in [
+        json!({"command": "domain-add", "domain": "b.test", "without_keys": true}),
+        json!({"command": "account-add", "address": "ann@b.test", "password": null}),
+        json!({"command": "alias-add", "address": "info@a.test", "targets": ["ann@b.test"]}),
+        json!({"command": "mailbox-share", "owner": "ann@a.test", "mailbox": "INBOX",
+               "with": "anyone", "rights": "lr"}),
+    ] {
+        done(&server, request).await;
+    }
+    let rename = lifecycle("domain-rename", json!({"from": "a.test", "to": "b.test"}));
+    let refused = server.ask(rename.clone()).await["refused"].to_string();
+    for conflict in ["account ann@b.test exists", "alias info@a.test points to"] {
+        assert!(refused.contains(conflict), "{refused}");
+    }
+    let remove = json!({"command": "account-remove", "address": "ann@b.test"});
+    done(&server, remove).await;
+    let reply = done(&server, rename).await;
+    let progress = &reply["lifecycle_reply"]["domain_rename"];
+    assert_eq!(progress["moved"]["accounts"], 2, "{reply}");
+    assert_eq!(progress["complete"], true);
+
+    let audience = ShareAudience::Domain(Domain::parse("b.test").unwrap());
+    let owners = SharingOwners::read(&server.twin, &audience).await.unwrap();
+    assert_eq!(owners.owners().count(), 1);
+    let shares = json!({"command": "mailbox-shares", "owner": "ann@b.test"});
+    assert_eq!(done(&server, shares).await["shares"][0]["with"], "anyone");
+    let keys = done(&server, json!({"command": "dkim-list", "domain": "b.test"})).await;
+    assert_eq!(keys["dkim_keys"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn older_cluster_refuses_alias_domains_and_still_renames_accounts() {
+    let server = server_with_users().await;
+    server.twin.set_level(12);
+    let add = json!({"alias": "b.test", "domain": "a.test"});
+    let refused = server.ask(lifecycle("domain-alias-add", add)).await;
+    assert!(refused["refused"].to_string().contains("feature level 13"));
+    let keep = json!({"from": "ann@a.test", "to": "anna@a.test", "keep_old_address": true});
+    done(&server, lifecycle("account-rename", keep)).await;
+    // The released request leaves no alias.
+    let released = json!({"command": "account-rename", "from": "bob@a.test", "to": "rob@a.test"});
+    done(&server, released).await;
+    assert_eq!(
+        done(&server, json!({"command": "alias-list"})).await["aliases"],
+        json!([{"alias": "ann@a.test", "targets": ["anna@a.test"]}])
+    );
+}
+
+#[tokio::test]
+async fn invalid_offboarding_changes_nothing() {
+    let server = server_with_users().await;
+    let before = show_ann(&server).await;
+    for (field, value, expected) in [
+        ("forward_to", json!(["typo@a.test"]), "does not exist"),
+        ("forward_to", json!(["ann@a.test"]), "own address"),
+        ("hand_over_to", json!("typo@a.test"), "no account"),
+        ("hand_over_to", json!("Ann@a.test"), "is offboarded"),
+        ("auto_reply", json!(" "), "empty"),
+        ("auto_reply", json!("a\0"), "no NUL"),
+    ] {
+        let mut request = lifecycle("account-offboard", json!({"address": "ann@a.test"}));
+        request[field] = value;
+        let refused = server.ask(request).await["refused"].to_string();
+        assert!(refused.contains(expected), "{field}: {refused}");
+    }
+    assert_eq!(show_ann(&server).await, before);
+}
+
+#[tokio::test]
+async fn offboarding_replaces_the_users_rules_and_can_be_repeated() {
+    let server = server_with_users().await;
+    for request in [
+        json!({"command": "forward-set", "address": "ann@a.test", "targets": ["ann@home.test"],
+               "keep_copy": true}),
+        json!({"command": "sieve-put", "owner": "ann@a.test", "name": "own", "script": "a2VlcDs="}),
+        json!({"command": "sieve-activate", "address": "ann@a.test", "name": "own"}),
+        json!({"command": "mailbox-share", "owner": "bob@a.test", "mailbox": "INBOX",
+               "with": "ann@a.test", "rights": "lr"}),
+    ] {
+        done(&server, request).await;
+    }
+    let offboard = |dry_run: bool| {
+        let fields = json!({"address": "ann@a.test", "forward_to": ["bob@a.test"],
+            "auto_reply": "Gone.", "hand_over_to": "bob@a.test", "dry_run": dry_run});
+        done(&server, lifecycle("account-offboard", fields))
+    };
+    let before = show_ann(&server).await;
+    assert_eq!(outcomes(&offboard(true).await), ["planned"; 5]);
+    assert_eq!(show_ann(&server).await, before);
+
+    let reply = offboard(false).await;
+    assert_eq!(outcomes(&reply), ["changed"; 5]);
+    assert!(reply.to_string().contains("before: to ann@home.test"));
+    assert_eq!(
+        reply["lifecycle_reply"]["offboarding"]["references"],
+        json!([
+            "bob@a.test has access to all mailboxes of ann@a.test",
+            "bob@a.test shares mailboxes with ann@a.test"
+        ])
+    );
+    let after = show_ann(&server).await;
+    assert_eq!(after["account"]["enabled"], false);
+    assert_eq!(after["account"]["passwords"], 0);
+    assert_eq!(after["sieve"]["scripts"][0]["active"], false);
+    assert_eq!(after["sieve"]["vacation"]["text"], "Gone.");
+    let forwarding = json!({"targets": ["bob@a.test"], "keep_copy": true});
+    assert_eq!(after["sieve"]["forwarding"], forwarding);
+    for dry_run in [true, false] {
+        assert_eq!(outcomes(&offboard(dry_run).await), ["unchanged"; 5]);
+    }
+}

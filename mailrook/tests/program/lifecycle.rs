@@ -1,0 +1,133 @@
+//! Alias domains, renames and offboarding, as mail clients and a restore see them.
+
+use crate::{
+    by_hand::{Machines, Node, until},
+    harness::Session,
+};
+
+const PASSWORD: &str = "correct horse";
+/// `\0ann@b.test\0correct horse` in Base64.
+const ANN_AT_ALIAS: &str = "AGFubkBiLnRlc3QAY29ycmVjdCBob3JzZQ==";
+
+fn done(node: &Node, line: &str) -> String {
+    node.done(&Vec::from_iter(line.split(' ')))
+}
+
+fn start(machines: &mut Machines) {
+    machines.start(1);
+    let node = &machines.nodes[0];
+    done(node, "domain add a.test");
+    for user in ["ann@a.test", "bob@a.test"] {
+        let add = ["account", "add", user, "--password-stdin"];
+        assert_eq!(node.run_typing(&add, PASSWORD).0, 0);
+    }
+    done(node, "domain alias add B.test. @a.test");
+}
+
+/// Submits a message as Ann, who logs in under the alias domain.
+fn submit(node: &Node, from: &str, to: &str) {
+    let (mut smtp, _) = Session::open(node.port("submission"));
+    for (line, code) in [
+        ("EHLO client.test".to_owned(), "250"),
+        (format!("AUTH PLAIN {ANN_AT_ALIAS}"), "235"),
+        (format!("MAIL FROM:<{from}>"), "250"),
+        (format!("RCPT TO:<{to}>"), "250"),
+        ("DATA".to_owned(), "354"),
+        (format!("From: {from}\r\nTo: {to}\r\n\r\nHello\r\n."), "250"),
+    ] {
+        let reply = smtp.ask(&line);
+        assert!(reply.starts_with(code), "{line}: {reply}");
+    }
+}
+
+fn await_messages(node: &Node, user: &str, count: u64) {
+    until("the mail", || {
+        let shown = node.json(&["account", "show", user, "--json"])?;
+        let has_arrived = shown["usage"]["messages"] == count;
+        has_arrived.then_some(()).ok_or(shown.to_string())
+    });
+}
+
+fn log_in(node: &Node, user: &str) -> Option<Session> {
+    let (mut imap, _) = Session::open(node.port("imap"));
+    let reply = imap.tagged("a", &format!("LOGIN {user} \"{PASSWORD}\""));
+    reply.contains("a OK").then_some(imap)
+}
+
+#[test]
+fn old_names_keep_working_and_a_leavers_mail_is_passed_on() {
+    let mut machines = Machines::new(1);
+    start(&mut machines);
+    let node = &machines.nodes[0];
+    assert!(done(node, "domain dns b.test").contains("._domainkey.b.test"));
+    assert!(done(node, "domain list").contains("ALIAS OF"));
+    submit(node, "ann@b.test", "bob+x@b.test");
+    await_messages(node, "bob@a.test", 1);
+
+    done(node, "mailbox share bob@a.test INBOX anyone read");
+    let said = done(node, "domain rename a.test c.test --dry-run");
+    assert!(said.starts_with("2 accounts and 0 aliases would"), "{said}");
+    done(node, "rule add --recipient old@a.test --action reject");
+    let (code, _, said) = node.run(&["domain", "rename", "a.test", "c.test"]);
+    assert!(code == 2 && said.contains("rules name a.test"), "{said}");
+    let said = done(node, "domain rename a.test c.test --yes");
+    assert!(said.contains("._domainkey.c.test"), "{said}");
+    assert!(done(node, "domain rename a.test c.test").starts_with("Nothing changed"));
+    let listed = log_in(node, "ann@a.test")
+        .unwrap()
+        .tagged("b", "LIST \"\" *");
+    assert!(listed.contains("bob@c.test"), "{listed}");
+    done(node, "account rename bob@c.test rob@c.test");
+    submit(node, "ann@a.test", "bob@a.test");
+    await_messages(node, "rob@c.test", 2);
+
+    done(node, "account add eve@c.test --no-password");
+    let said = done(
+        node,
+        "account offboard rob@c.test --forward-to eve@c.test --auto-reply Gone --hand-over-to ann@c.test",
+    );
+    assert!(said.contains("the alias bob@c.test"), "{said}");
+    assert!(log_in(node, "rob@c.test").is_none());
+    submit(node, "ann@c.test", "bob@b.test");
+    await_messages(node, "rob@c.test", 3);
+    await_messages(node, "eve@c.test", 1);
+    await_messages(node, "ann@c.test", 1);
+    let listed = log_in(node, "ann@c.test")
+        .unwrap()
+        .tagged("b", "LIST \"\" *");
+    assert!(listed.contains("rob@c.test/Sent"), "{listed}");
+}
+
+#[test]
+fn restore_follows_a_renamed_domain() {
+    let mut machines = Machines::new(1);
+    let [backup, key] = ["backup", "key"].map(|name| machines.data(name).display().to_string());
+    start(&mut machines);
+    let node = &machines.nodes[0];
+    submit(node, "ann@a.test", "bob@a.test");
+    await_messages(node, "bob@a.test", 1);
+    done(node, "alias add info@a.test bob@b.test");
+    done(node, "alias senders info@a.test local");
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    let list = node.json(&["backup", "list", "--from", &backup, "--json"]);
+    let list = list.unwrap();
+    let snapshot = list["snapshots"][0]["id"].as_str().unwrap();
+    let from = ["--from", &backup, "--key", &key, "--at", snapshot];
+
+    done(node, "domain rename a.test c.test");
+    for what in [["account", "bob@c.test"], ["domain", "a.test"]] {
+        done(node, "account remove bob@c.test --yes");
+        if what[0] == "domain" {
+            done(node, "domain alias remove b.test");
+        }
+        node.done(&[&["restore"][..], &what, &from].concat());
+        await_messages(node, "bob@c.test", 1);
+        let aliases = node.json(&["alias", "list", "--json"]).unwrap();
+        let expected = serde_json::json!([
+            {"alias": "info@c.test", "targets": ["bob@c.test"], "senders": ["local"]}
+        ]);
+        assert_eq!(aliases, expected, "{what:?}");
+    }
+    assert!(log_in(node, "bob@b.test").is_some());
+}
