@@ -19,6 +19,7 @@ use crate::{
     classification::MessageClassifications,
     client_lookup::{ClientLookup, DnsListQuery, DnsListResult, query_dns_lists},
     dmarc_report,
+    exemption::{self, Findings},
     filter::FilterState,
     hook_adapter::HelloDetails,
     metrics::count,
@@ -37,6 +38,8 @@ pub(crate) struct InboundConnection {
     pub(crate) address: IpAddr,
     client_lookup: BackgroundTask<ClientLookup>,
     pub(crate) spoke_early: bool,
+    /// True if an allow rule may apply, so that block lists wait for the message.
+    pub(crate) may_be_exempt: bool,
     /// Set after MAIL.
     pub(crate) spf: Option<PendingSpf>,
 }
@@ -138,6 +141,7 @@ impl InboundConnection {
             address,
             client_lookup: lookup,
             spoke_early: false,
+            may_be_exempt: false,
             spf: None,
         }
     }
@@ -148,7 +152,9 @@ impl InboundConnection {
         else {
             return Ok(());
         };
-        if let Some(refused) = refused_by_list(state, self.address, lookup) {
+        if !self.may_be_exempt
+            && let Some(refused) = refused_by_list(state, self.address, lookup)
+        {
             return Err(refused);
         }
         if lookup.is_suspicious() {
@@ -186,13 +192,17 @@ impl InboundConnection {
         let mut assessment = MessageAssessment::new(message);
         let evidence = self.gather_evidence(state, message, &assessment).await;
         let verdict = &evidence.verdict;
+        trace_authentication(state, verdict);
         let domain =
             rule::authentication::responsible_domain(verdict).map(ReputationSubject::Domain);
         let network = ReputationSubject::network_of(self.address);
         assessment.reputation_subjects = domain.into_iter().chain([network]).collect();
         let lookup = evidence.client_lookup.as_ref();
-        if let Some(refused) =
-            lookup.and_then(|lookup| refused_by_list(state, self.address, lookup))
+        let exempt = message.exemptions.map(|of| of.exemption(verdict));
+        let exempt = exempt.unwrap_or_default();
+        if !exempt.is_for_any
+            && let Some(refused) =
+                lookup.and_then(|lookup| refused_by_list(state, self.address, lookup))
         {
             return Err(assessment.reject(MessageVerdict::Refuse(refused), "listed"));
         }
@@ -222,7 +232,18 @@ impl InboundConnection {
         }
         let is_disowned = consequence == DmarcConsequence::Junk;
         evidence.decide_junk(state, score_of_rules, is_disowned, &mut assessment);
-        if is_refused_by_score(state, message, assessment.report.score()) {
+        let is_refused = is_refused_by_score(state, message, assessment.report.score())
+            || lookup.is_some_and(|lookup| lookup.refusing_list().is_some());
+        if exempt.is_for_any {
+            exemption::apply(
+                &exempt,
+                Findings {
+                    is_refused,
+                    is_disowned,
+                },
+                &mut assessment,
+            );
+        } else if is_refused {
             record_dmarc_result();
             count(&state.metrics.refused_by_score);
             let subjects = assessment.reputation_subjects.clone();
@@ -230,8 +251,10 @@ impl InboundConnection {
             let refusal = MessageVerdict::Refuse(junk_refusal());
             return Err(assessment.reject(refusal, "score too high"));
         }
-        let greylisted = self.check_greylist(state, &evidence, message, &mut assessment.report);
-        if let Err(reply) = greylisted.await {
+        let report = &mut assessment.report;
+        if !exempt.is_for_all
+            && let Err(reply) = self.check_greylist(state, &evidence, message, report).await
+        {
             return Err(assessment.reject(MessageVerdict::Refuse(reply), "greylisted"));
         }
         record_dmarc_result();
@@ -434,6 +457,7 @@ impl InboundConnection {
         let (from, client) = (&message.mail.reverse_path, self.address);
         let (score, tests) = (report.score(), report.matched_rules());
         info!(mail = message.id, %from, %client, outcome, %score, tests, "filter verdict");
+        report.trace(outcome, state.settings.junk_score_min);
         instructions.suppress_reports |= is_junk;
         instructions.spam_percent = Some(score.percent_of(state.settings.junk_score_min));
         let field = report.status_field(is_junk, state.settings.junk_score_min);
@@ -477,6 +501,17 @@ fn is_refused_by_score(
     // RFC 5321 §4.5.1: mail to the postmaster is accepted.
     let limit = state.settings.refuse_score_min;
     limit.is_some_and(|limit| score >= limit && !is_for_abuse_contact(message))
+}
+
+/// Adds the results of SPF, DKIM, DMARC and ARC to the message's trace, as the header field has them.
+fn trace_authentication(state: &FilterState, results: &AuthenticationResults) {
+    let text = std::fmt::from_fn(|f| {
+        let field = state.authenticator.results_header(results);
+        let field = String::from_utf8_lossy(&field);
+        let results = field.split_once(';').map_or("", |(_, results)| results);
+        f.write_str(&results.split_whitespace().collect::<Vec<_>>().join(" "))
+    });
+    mailrook_trace::note("checks", text);
 }
 
 /// Adds the authentication results to the delivery instructions, and removes header fields that

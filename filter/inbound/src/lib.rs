@@ -23,6 +23,7 @@ mod background_task;
 mod classification;
 mod client_lookup;
 mod dmarc_report;
+mod exemption;
 mod filter;
 mod greylist;
 mod hook_adapter;

@@ -89,12 +89,19 @@ impl SpamFilterSession {
             let client = self.client.ip.map_or("-".to_owned(), |ip| ip.to_string());
             let (score, tests) = (stopped.report.score(), stopped.report.matched_rules());
             info!(mail = message.id, %from, client, outcome = stopped.reason, %score, tests, "filter verdict");
+            (stopped.report).trace(stopped.reason, self.state.settings.junk_score_min);
             stopped.verdict
         })
     }
 }
 
 impl mail_filter::FilterSession for SpamFilterSession {
+    fn expect_exemptions(&mut self) {
+        if let Some(inbound) = &mut self.inbound {
+            inbound.may_be_exempt = true;
+        }
+    }
+
     fn on_connect(&mut self) -> BoxFuture<'_, FilterResult> {
         Box::pin(async move {
             match &mut self.inbound {

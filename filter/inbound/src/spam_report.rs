@@ -1,6 +1,9 @@
 //! Report on a message: adds up the scores of the rules, and explains them in a header field.
 
-use std::{borrow::Cow, fmt::Write};
+use std::{
+    borrow::Cow,
+    fmt::{self, Write},
+};
 
 use mailrook_filter_api::STATUS_FIELD;
 
@@ -74,8 +77,18 @@ impl SpamReport {
     /// Header field in the format of SpamAssassin.
     pub(crate) fn status_field(&self, is_junk: bool, required: SpamScore) -> Vec<u8> {
         let yes = if is_junk { "Yes" } else { "No" };
+        fold_field(STATUS_FIELD, &format!("{yes}, {}", self.summary(required)))
+    }
+
+    /// Adds the report to the message's trace.
+    pub(crate) fn trace(&self, outcome: &str, required: SpamScore) {
+        let summary = fmt::from_fn(|f| f.write_str(&self.summary(required)));
+        mailrook_trace::note("filter", format_args!("{outcome}: {summary}"));
+    }
+
+    fn summary(&self, required: SpamScore) -> String {
         let mut text = format!(
-            "{yes}, score={} required={required} tests={}",
+            "score={} required={required} tests={}",
             self.score(),
             self.matched_rules()
         );
@@ -86,7 +99,7 @@ impl SpamReport {
         for (word, what) in &self.notes {
             let _ = write!(text, " {word}={what}");
         }
-        fold_field(STATUS_FIELD, &text)
+        text
     }
 }
 

@@ -1,5 +1,6 @@
 //! Conversations with servers over the in-memory store and a simulated DNS.
 
+mod allow_rules;
 mod backends;
 mod dmarc;
 mod failures;
@@ -7,6 +8,7 @@ mod forwards;
 mod greylist;
 mod hooks;
 pub(crate) mod rig;
+mod trace;
 mod words;
 
 use mailrook_dns::DnsName;

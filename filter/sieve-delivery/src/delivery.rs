@@ -77,6 +77,7 @@ pub struct SieveDependencies {
 pub struct SieveDelivery {
     pub(crate) dependencies: SieveDependencies,
     pub(crate) metrics: SieveMetrics,
+    pub(crate) aliases: mailrook_rules::AliasRestrictions,
     pub(crate) heavy_accounts: AccountLocks,
     pub(crate) heavy_pool: BlockingPool,
     pub(crate) edited_bytes_max: u64,
@@ -140,6 +141,7 @@ impl SieveDelivery {
             scripts: ScriptCache::new(dependencies.store.clone()),
             dependencies,
             metrics: SieveMetrics::default(),
+            aliases: Default::default(),
             heavy_accounts: AccountLocks::default(),
             // Half the cores stay free for other mail.
             heavy_pool: BlockingPool::new(cores / 2, HEAVY_QUEUE_MAX),
@@ -364,6 +366,7 @@ impl Attempt<'_> {
                 if let Some(plan) = plan.filter(|_| is_new || refusal.is_some()) {
                     self.report(plan);
                 }
+                self.trace(plan, &outcome);
                 knowledge.outcome = Some(outcome);
                 return;
             }

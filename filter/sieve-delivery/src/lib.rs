@@ -19,6 +19,7 @@ mod plan;
 mod scripts;
 #[cfg(test)]
 mod tests;
+mod trace;
 
 pub use delivery::{DeliveryOutcomes, SharedScriptFailure, SieveDelivery, SieveDependencies};
 pub use incoming::{IncomingMail, IncomingRecipient};

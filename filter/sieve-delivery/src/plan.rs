@@ -82,6 +82,12 @@ impl Plan {
         }
     }
 
+    /// True if the message is stored in the mailbox that it would reach without scripts.
+    pub(crate) fn keeps(&self) -> bool {
+        let mut events = self.events.iter();
+        events.any(|event| matches!(event, Event::Kept | Event::KeptForLackOfBounce))
+    }
+
     /// Describes the actions for the mail log; `None` for a plain keep.
     pub(crate) fn summary(&self) -> Option<String> {
         if matches!(self.events[..], [Event::Kept]) {

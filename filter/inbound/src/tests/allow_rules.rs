@@ -4,13 +4,14 @@ use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
 use mailrook_rules::{Action, AliasSenders, Conditions, MailboxPattern, Rule};
 use mailrook_store_api::{
     AccountDirectory,
-    meta::{MetaCommand, PolicyKey, PolicyKind, PolicySubject},
+    meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject},
     policies,
 };
 use mailrook_types::{Address, Timestamp};
 
 use super::{
     failures::with_list,
+    forwards::{self, signed_mail},
     rig::{GOOD, ODD, Rig, TO},
 };
 use crate::{GreylistScope, SpamScore};
@@ -20,6 +21,10 @@ fn message(author: &str) -> String {
 }
 
 async fn add(rig: &Rig, action: Action, sender: &str) {
+    add_for(rig, PolicySubject::Site, action, sender).await;
+}
+
+async fn add_for(rig: &Rig, scope: PolicySubject, action: Action, sender: &str) {
     let rule = Rule {
         id: action.to_string(),
         conditions: Conditions {
@@ -32,7 +37,7 @@ async fn add(rig: &Rig, action: Action, sender: &str) {
         message: None,
         created: Timestamp::now(),
     };
-    let changes = vec![policies::put(rule.key(PolicySubject::Site), &rule)];
+    let changes = vec![policies::put(rule.key(scope), &rule)];
     policies::change(&rig.twin, changes).await.unwrap().unwrap();
 }
 
@@ -115,4 +120,51 @@ async fn a_remote_member_needs_a_proof() {
         assert!(reply.starts_with(expected), "{client}: {reply}");
     }
     assert_eq!(front.mail("INBOX").await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_signature_proves_the_author_at_any_client() {
+    let rig = forwards::rig().await;
+    add(&rig, Action::Allow, "a@good.test").await;
+    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::All);
+    let signed = signed_mail("a@good.test");
+    for (text, expected) in [(signed.clone() + "more\n", "451"), (signed, "250")] {
+        let reply = front.send(ODD, "a@odd.test", &text).await;
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn an_accounts_allow_rule_does_not_open_other_inboxes() {
+    let rig = Rig::new().await;
+    let address = |text| Address::parse(text).unwrap();
+    let (ann, both) = (address("ann@example.test"), "both@example.test");
+    for command in [
+        MetaCommand::AddAccount(NewAccount {
+            address: ann.clone(),
+            credential: None,
+            quota_storage_bytes: None,
+            quota_messages: None,
+        }),
+        MetaCommand::AddAlias {
+            address: address(both),
+            targets: vec![address(TO), ann.clone()],
+        },
+    ] {
+        rig.twin.command(command).await.unwrap();
+    }
+    let ann = rig.twin.account_by_address(&ann).await.unwrap().unwrap();
+    let from = "a@good.test";
+    add_for(&rig, PolicySubject::Account(ann.id), Action::Allow, from).await;
+    (rig.dns).add("7.2.0.192.bl.test", RecordData::A([127, 0, 0, 2].into()));
+    let front = rig.front_with(|settings| {
+        with_list(settings);
+        settings.greylist.scope = GreylistScope::Never;
+    });
+    for (to, expected) in [(TO, "554"), (both, "250")] {
+        let reply = front.send_to(GOOD, from, to, &message(from)).await;
+        assert!(reply.starts_with(expected), "{to}: {reply}");
+    }
+    assert_eq!(front.mail("Junk").await.len(), 1);
+    assert!(front.mail("INBOX").await.is_empty());
 }

@@ -17,7 +17,7 @@ use crate::{
 
 const MESSAGE: &str = "From: a@good.test\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n\ntext";
 
-fn with_list(settings: &mut SpamFilterSettings) {
+pub(super) fn with_list(settings: &mut SpamFilterSettings) {
     settings.dns_lists = vec![DnsListSettings {
         dns: DnsList {
             zone: DnsName::parse("bl.test").unwrap(),

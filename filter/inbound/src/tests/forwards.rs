@@ -94,7 +94,7 @@ impl DomainSigner for OurSigner {
 }
 
 /// Test cluster with forwarding addresses, and domains with SPF records.
-async fn rig() -> Rig {
+pub(super) async fn rig() -> Rig {
     let rig = Rig::new().await;
     let directory: &dyn AccountDirectory = &rig.twin;
     let alias = |from: &str, to: &[&str]| MetaCommand::AddAlias {
@@ -187,7 +187,7 @@ fn mail(author: &str) -> String {
 }
 
 /// Message signed by `good.test`.
-fn signed_mail(author: &str) -> String {
+pub(super) fn signed_mail(author: &str) -> String {
     let mail = mail(author);
     let signer = KEYS[1].signer().unwrap().unwrap();
     let fields = signer.sign(b"", mail.replace('\n', "\r\n").as_bytes());

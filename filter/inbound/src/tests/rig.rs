@@ -52,6 +52,7 @@ pub(crate) struct Rig {
     pub(crate) dns: Arc<FakeResolver>,
     pub(crate) quiet: Arc<Quiet>,
     pub(crate) keys: Arc<OurKeys>,
+    pub(crate) tracer: mailrook_trace::Tracer,
 }
 
 /// DNS of which parts do not answer.
@@ -128,6 +129,7 @@ impl Rig {
             quiet: Quiet::new(Arc::clone(&dns)),
             dns,
             keys: Arc::default(),
+            tracer: mailrook_trace::Tracer::default(),
         }
     }
 
@@ -197,12 +199,14 @@ impl Rig {
                 tokens: None,
                 default_domain: None,
                 app_password_uses: Arc::default(),
+                history: Arc::default(),
                 foreign_passwords: Arc::default(),
                 masters: Vec::new(),
             },
             blocking_pool: BlockingPool::new(2, 100),
             sessions: SessionRegistry::new(),
             sieve: Some(Arc::new(sieve)),
+            tracer: self.tracer.clone(),
             outgoing: Some(OutgoingMailDependencies {
                 queue: Arc::new(self.twin.clone()),
                 runner: None,

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use mailrook_filter_api::SenderAuthentication;
 use mailrook_mime::{HeaderField, parse_header_fields};
+use mailrook_rules::{AliasAccess, AliasSender};
 use mailrook_sieve::{Action, ActionKind};
 use mailrook_sieve_mail::{MARK_FIELD, is_redirect_loop};
 use mailrook_store_api::{
@@ -133,10 +134,15 @@ impl Planner<'_> {
         action: &Action,
         target: &Address,
     ) -> Result<Option<String>, StoreError> {
-        let store = &self.attempt.service.dependencies.store;
-        match self.is_users(action) {
-            true => store.forwarding_refusal(target).await,
-            false => Ok(None),
+        if !self.is_users(action) {
+            return Ok(None);
+        }
+        let (attempt, service) = (self.attempt, self.attempt.service);
+        let user = AliasSender::User(attempt.copy.account, attempt.recipient.owner);
+        let directory = &*service.dependencies.directory;
+        match service.aliases.check(directory, target, user).await? {
+            AliasAccess::Permitted => service.dependencies.store.forwarding_refusal(target).await,
+            _ => Ok(Some(format!("you are not permitted to send to {target}"))),
         }
     }
 
