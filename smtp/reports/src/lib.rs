@@ -8,6 +8,7 @@
 //!   claims a domain, merges all counts, and queues the report.
 //! - `dmarc` and `tls` implement the report formats and find the recipients; `mail` sends the
 //!   reports.
+//! - [`received`] reads the reports that other domains send to us.
 //!
 //! **Deduplication.** A lease keeps two front ends from working on the same domain, but only as an
 //! optimization: the queue accepts one report per key, which consists of the topic, day, domain and
@@ -16,7 +17,7 @@
 //! If a front end crashes, the counts that it has not flushed yet are lost: a few minutes' worth.
 //!
 //! *Architecture Invariant:* this crate does not evaluate mail or open SMTP connections. Its
-//! callers supply the time.
+//! callers supply the time of the reports that it sends.
 
 mod collector;
 mod day;
@@ -24,6 +25,7 @@ mod dmarc;
 mod gzip;
 mod layout;
 mod mail;
+pub mod received;
 mod reporter;
 mod settings;
 mod tls;

@@ -1,0 +1,237 @@
+//! DMARC and TLS reports that other domains send about the local ones.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use mailrook_types::{Address, Domain};
+use serde::{Deserialize, Serialize};
+
+/// Maximum size of an imported file. In base64 it fits in a request.
+pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
+/// Maximum number of rows in a list of a summary.
+pub const REPORT_ROWS_MAX: u32 = 10_000;
+
+/// Request about received reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum ReportRequest {
+    /// Reads new mail of the report mailboxes for some seconds.
+    CatchUp {
+        /// `next` of the previous reply.
+        #[serde(default)]
+        from: Option<u64>,
+    },
+    /// Summarises DMARC reports.
+    Dmarc { selection: ReportSelection },
+    /// Summarises TLS reports.
+    Tls { selection: ReportSelection },
+    /// Adds the reports in a file or message.
+    Import {
+        /// Name of the file, for the log.
+        name: String,
+        /// Content in base64.
+        content: String,
+    },
+    /// Reads reports from the accounts that receive mail for an address.
+    MailboxAdd { address: Address },
+    /// Undoes `MailboxAdd`.
+    MailboxRemove { address: Address },
+    /// Lists the accounts whose mail is read.
+    MailboxList,
+}
+
+/// Reports to summarise.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReportSelection {
+    /// Local domain; `None` for all.
+    #[serde(default)]
+    pub domain: Option<Domain>,
+    /// Unix time in the first UTC day to include.
+    pub since: i64,
+    /// Maximum number of rows in each list.
+    pub limit: u32,
+}
+
+impl ReportRequest {
+    /// Name of the command, for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            ReportRequest::CatchUp { .. } => "report-catch-up",
+            ReportRequest::Dmarc { .. } => "report-dmarc",
+            ReportRequest::Tls { .. } => "report-tls",
+            ReportRequest::Import { .. } => "report-import",
+            ReportRequest::MailboxAdd { .. } => "report-mailbox-add",
+            ReportRequest::MailboxRemove { .. } => "report-mailbox-remove",
+            ReportRequest::MailboxList => "report-mailbox-list",
+        }
+    }
+
+    /// Target of the request, for the log.
+    pub fn subject(&self) -> Option<String> {
+        match self {
+            ReportRequest::CatchUp { .. } | ReportRequest::MailboxList => None,
+            ReportRequest::Dmarc { selection } | ReportRequest::Tls { selection } => {
+                selection.domain.as_ref().map(ToString::to_string)
+            }
+            ReportRequest::Import { name, .. } => {
+                Some(format!("{:?}", name.chars().take(200).collect::<String>()))
+            }
+            ReportRequest::MailboxAdd { address } | ReportRequest::MailboxRemove { address } => {
+                Some(address.to_string())
+            }
+        }
+    }
+
+    /// True if the request belongs in the audit log.
+    pub fn is_audited(&self) -> bool {
+        matches!(
+            self,
+            ReportRequest::Import { .. }
+                | ReportRequest::MailboxAdd { .. }
+                | ReportRequest::MailboxRemove { .. }
+        )
+    }
+}
+
+/// Reply to a [`ReportRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReportReply {
+    CatchUp {
+        /// Position to continue from; `None` at the end.
+        next: Option<u64>,
+        /// Accounts that could not be read, each with the cause.
+        errors: Vec<String>,
+    },
+    Dmarc(DmarcSummary),
+    Tls(TlsSummary),
+    Imported(Vec<ImportedReport>),
+    Mailboxes(Vec<ReportMailbox>),
+    /// Accounts that were added or removed.
+    MailboxesChanged(Vec<Address>),
+}
+
+/// Extent of a summary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportCoverage {
+    /// Start of the first day (RFC 3339).
+    pub since: String,
+    /// Number of reports that were counted.
+    pub reports: u64,
+    /// Number of rows beyond the limit.
+    pub omitted_rows: u64,
+    /// Number of messages with a report, of any kind or domain, that was not counted.
+    pub unreadable_count: u64,
+    /// Latest of those messages.
+    pub unreadable: Vec<UnreadableReportInfo>,
+}
+
+/// Message with a report that was not counted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadableReportInfo {
+    /// Time of receipt (RFC 3339).
+    pub received: String,
+    pub from: String,
+    pub subject: String,
+    pub cause: String,
+}
+
+/// DMARC results by source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DmarcSummary {
+    #[serde(flatten)]
+    pub coverage: ReportCoverage,
+    pub messages: u64,
+    /// Messages that passed neither SPF nor DKIM in alignment.
+    pub failed: u64,
+    /// Sources with the most failed messages first.
+    pub sources: Vec<DmarcSource>,
+}
+
+/// DMARC results of one host's mail for one domain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DmarcSource {
+    pub domain: Domain,
+    /// `None` for the sum of the sources whose addresses are unknown or were not kept.
+    pub source: Option<IpAddr>,
+    pub messages: u64,
+    pub failed: u64,
+    pub spf_aligned: u64,
+    pub dkim_aligned: u64,
+    pub quarantined: u64,
+    pub rejected: u64,
+    pub reporters: BTreeSet<String>,
+}
+
+/// TLS results by reporter and MX host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsSummary {
+    #[serde(flatten)]
+    pub coverage: ReportCoverage,
+    pub successful: u64,
+    pub failed: u64,
+    /// Rows with the most failed sessions first.
+    pub sessions: Vec<TlsSessions>,
+    /// Most frequent causes first.
+    pub failures: Vec<TlsFailure>,
+}
+
+/// Sessions of one reporter under one policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsSessions {
+    pub domain: Domain,
+    pub reporter: String,
+    /// `sts`, `tlsa` or `none`.
+    pub policy: String,
+    /// MX hosts that the policy names, separated by spaces.
+    pub mx: Option<String>,
+    pub successful: u64,
+    pub failed: u64,
+}
+
+/// Sessions of one reporter with one MX host that failed for one cause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TlsFailure {
+    pub domain: Domain,
+    pub reporter: String,
+    pub mx: Option<String>,
+    /// Result type, such as `certificate-expired`.
+    pub result: Option<String>,
+    pub sessions: u64,
+}
+
+/// Outcome for one report of an imported file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "outcome", rename_all = "kebab-case")]
+pub enum ImportedReport {
+    /// The report now counts.
+    Added(ReportDescription),
+    /// The report was counted before.
+    Duplicate(ReportDescription),
+    /// The report is unreadable, or does not count.
+    Rejected { cause: String },
+}
+
+/// Identity and totals of a report.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportDescription {
+    /// `DMARC` or `TLS`.
+    pub kind: String,
+    pub domain: Domain,
+    pub reporter: String,
+    /// Start of the reporting period (RFC 3339).
+    pub begin: String,
+    /// Number of messages or sessions.
+    pub total: u64,
+    pub failed: u64,
+}
+
+/// Account whose mail is searched for reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportMailbox {
+    pub account: Address,
+    /// True if an administrator added the account.
+    pub added: bool,
+    /// Domains whose postmaster's mail the account receives.
+    pub postmaster_of: Vec<Domain>,
+}

@@ -1,0 +1,312 @@
+//! Totals of received reports, in a cluster-wide table.
+//!
+//! ```text
+//! key                              value (postcard; the variant's number is the format's version)
+//! 'd' or 't', day (u32), domain    StoredDay: the DMARC or TLS reports about a local domain
+//! 'u', day (u32)                   StoredUnreadable: mail with reports that were not counted
+//! ```
+//!
+//! A report's fingerprint and its counts are in one entry, which changes by compare-and-set. A
+//! report therefore counts once, whichever nodes add it and however often. A sender chooses no part
+//! of a key except a local domain and a recent day, and an entry has a maximum size, so the table
+//! is bounded.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::RECEIVED_REPORTS,
+};
+use mailrook_types::{Domain, Timestamp};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::report::{ReceivedReport, ReportKind, ReportRows};
+use crate::day::UtcDay;
+
+/// Number of days for which reports are kept.
+pub const RETENTION_DAYS: u32 = 180;
+/// The same as a duration.
+pub(super) const RETENTION: Duration = Duration::from_secs(RETENTION_DAYS as u64 * 86_400);
+/// Maximum number of reports of one kind for a domain and a day.
+const REPORTS_PER_DAY_MAX: usize = 500;
+/// Maximum size of an entry. It holds the maximum number of reports without their details, at up to
+/// 270 bytes each, or about 10,000 rows.
+pub(super) const ENTRY_BYTES_MAX: usize = 160 << 10;
+/// Maximum number of detailed rows that are kept of one report.
+const ROWS_PER_REPORT_MAX: usize = 4_000;
+/// Maximum number of unreadable reports that are named per day. The rest are only counted.
+const NAMED_PER_DAY_MAX: usize = 50;
+/// Maximum number of domains with reports on one day that are read together.
+const DOMAINS_MAX: u32 = 2_000;
+/// Maximum number of labels of a local domain that a subdomain's reports are attributed to.
+const LABELS_MAX: usize = 8;
+/// Maximum number of attempts to change an entry that others change too.
+const ATTEMPTS_MAX: usize = 20;
+
+/// Store of received reports.
+#[derive(Clone)]
+pub struct ReportArchive {
+    /// Directory that says which domains are local.
+    pub directory: Arc<dyn AccountDirectory>,
+    /// Tables that hold the totals.
+    pub tables: Arc<dyn SharedTables>,
+}
+
+/// Result of adding a report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveOutcome {
+    /// The report now counts.
+    Added,
+    /// The report was counted before.
+    Duplicate,
+    /// The report does not count, for this reason.
+    Refused(String),
+}
+
+/// Report as it is kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchivedReport {
+    fingerprint: [u8; 16],
+    /// Name of the reporter.
+    pub reporter: String,
+    /// Counts of messages or sessions.
+    pub rows: ReportRows,
+}
+
+/// Message with a report that was not counted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadableReport {
+    /// Hash of the message, which identifies its copies.
+    pub(super) hash: [u8; 32],
+    /// Time of receipt.
+    pub received: Timestamp,
+    /// Address in the `From` field.
+    pub from: String,
+    /// Subject of the message.
+    pub subject: String,
+    /// Reason why the report was not counted.
+    pub cause: String,
+}
+
+/// Messages of one day with reports that were not counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadableMail {
+    /// First messages of the day.
+    pub named: Vec<UnreadableReport>,
+    /// Number of further messages. One that is read twice counts twice.
+    pub more: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum StoredDay {
+    V1(Vec<ArchivedReport>),
+}
+
+#[derive(Serialize, Deserialize)]
+enum StoredUnreadable {
+    V1(UnreadableMail),
+}
+
+impl ReportArchive {
+    /// Lists the start of each day from `since` to `now` that can have reports.
+    pub fn days(since: Timestamp, now: Timestamp) -> Vec<Timestamp> {
+        let today = UtcDay::from_timestamp(now).0;
+        let first = UtcDay::from_timestamp(since).0;
+        let days = first.max(today.saturating_sub(RETENTION_DAYS))..=today + 1;
+        let start = |day| Timestamp::from_secs(UtcDay(day).start().cast_signed());
+        days.map(start).collect()
+    }
+
+    /// Adds a report to the totals of its local domain, on the day on which its period begins.
+    pub async fn add(
+        &self,
+        report: &ReceivedReport,
+        now: Timestamp,
+    ) -> Result<ArchiveOutcome, StoreError> {
+        let (day, today) = (
+            UtcDay::from_timestamp(report.begin),
+            UtcDay::from_timestamp(now),
+        );
+        let refused = |cause: String| Ok(ArchiveOutcome::Refused(cause));
+        let begin = report.begin.rfc3339();
+        if day.0 > today.0 + 1 {
+            return refused(format!("the period begins in the future, at {begin}"));
+        }
+        if day.0 + RETENTION_DAYS < today.0 {
+            return refused(format!(
+                "the period begins at {begin}, and reports are kept for {RETENTION_DAYS} days"
+            ));
+        }
+        let Some(domain) = self.local_domain(&report.domain).await? else {
+            return refused(format!("{} is not a local domain", report.domain));
+        };
+        let identity = (&report.domain, &report.reporter, &report.id, report.begin);
+        // With the rows in the fingerprint, a forgery with a guessed ID cannot suppress a report.
+        let hash = blake3::hash(&encode(&(identity, &report.rows)));
+        let mut new = ArchivedReport {
+            fingerprint: std::array::from_fn(|at| hash.as_bytes()[at]),
+            reporter: report.reporter.clone(),
+            rows: report.rows.clone(),
+        };
+        new.rows.keep_details(ROWS_PER_REPORT_MAX);
+        let change = |stored: Option<StoredDay>| {
+            let mut reports = stored.map_or(Vec::new(), |StoredDay::V1(reports)| reports);
+            if reports.iter().any(|old| old.fingerprint == new.fingerprint) {
+                return (None, ArchiveOutcome::Duplicate);
+            }
+            if reports.len() >= REPORTS_PER_DAY_MAX {
+                let cause =
+                    format!("{domain} already has {REPORTS_PER_DAY_MAX} reports for that day");
+                return (None, ArchiveOutcome::Refused(cause));
+            }
+            reports.push(new.clone());
+            shrink_to_fit(&mut reports);
+            (Some(StoredDay::V1(reports)), ArchiveOutcome::Added)
+        };
+        let key = day_key(report.kind, day, Some(&domain));
+        self.update(key, day, change).await
+    }
+
+    /// Reads one day's reports about a domain, or about all domains.
+    pub async fn reports(
+        &self,
+        kind: ReportKind,
+        day: Timestamp,
+        domain: Option<&Domain>,
+    ) -> Result<Vec<(Domain, Vec<ArchivedReport>)>, StoreError> {
+        let key = day_key(kind, UtcDay::from_timestamp(day), domain);
+        let entries = match domain {
+            Some(_) => {
+                let value = self.tables.get(RECEIVED_REPORTS, key.clone()).await?;
+                Vec::from_iter(value.map(|value| (key, value)))
+            }
+            None => {
+                self.tables
+                    .scan(RECEIVED_REPORTS, key, DOMAINS_MAX + 1)
+                    .await?
+            }
+        };
+        if entries.len() > DOMAINS_MAX as usize {
+            return Err(StoreError::Unacceptable(format!(
+                "more than {DOMAINS_MAX} domains have reports; name one domain"
+            )));
+        }
+        let read = |(key, value): (Vec<u8>, Vec<u8>)| {
+            let name = String::from_utf8_lossy(key.get(DAY_PREFIX_LEN..).unwrap_or_default());
+            let domain = Domain::parse_lenient(&name)
+                .map_err(|error| StoreError::Internal(error.to_string()))?;
+            let StoredDay::V1(reports) = decode(&value)?;
+            Ok((domain, reports))
+        };
+        entries.into_iter().map(read).collect()
+    }
+
+    /// Reads the unreadable reports that arrived on a day.
+    pub async fn unreadable(&self, day: Timestamp) -> Result<UnreadableMail, StoreError> {
+        let key = day_prefix(b'u', UtcDay::from_timestamp(day));
+        let Some(value) = self.tables.get(RECEIVED_REPORTS, key).await? else {
+            return Ok(UnreadableMail::default());
+        };
+        let StoredUnreadable::V1(mail) = decode(&value)?;
+        Ok(mail)
+    }
+
+    pub(super) async fn add_unreadable(&self, new: UnreadableReport) -> Result<(), StoreError> {
+        let day = UtcDay::from_timestamp(new.received);
+        let change = |stored: Option<StoredUnreadable>| {
+            let mut mail = stored.map_or_else(Default::default, |StoredUnreadable::V1(mail)| mail);
+            if mail.named.iter().any(|old| old.hash == new.hash) {
+                return (None, ());
+            }
+            match mail.named.len() < NAMED_PER_DAY_MAX {
+                true => mail.named.push(new.clone()),
+                false => mail.more += 1,
+            }
+            (Some(StoredUnreadable::V1(mail)), ())
+        };
+        self.update(day_prefix(b'u', day), day, change).await
+    }
+
+    /// Returns `domain` or its closest parent that is local.
+    async fn local_domain(&self, domain: &Domain) -> Result<Option<Domain>, StoreError> {
+        let labels: Vec<&str> = domain.as_str().split('.').collect();
+        for first in labels.len().saturating_sub(LABELS_MAX)..labels.len() {
+            if let Ok(candidate) = Domain::parse_lenient(&labels[first..].join("."))
+                && self.directory.has_domain(&candidate).await?
+            {
+                return Ok(Some(candidate));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Changes an entry atomically. `change` returns the new value, if any, and the result.
+    async fn update<T: Serialize + DeserializeOwned, R>(
+        &self,
+        key: Vec<u8>,
+        day: UtcDay,
+        change: impl Fn(Option<T>) -> (Option<T>, R),
+    ) -> Result<R, StoreError> {
+        let mut expected = self.tables.get(RECEIVED_REPORTS, key.clone()).await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let (new, result) = change(expected.as_deref().map(decode).transpose()?);
+            let Some(value) = new.map(|new| encode(&new)) else {
+                return Ok(result);
+            };
+            let put = SharedTableOp::CompareAndPut {
+                expected,
+                value,
+                expires: Some(day.end_plus(RETENTION)),
+            };
+            let changes = vec![(RECEIVED_REPORTS, key.clone(), put)];
+            match self.tables.update(changes).await?.pop() {
+                Some(SharedTableReply::Done(_)) => return Ok(result),
+                Some(SharedTableReply::Mismatch(found)) => expected = found,
+                other => return Err(mailrook_store_api::unexpected_reply(&other)),
+            }
+        }
+        let cause = "too many concurrent changes of the received reports";
+        Err(StoreError::Unavailable(cause.to_owned()))
+    }
+}
+
+/// Drops details of the largest reports until the entry fits, so that a large report cannot displace
+/// small ones.
+fn shrink_to_fit(reports: &mut [ArchivedReport]) {
+    let mut rows_max = ROWS_PER_REPORT_MAX;
+    // One byte is the version.
+    while rows_max > 0 && encode(&reports).len() >= ENTRY_BYTES_MAX {
+        rows_max = rows_max * 3 / 4;
+        for report in reports.iter_mut() {
+            if report.rows.detailed_len() > rows_max {
+                report.rows.keep_details(rows_max);
+            }
+        }
+    }
+}
+
+const DAY_PREFIX_LEN: usize = 5;
+
+fn day_prefix(tag: u8, day: UtcDay) -> Vec<u8> {
+    [&[tag][..], &day.0.to_be_bytes()].concat()
+}
+
+fn day_key(kind: ReportKind, day: UtcDay, domain: Option<&Domain>) -> Vec<u8> {
+    let tag = match kind {
+        ReportKind::Dmarc => b'd',
+        ReportKind::Tls => b't',
+    };
+    let mut key = day_prefix(tag, day);
+    key.extend(domain.map_or("", Domain::as_str).as_bytes());
+    key
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(value).expect("reports are plain data")
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
+    postcard::from_bytes(value)
+        .map_err(|error| StoreError::Internal(format!("cannot decode received reports: {error}")))
+}

@@ -1,0 +1,218 @@
+//! Reads the reports in an account's new mail. It changes no mail, not even a flag.
+//!
+//! The table of cursors has an entry per account, with the first unread UID of each mailbox. A cursor
+//! advances only after its reports are stored. If it is lost or overwritten, mail is read again, and
+//! the archive ignores the duplicates.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mailrook_store_api::{
+    BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
+    shard::{MailboxStatus, MessageDetail, SharedTableOp},
+    table_ids::REPORT_CURSORS,
+};
+use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp, Uid, UidSet, UidValidity};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{
+    archive::{ArchiveOutcome, RETENTION, ReportArchive, UnreadableReport, encode},
+    message::{Resemblance, author, resemblance, subject},
+    read_reports,
+    report::{ReportError, bounded_line},
+};
+
+/// Maximum size of a message with reports.
+const MESSAGE_BYTES_MAX: u32 = 16 << 20;
+/// Number of messages whose metadata is read at once.
+const PAGE: u32 = 200;
+
+/// Reader of the reports that accounts receive.
+#[derive(Clone)]
+pub struct ReportMailboxReader {
+    /// Mail of the accounts.
+    pub mailstore: Arc<dyn Mailstore>,
+    /// Destination of the reports.
+    pub archive: ReportArchive,
+}
+
+/// First unread UID by mailbox.
+type Cursors = BTreeMap<(MailboxId, UidValidity), Uid>;
+
+#[derive(Serialize, Deserialize)]
+enum StoredCursors {
+    V1(Cursors),
+}
+
+impl ReportMailboxReader {
+    /// Reads the new mail in all mailboxes but Sent and Drafts. Returns false if it stopped at
+    /// `deadline` with mail left; every call makes progress.
+    pub async fn read_new_mail(
+        &self,
+        account: AccountId,
+        deadline: Instant,
+    ) -> Result<bool, StoreError> {
+        let known = self.load_cursors(account).await?;
+        let list = self.mailstore.mailboxes(account).await?.unwrap_or_default();
+        let mut cursors = Cursors::new();
+        let mut mailboxes = Vec::new();
+        for mailbox in list.mailboxes {
+            if matches!(
+                mailbox.special_use,
+                Some(SpecialUse::Sent | SpecialUse::Drafts)
+            ) {
+                continue;
+            }
+            let status = mailbox.status;
+            let key = (status.id, status.uid_validity);
+            // A recovery can take UIDs back.
+            let next = known.get(&key).filter(|next| **next <= status.uid_next);
+            let next = next.copied().unwrap_or(Uid::MIN);
+            cursors.insert(key, next);
+            mailboxes.push((status, next));
+        }
+        for (status, mut next) in mailboxes {
+            while next < status.uid_next {
+                next = self.read_page(account, &status, next, deadline).await?;
+                cursors.insert((status.id, status.uid_validity), next);
+                self.save_cursors(account, &cursors).await?;
+                if Instant::now() >= deadline {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads some messages from `first` on, and returns the next UID to read.
+    async fn read_page(
+        &self,
+        account: AccountId,
+        mailbox: &MailboxStatus,
+        first: Uid,
+        deadline: Instant,
+    ) -> Result<Uid, StoreError> {
+        let after = |uid: Uid| uid.next().unwrap_or(Uid::MAX);
+        let uids = UidSet::from_range(first..=Uid::MAX);
+        let index = self.mailstore.index(account, mailbox.id, uids, PAGE);
+        let index = index.await?.unwrap_or_default();
+        let Some(last) = index.last().map(|entry| entry.uid) else {
+            return Ok(mailbox.uid_next);
+        };
+        let now = Timestamp::now();
+        let (mut uids, mut received) = (UidSet::new(), BTreeMap::new());
+        for entry in index {
+            if now.saturating_since(entry.internal_date) < RETENTION {
+                uids.insert(entry.uid);
+                received.insert(entry.uid, entry.internal_date.min(now));
+            }
+        }
+        if uids.is_empty() {
+            return Ok(after(last));
+        }
+        let details = self.mailstore.details(account, mailbox.id, uids, PAGE);
+        // The details may end before the page does.
+        let mut next = after(last);
+        for detail in details.await?.unwrap_or_default() {
+            let received = received.get(&detail.uid).copied().unwrap_or(now);
+            self.read_message(account, &detail, received).await?;
+            next = after(detail.uid);
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        Ok(next)
+    }
+
+    async fn read_message(
+        &self,
+        account: AccountId,
+        detail: &MessageDetail,
+        received: Timestamp,
+    ) -> Result<(), StoreError> {
+        // The scrub reports damaged records; they must not stop the reading of other mail.
+        let Ok(parsed) = ParsedMessageDetail::decode(&detail.detail) else {
+            return Ok(());
+        };
+        let resemblance = resemblance(&parsed.envelope, &parsed.structure);
+        if resemblance == Resemblance::None {
+            return Ok(());
+        }
+        let reports = match self.read_body(account, detail).await? {
+            Ok(raw) => tokio::task::spawn_blocking(move || read_reports(&raw))
+                .await
+                .unwrap_or_else(|error| vec![Err(unreadable_message(&error))]),
+            Err(error) => vec![Err(error)],
+        };
+        let mut cause = None;
+        for report in reports {
+            match report {
+                Ok(report) => {
+                    let outcome = self.archive.add(&report, Timestamp::now()).await?;
+                    if let ArchiveOutcome::Refused(why) = outcome {
+                        cause.get_or_insert(why);
+                    }
+                }
+                Err(error) if resemblance == Resemblance::Declared => {
+                    cause.get_or_insert(error.to_string());
+                }
+                Err(_) => {}
+            }
+        }
+        let Some(cause) = cause else { return Ok(()) };
+        let unreadable = UnreadableReport {
+            hash: detail.hash.0,
+            received,
+            from: author(&parsed.envelope),
+            subject: subject(&parsed.envelope),
+            cause: bounded_line(&cause, 320),
+        };
+        self.archive.add_unreadable(unreadable).await
+    }
+
+    /// Reads a message. The inner error is permanent, so the message is not tried again.
+    async fn read_body(
+        &self,
+        account: AccountId,
+        detail: &MessageDetail,
+    ) -> Result<Result<Vec<u8>, ReportError>, StoreError> {
+        if detail.body_size > MESSAGE_BYTES_MAX {
+            let mebibytes = MESSAGE_BYTES_MAX as usize >> 20;
+            return Ok(Err(ReportError::TooLarge(mebibytes, "MiB of mail")));
+        }
+        let mut raw = Vec::with_capacity(detail.body_size as usize);
+        for start in (0..detail.body_size).step_by(BODY_READ_MAX as usize) {
+            let end = detail.body_size.min(start + BODY_READ_MAX);
+            match self
+                .mailstore
+                .read_body(account, detail.hash, start, end)
+                .await
+            {
+                Ok(bytes) => raw.extend_from_slice(&bytes),
+                Err(error @ StoreError::Damaged(_)) => return Ok(Err(unreadable_message(&error))),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Ok(raw))
+    }
+
+    async fn load_cursors(&self, account: AccountId) -> Result<Cursors, StoreError> {
+        let key = account.0.to_be_bytes().to_vec();
+        let stored = self.archive.tables.get(REPORT_CURSORS, key).await?;
+        let stored = stored.and_then(|value| postcard::from_bytes(&value).ok());
+        Ok(stored.map_or_else(Cursors::new, |StoredCursors::V1(cursors)| cursors))
+    }
+
+    async fn save_cursors(&self, account: AccountId, cursors: &Cursors) -> Result<(), StoreError> {
+        let put = SharedTableOp::Put {
+            value: encode(&StoredCursors::V1(cursors.clone())),
+            expires: Some(Timestamp::now().saturating_add(RETENTION)),
+        };
+        let changes = vec![(REPORT_CURSORS, account.0.to_be_bytes().to_vec(), put)];
+        self.archive.tables.update(changes).await.map(drop)
+    }
+}
+
+fn unreadable_message(cause: &dyn std::fmt::Display) -> ReportError {
+    ReportError::Malformed("message", cause.to_string())
+}
