@@ -1,8 +1,12 @@
 //! `mailrook dkim …`
 
 use clap::{Subcommand, ValueEnum};
-use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind};
-use mailrook_types::Domain;
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest,
+    DkimRotationStep,
+};
+use mailrook_config::TimeSpan;
+use mailrook_types::{AddressError, Domain};
 
 use super::{CliError, Context, confirm, output::table, unexpected_reply};
 
@@ -19,7 +23,7 @@ pub enum Command {
     )]
     Create {
         /// Signing domain
-        #[arg(value_parser = Domain::parse)]
+        #[arg(value_parser = parse_domain)]
         domain: Domain,
         /// Signing algorithm
         #[arg(long, value_enum, default_value = "both")]
@@ -32,7 +36,7 @@ pub enum Command {
     #[command(after_help = "Example:\n  mailrook dkim list example.org")]
     List {
         /// Domain name
-        #[arg(value_parser = Domain::parse)]
+        #[arg(value_parser = parse_domain)]
         domain: Domain,
     },
     /// Show a key's DNS record
@@ -68,13 +72,39 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Replace a domain's keys automatically, once DNS shows the new ones
+    #[command(
+        after_help = "Examples:\n  mailrook dkim rotate example.org --every 180d\n  mailrook dkim rotate \
+         example.org --now\n  mailrook dkim rotate example.org --off\n\nA new key starts signing a day \
+         after its record is visible in DNS; until then the old key signs.\n`mailrook dkim list` shows \
+         the next step of each key."
+    )]
+    Rotate(RotateArguments),
+}
+
+/// Arguments of `mailrook dkim rotate`.
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
+pub struct RotateArguments {
+    /// Signing domain
+    #[arg(value_parser = parse_domain)]
+    domain: Domain,
+    /// Create a successor for each key that has signed for this long
+    #[arg(long, group = "change", value_name = "TIME", value_parser = TimeSpan::parse)]
+    every: Option<TimeSpan>,
+    /// Create successors for the active keys now
+    #[arg(long, group = "change")]
+    now: bool,
+    /// End the schedule and any rotation in progress
+    #[arg(long, group = "change", conflicts_with_all = ["every", "now"])]
+    off: bool,
 }
 
 /// Arguments that identify one DKIM key.
 #[derive(Debug, clap::Args)]
 pub struct SelectorArguments {
     /// Domain name
-    #[arg(value_parser = Domain::parse)]
+    #[arg(value_parser = parse_domain)]
     domain: Domain,
     /// Selector of the key, as shown by `list`
     selector: String,
@@ -116,6 +146,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             Ok(())
         }
         Command::List { domain } => list(domain, context),
+        Command::Rotate(arguments) => rotate(arguments, context),
         Command::Show(SelectorArguments { domain, selector }) => {
             let all = keys(context, &AdminRequest::DkimList { domain })?;
             let found = all
@@ -166,6 +197,87 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
+/// Parses a domain, also as a zone file spells it, with a final dot.
+pub(super) fn parse_domain(text: &str) -> Result<Domain, AddressError> {
+    let text = text.trim();
+    Domain::parse(text.strip_suffix('.').unwrap_or(text))
+}
+
+fn rotate(arguments: RotateArguments, context: &Context) -> Result<(), CliError> {
+    let RotateArguments {
+        domain,
+        every,
+        now,
+        off,
+    } = arguments;
+    let request = match off {
+        true => DkimRotationRequest::Off {
+            domain: domain.clone(),
+        },
+        false => DkimRotationRequest::Start {
+            domain: domain.clone(),
+            every_seconds: every.map(|every| every.0.as_secs()),
+            now,
+        },
+    };
+    match context.ask(&AdminRequest::DkimRotation(request))? {
+        AdminReply::DkimRotation { dkim_rotation } => {
+            context
+                .output
+                .print(&dkim_rotation, || rotation_text(&domain, &dkim_rotation));
+            Ok(())
+        }
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+fn rotation_text(domain: &Domain, reply: &DkimRotationReply) -> String {
+    let mut text = if reply.changed {
+        ""
+    } else {
+        "Nothing changed. "
+    }
+    .to_owned();
+    let is_rotating = |key: &DkimKey| key.rotation == Some(DkimRotationStep::AwaitSuccessor);
+    text += &match reply.every_seconds {
+        Some(seconds) => format!(
+            "The DKIM keys of {domain} rotate every {} days.",
+            seconds / 86_400
+        ),
+        None if reply.keys.iter().any(is_rotating) => {
+            format!("The DKIM keys of {domain} rotate once.")
+        }
+        None => format!("The DKIM keys of {domain} do not rotate automatically."),
+    };
+    text += &format!("\n\n{}", key_table(&reply.keys, ""));
+    for key in &reply.keys {
+        if let Some(DkimRotationStep::Publish { .. }) = key.rotation {
+            let selector = &key.selector;
+            let record = record_text(key);
+            text +=
+                &format!("\nPublish this record; {selector} starts signing a day later:\n{record}");
+        }
+    }
+    text
+}
+
+fn step_text(step: &DkimRotationStep) -> String {
+    match step {
+        DkimRotationStep::Rotate { at, every_seconds } => {
+            format!(
+                "gets a successor at {at} (every {} days)",
+                every_seconds / 86_400
+            )
+        }
+        DkimRotationStep::AwaitSuccessor => "signs until its successor is active".to_owned(),
+        DkimRotationStep::Publish { overdue: false } => "publish its record".to_owned(),
+        DkimRotationStep::Publish { overdue: true } => "publish its record (overdue)".to_owned(),
+        DkimRotationStep::Activate { at } => format!("published; signs from {at}"),
+        DkimRotationStep::KeepRecord { until } => format!("keep its record until {until}"),
+        DkimRotationStep::DeleteRecord => "delete its record".to_owned(),
+    }
+}
+
 fn change(context: &Context, request: &AdminRequest, said: String) -> Result<(), CliError> {
     let reply = context.ask(request)?;
     context.output.print(&reply, || said);
@@ -183,24 +295,30 @@ fn list(domain: Domain, context: &Context) -> Result<(), CliError> {
     let nothing =
         format!("Mail from {domain} is not signed. Create keys: mailrook dkim create {domain}");
     let keys = keys(context, &AdminRequest::DkimList { domain })?;
+    context.output.print(&keys, || key_table(&keys, &nothing));
+    Ok(())
+}
+
+fn key_table(keys: &[DkimKey], nothing: &str) -> String {
     let row = |key: &DkimKey| {
         let kind = match key.algorithm {
             DkimKeyKind::Rsa => "rsa",
             DkimKeyKind::Ed25519 => "ed25519",
         };
-        vec![
+        let mut cells = vec![
             key.selector.clone(),
             kind.to_owned(),
             key.state.clone(),
             key.since.clone(),
-        ]
+        ];
+        cells.extend(key.rotation.as_ref().map(step_text));
+        cells
     };
-    let text = || {
-        let rows: Vec<_> = keys.iter().map(row).collect();
-        table(&["SELECTOR", "KIND", "STATE", "SINCE"], &rows, &nothing)
-    };
-    context.output.print(&keys, text);
-    Ok(())
+    let mut heads = vec!["SELECTOR", "KIND", "STATE", "SINCE"];
+    if keys.iter().any(|key| key.rotation.is_some()) {
+        heads.push("ROTATION");
+    }
+    table(&heads, &keys.iter().map(row).collect::<Vec<_>>(), nothing)
 }
 
 fn made_text(key: &DkimKey) -> String {

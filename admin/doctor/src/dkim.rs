@@ -2,7 +2,7 @@
 
 use mailrook_admin_api::{Finding, Severity, quoted};
 use mailrook_dns::{
-    DnsName,
+    DnsName, Resolve,
     resolve::{LookupResult, QueryType},
 };
 use mailrook_mailauth::{DkimKeyState, DkimSelectorKey, DomainDkimKeys};
@@ -81,6 +81,21 @@ pub async fn examine_key(
     ))
 }
 
+/// Looks up whether verifiers would find a key. `None` if that is unknown: the lookup failed, or the
+/// name has other records besides the right one.
+pub async fn is_key_published(
+    dns: &dyn Resolve,
+    domain: &Domain,
+    key: &DkimSelectorKey,
+) -> Option<bool> {
+    let key = LocalKey::read(domain, key)?;
+    match dns.lookup(&key.name, QueryType::Txt).await {
+        Ok(answer) if !answer.txt_records().any(|text| key.matches(text)) => Some(false),
+        Ok(answer) => (answer.txt_records().all(|text| key.matches(text))).then_some(true),
+        Err(error) => error.is_not_found().then_some(false),
+    }
+}
+
 /// Returns the active and next keys, omitting retired ones.
 fn in_use(domain: &Domain, keys: &DomainDkimKeys) -> Vec<LocalKey> {
     let keys = keys.keys().iter();
@@ -95,6 +110,15 @@ impl LocalKey {
             record: key.record().ok()?,
             signs: key.state == DkimKeyState::Active,
         })
+    }
+
+    /// True if a published record has this key, and its type, which is RSA by default.
+    fn matches(&self, published: &[u8]) -> bool {
+        let key = |record| {
+            let kind = tag_value(record, b"k").unwrap_or_else(|| b"rsa".to_vec());
+            (kind.to_ascii_lowercase(), tag_value(record, b"p"))
+        };
+        key(published) == key(self.record.as_bytes())
     }
 }
 
@@ -111,11 +135,7 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
         Severity::Advice
     };
     match said {
-        Ok(answer)
-            if answer
-                .txt_records()
-                .any(|text| public_key(text) == public_key(record.as_bytes())) =>
-        {
+        Ok(answer) if answer.txt_records().any(|text| key.matches(text)) => {
             notes.good(format!("The key at {name} is published."));
         }
         Ok(_) => notes.add(
@@ -132,17 +152,12 @@ fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {
     }
 }
 
-/// Extracts the public key from a record (`p=`, RFC 6376 §3.6.1), with white space removed.
-fn public_key(record: &[u8]) -> Option<Vec<u8>> {
-    let tags = record.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-    let value = tags.filter_map(|tag| tag.strip_prefix(b"p=")).next()?;
-    Some(
-        value
-            .iter()
-            .copied()
-            .filter(|byte| !byte.is_ascii_whitespace())
-            .collect(),
-    )
+/// Extracts a tag's value from a record (RFC 6376 §3.6.1), with white space removed.
+fn tag_value(record: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+    let mut record = record.to_vec();
+    record.retain(|byte| !byte.is_ascii_whitespace());
+    let mut tags = record.split(|byte| *byte == b';');
+    tags.find_map(|tag| Some(tag.strip_prefix(name)?.strip_prefix(b"=")?.to_vec()))
 }
 
 #[cfg(test)]

@@ -12,13 +12,14 @@ use mailrook_types::{Domain, Timestamp};
 use tokio::sync::Mutex;
 
 use super::{
-    records::{SiteHost, host_spf_records, mx_hosts, publish},
+    dkim_schedule::DkimSchedule,
+    records::{SiteHost, apply_rotation, host_spf_records, mx_hosts, publish},
     request_handler::{AdminError, AdminResult, DONE, RequestHandler},
 };
 
-/// Serializes the read-modify-write of a domain's keys on this node. If administrators change them
-/// on different nodes at the same time, the last write wins; `mailrook dkim list` shows the result.
-static CHANGING: Mutex<()> = Mutex::const_new(());
+/// Serializes the read-modify-write of a domain's keys on this node. A change by another node is
+/// detected, except within the round trip of the write; then the last write wins.
+pub(super) static CHANGING: Mutex<()> = Mutex::const_new(());
 
 fn algorithm_of(kind: DkimKeyKind) -> DkimAlgorithm {
     match kind {
@@ -56,7 +57,12 @@ impl RequestHandler {
             }
             AdminRequest::DkimList { domain } => {
                 self.known_domain(&domain).await?;
-                shown(&self.keys(&domain).await?, |_| true)
+                let (keys, schedule) = (
+                    self.keys(&domain).await?,
+                    self.dkim_schedule(&domain).await?,
+                );
+                let dkim_keys = describe_keys(&keys, schedule.as_ref(), now)?;
+                Ok(AdminReply::DkimKeys { dkim_keys })
             }
             AdminRequest::DkimActivate {
                 domain,
@@ -139,8 +145,8 @@ impl RequestHandler {
             ));
         }
         let _turn = CHANGING.lock().await;
-        let mut keys = self.keys(domain).await?;
-        let known = keys.keys().len();
+        let before = self.keys(domain).await?;
+        let mut keys = before.clone();
         let now = Timestamp::now();
         for kind in kinds {
             let algorithm = algorithm_of(*kind);
@@ -163,9 +169,9 @@ impl RequestHandler {
             };
             keys = self.hashing.run(make).await??;
         }
-        self.store_keys(&keys).await?;
-        let is_new = |at: usize| at >= known;
-        shown(&keys, is_new)
+        self.store_keys(&before, &keys).await?;
+        let dkim_keys = describe_keys(&keys, None, now)?.split_off(before.keys().len());
+        Ok(AdminReply::DkimKeys { dkim_keys })
     }
 
     async fn change_keys(
@@ -174,9 +180,10 @@ impl RequestHandler {
         change: impl FnOnce(&mut DomainDkimKeys) -> Result<(), DkimKeyError>,
     ) -> AdminResult {
         let _turn = CHANGING.lock().await;
-        let mut keys = self.keys(domain).await?;
+        let before = self.keys(domain).await?;
+        let mut keys = before.clone();
         change(&mut keys)?;
-        self.store_keys(&keys).await?;
+        self.store_keys(&before, &keys).await?;
         Ok(DONE)
     }
 
@@ -197,7 +204,16 @@ impl RequestHandler {
         }
     }
 
-    async fn store_keys(&self, keys: &DomainDkimKeys) -> Result<(), AdminError> {
+    /// Stores a domain's keys, unless they have changed since they were read as `before`.
+    pub(super) async fn store_keys(
+        &self,
+        before: &DomainDkimKeys,
+        keys: &DomainDkimKeys,
+    ) -> Result<(), AdminError> {
+        if self.keys(keys.domain()).await? != *before {
+            let text = "the DKIM keys were changed at the same time; try again";
+            return Err(AdminError::Unavailable(text.to_owned()));
+        }
         let name = DomainDkimKeys::setting_name(keys.domain());
         let value = keys.to_stored().map(|stored| stored.to_vec());
         self.change(MetaCommand::PutSetting { name, value }).await?;
@@ -211,7 +227,7 @@ impl RequestHandler {
         Ok(DomainDkimKeys::from_stored(domain, stored.as_deref())?)
     }
 
-    async fn known_domain(&self, domain: &Domain) -> Result<(), AdminError> {
+    pub(super) async fn known_domain(&self, domain: &Domain) -> Result<(), AdminError> {
         match self.directory.has_domain(domain).await? {
             true => Ok(()),
             false => Err(MetaRefusal::NoSuchDomain(domain.clone()).into()),
@@ -226,6 +242,12 @@ impl RequestHandler {
         let keys = self.keys(domain).await?;
         let mut hosts = SiteHost::all(status.clone());
         let mut records = publish(&keys, &hosts)?;
+        if let Some(schedule) = self.dkim_schedule(domain).await? {
+            apply_rotation(
+                &mut records,
+                &describe_keys(&keys, Some(&schedule), Timestamp::now())?,
+            );
+        }
         for host in std::mem::take(&mut hosts) {
             // A hosted domain has its own SPF record, and a second one would void both (RFC 7208 §4.5).
             if !self.directory.has_domain(&host.name).await? {
@@ -242,7 +264,11 @@ impl RequestHandler {
 
 /// Returns an unused date-based selector. Reusing a name is unsafe because resolvers may have
 /// cached the old key.
-fn free_selector(keys: &DomainDkimKeys, algorithm: DkimAlgorithm, now: Timestamp) -> String {
+pub(super) fn free_selector(
+    keys: &DomainDkimKeys,
+    algorithm: DkimAlgorithm,
+    now: Timestamp,
+) -> String {
     let date: String = now
         .rfc3339()
         .chars()
@@ -255,10 +281,14 @@ fn free_selector(keys: &DomainDkimKeys, algorithm: DkimAlgorithm, now: Timestamp
     names.find(is_free).unwrap_or(base)
 }
 
-fn shown(keys: &DomainDkimKeys, which: impl Fn(usize) -> bool) -> AdminResult {
+/// Describes all keys, with their next steps under `schedule`.
+pub(super) fn describe_keys(
+    keys: &DomainDkimKeys,
+    schedule: Option<&DkimSchedule>,
+    now: Timestamp,
+) -> Result<Vec<DkimKey>, DkimKeyError> {
     let domain = keys.domain();
-    let shown = keys.keys().iter().enumerate().filter(|(at, _)| which(*at));
-    let shown = shown.map(|(_, key)| {
+    let described = keys.keys().iter().map(|key| {
         Ok(DkimKey {
             domain: domain.clone(),
             selector: key.selector.to_string(),
@@ -270,9 +300,8 @@ fn shown(keys: &DomainDkimKeys, which: impl Fn(usize) -> bool) -> AdminResult {
             since: key.since.rfc3339(),
             name: key.record_name(domain),
             record: key.record()?,
+            rotation: schedule.and_then(|schedule| schedule.step(keys, key, now)),
         })
     });
-    Ok(AdminReply::DkimKeys {
-        dkim_keys: shown.collect::<Result<_, DkimKeyError>>()?,
-    })
+    described.collect()
 }

@@ -1,7 +1,7 @@
 //! DNS records that a domain publishes so that it receives mail, its outbound mail authenticates,
 //! and mail clients find the servers.
 
-use mailrook_admin_api::{DnsRecord, ServerStatus};
+use mailrook_admin_api::{DkimKey, DkimRotationStep, DnsRecord, ServerStatus};
 use mailrook_mailauth::{DkimKeyError, DkimKeyState, DomainDkimKeys};
 use mailrook_types::{Domain, NodeRole};
 
@@ -260,6 +260,25 @@ pub(super) fn publish(
     Ok(records)
 }
 
+/// Adapts the DKIM records to an automatic rotation, and leaves out those that are no longer needed.
+pub(super) fn apply_rotation(records: &mut Vec<DnsRecord>, keys: &[DkimKey]) {
+    records.retain_mut(|record| {
+        let key = keys.iter().find(|key| key.name == record.name);
+        match key.and_then(|key| key.rotation.as_ref()) {
+            Some(DkimRotationStep::DeleteRecord) => return false,
+            Some(DkimRotationStep::Publish { .. } | DkimRotationStep::Activate { .. }) => {
+                let purpose = "next DKIM signing key; activated automatically a day after this record is visible in DNS";
+                record.purpose = purpose.to_owned();
+            }
+            Some(DkimRotationStep::KeepRecord { until }) => {
+                record.purpose = format!("retired DKIM key, needed until {until} for mail still in transit");
+            }
+            _ => {}
+        }
+        true
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use mailrook_admin_api::zone_text;
@@ -323,6 +342,27 @@ mod tests {
             text.lines()
                 .all(|line| line.starts_with([';', 'a', 'e', 'm', 's', '_']))
         );
+    }
+
+    #[test]
+    fn rotation_drops_a_record_only_after_its_grace_period() {
+        let domain = Domain::parse("example.org").unwrap();
+        let mut keys = DomainDkimKeys::from_stored(&domain, None).unwrap();
+        keys.create(
+            "old",
+            DkimAlgorithm::Ed25519,
+            DkimKeyState::Retired,
+            Timestamp(0),
+        )
+        .unwrap();
+        let is_listed = |days: i64| {
+            let now = Timestamp::from_secs(days * 86_400);
+            let described = crate::dkim::describe_keys(&keys, Some(&Default::default()), now);
+            let mut records = publish(&keys, &[]).unwrap();
+            apply_rotation(&mut records, &described.unwrap());
+            records.iter().any(|record| record.name.starts_with("old."))
+        };
+        assert_eq!((is_listed(6), is_listed(7)), (true, false));
     }
 
     #[test]
