@@ -1,8 +1,8 @@
 //! Access to the cluster's directory of accounts, addresses and domains.
 
 use mailrook_meta::{
-    AccountRecord, BackendRecord, LoginAccount, LoginTarget, MetaAnswer, MetaCommand, MetaQuery,
-    MetaReply, RecipientResolution,
+    AccountRecord, BackendRecord, DomainRecord, LoginAccount, LoginTarget, MetaAnswer, MetaCommand,
+    MetaQuery, MetaReply, RecipientResolution,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
@@ -78,6 +78,49 @@ pub trait AccountDirectory: Send + Sync + 'static {
         };
         let resolution = self.resolve(&postmaster);
         Box::pin(async move { Ok(resolution.await? != RecipientResolution::NotLocal) })
+    }
+
+    /// Looks up a local domain. Finds none below the feature level of alias domains.
+    fn domain_record<'a>(&'a self, domain: &Domain) -> StoreFuture<'a, Option<DomainRecord>> {
+        let answer = self.query(MetaQuery::Domain(domain.clone()));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Domains(mut found) => Ok(found.pop()),
+                other => Err(unexpected_reply(&other)),
+            }
+        })
+    }
+
+    /// Replaces an alias domain with its primary domain; returns any other domain unchanged.
+    fn canonical_domain<'a>(&'a self, domain: &Domain) -> StoreFuture<'a, Domain> {
+        let (record, domain) = (self.domain_record(domain), domain.clone());
+        Box::pin(async move {
+            let primary = record.await?.and_then(|record| record.alias_of);
+            Ok(primary.unwrap_or(domain))
+        })
+    }
+
+    /// Moves an address in an alias domain to the domain that has its account or alias; returns any
+    /// other address unchanged.
+    fn canonical_address<'a>(&'a self, address: &Address) -> StoreFuture<'a, Address> {
+        let answer = self.query(MetaQuery::CanonicalAddress(address.clone()));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Address(address) => Ok(address),
+                other => Err(unexpected_reply(&other)),
+            }
+        })
+    }
+
+    /// Lists the aliases that mail for `address` passes, outermost first, as their records spell them.
+    fn traversed_aliases<'a>(&'a self, address: &Address) -> StoreFuture<'a, Vec<Address>> {
+        let answer = self.query(MetaQuery::TraversedAliases(address.clone()));
+        Box::pin(async move {
+            match answer.await? {
+                MetaAnswer::Addresses(aliases) => Ok(aliases),
+                other => Err(unexpected_reply(&other)),
+            }
+        })
     }
 
     /// Finds the account that logs in as `name`, wherever its home is.

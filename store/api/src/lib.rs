@@ -12,6 +12,7 @@
 mod adoption;
 mod body_read_ahead;
 mod cluster_broadcast;
+pub mod delegation;
 mod directory;
 mod domain_access;
 mod email_index;
@@ -23,7 +24,9 @@ mod mailstore;
 pub mod memory;
 mod operation_fingerprint;
 mod operation_sequence;
+pub mod policies;
 mod prepared_message;
+pub mod quota;
 mod shared_tables;
 mod sharing_owners;
 mod stall_observer;

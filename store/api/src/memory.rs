@@ -173,9 +173,14 @@ impl MemoryCluster {
     pub fn create_account(&self, record: &AccountRecord) -> Result<(), StoreError> {
         let change = AccountAdminOperation::Create {
             mailboxes: crate::default_mailboxes(),
-            quota: quota_of(record),
+            quota: self.quota_of(record)?,
         };
         self.change_whole(record.id, change)
+    }
+
+    fn quota_of(&self, record: &AccountRecord) -> Result<QuotaLimit, StoreError> {
+        let limit = crate::quota::effective_limit(self, record).now_or_never();
+        limit.expect("in-memory queries never wait")
     }
 
     fn change_whole(
@@ -253,8 +258,13 @@ impl MemoryCluster {
             ) => {
                 self.create_account(record)?;
             }
-            (MetaCommand::SetQuota { .. }, MetaReply::Account(record)) => {
-                let change = AccountAdminOperation::SetQuota(quota_of(record));
+            (
+                MetaCommand::SetQuota { .. }
+                | MetaCommand::RenameAccount { .. }
+                | MetaCommand::RenameAccountWithAlias { .. },
+                MetaReply::Account(record),
+            ) => {
+                let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
                 self.change_whole(record.id, change)?;
             }
             (_, MetaReply::Removed(record)) => {
@@ -492,13 +502,6 @@ impl MemoryCluster {
             .entry(account)
             .or_insert_with(|| watch::channel(None).0);
         Ok(AccountWatch::new(sender.subscribe()))
-    }
-}
-
-fn quota_of(record: &AccountRecord) -> QuotaLimit {
-    QuotaLimit {
-        storage_bytes: record.quota_storage_bytes,
-        messages: record.quota_messages,
     }
 }
 

@@ -196,7 +196,7 @@ mod tests {
         }
         assert_eq!(owners(&cluster, &audience).await, [1, 2]);
         let domain = ShareAudience::Domain(Domain::parse("example.test").unwrap());
-        assert_eq!(owners(&cluster, &domain).await, []);
+        assert!(owners(&cluster, &domain).await.is_empty());
         // The owner was added just now: the access list may still be on its way.
         let read = SharingOwners::read(&cluster, &audience).await.unwrap();
         read.remove_idle_owners(&cluster, &[AccountId(1)])

@@ -45,3 +45,21 @@ pub const CERTIFICATES: SharedTableId = SharedTableId(18);
 pub const MIGRATIONS: SharedTableId = SharedTableId(20);
 /// Checkpoints of the accounts that are being migrated: `migrate/sync`.
 pub const SYNC_CHECKPOINTS: SharedTableId = SharedTableId(21);
+/// Events of message traces: `store/trace`.
+pub const TRACE_SEGMENTS: SharedTableId = SharedTableId(22);
+/// Index of the message traces: `store/trace`.
+pub const TRACE_INDEX: SharedTableId = SharedTableId(23);
+/// Last logins and recent failed logins of accounts: `auth`.
+pub const LOGIN_HISTORY: SharedTableId = SharedTableId(24);
+/// Commands of administrators: `store/trace`.
+pub const AUDIT_LOG: SharedTableId = SharedTableId(25);
+/// Hit counts of access rules: `filter/rules`.
+pub const RULE_HITS: SharedTableId = SharedTableId(26);
+/// Quota warnings that users have been sent: `admin/server`.
+pub const QUOTA_WARNINGS: SharedTableId = SharedTableId(27);
+/// Progress of the quota sweep, and the clock of autoexpunge: `admin/server`.
+pub const QUOTA_SWEEP: SharedTableId = SharedTableId(28);
+/// Totals of the DMARC and TLS reports that other domains send: `smtp/reports`.
+pub const RECEIVED_REPORTS: SharedTableId = SharedTableId(31);
+/// Progress of reading the accounts that receive those reports: `smtp/reports`.
+pub const REPORT_CURSORS: SharedTableId = SharedTableId(32);

@@ -65,6 +65,6 @@ mod tests {
         let ids: String = (0..40).map(|n| format!(" <{n}@x>")).collect();
         let reply = format!("Message-ID: <m@x>\r\nIn-Reply-To: <39@x>\r\nReferences:{ids}");
         assert_eq!(keys(&reply).len(), 5);
-        assert_eq!(keys("Subject: no ids"), []);
+        assert!(keys("Subject: no ids").is_empty());
     }
 }

@@ -10,7 +10,7 @@ use std::{collections::HashMap, time::Duration};
 use futures::FutureExt;
 use mailrook_meta::{
     LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
-    SETTING_SHARED_SCRIPTS_VERSION,
+    SETTING_POLICY_VERSION_PREFIX, SETTING_SHARED_SCRIPTS_VERSION,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{NodeId, ShardId};
@@ -163,9 +163,10 @@ impl CachedDirectory {
             _ => None,
         };
         if let Some(replica) = self.0.inner.groups.local_replica(ShardId::META) {
-            // Every delivery reads this setting, so it is cached even next to a replica.
-            let is_hot =
-                matches!(query, MetaQuery::Setting(name) if name == SETTING_SHARED_SCRIPTS_VERSION);
+            // Every delivery reads these settings, so they are cached even next to a replica.
+            let is_hot = matches!(query, MetaQuery::Setting(name)
+                if name == SETTING_SHARED_SCRIPTS_VERSION
+                    || name.starts_with(SETTING_POLICY_VERSION_PREFIX));
             let key = is_hot.then(|| query.encode());
             let cached = |key: &Vec<u8>| leases.held.lock().answers.get(key).cloned();
             if let Some(answer) = key.as_ref().and_then(cached) {
@@ -218,6 +219,9 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::Account(_)
                 | MetaQuery::AccountById(_)
                 | MetaQuery::Domains { .. }
+                | MetaQuery::Domain(_)
+                | MetaQuery::CanonicalAddress(_)
+                | MetaQuery::TraversedAliases(_)
                 | MetaQuery::Setting(_)
                 | MetaQuery::SecondFactor(_)
                 | MetaQuery::Revocations { .. }
@@ -225,6 +229,7 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::ClusterTrust
                 | MetaQuery::Backend(_)
                 | MetaQuery::Backends { .. }
+                | MetaQuery::Policies { .. }
         );
         match is_leased && self.0.has_reached(LEVEL_READ_LEASES) {
             true => self.read(query).boxed(),

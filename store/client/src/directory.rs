@@ -2,8 +2,9 @@
 
 use futures::FutureExt;
 use mailrook_meta::{
-    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_FOREIGN_PASSWORDS,
-    MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
+    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_DOMAIN_ALIASES,
+    LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    RecipientResolution,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -32,6 +33,7 @@ impl StoreClient {
     /// retrying the command, an account creation by the account's first use, and a removal by
     /// [`StoreClient::complete_removals`].
     async fn command_now(&self, command: MetaCommand) -> Result<MetaReply, StoreError> {
+        let command = self.downgrade_quota(command).await?;
         if !command.has_regular_addresses() {
             return Err(StoreError::Unacceptable(
                 "a local address must have at most 64 bytes before '@' and no underscore in its domain"
@@ -59,6 +61,18 @@ impl StoreClient {
                 "back ends need feature level {LEVEL_BACKENDS}, which the cluster has once all nodes run this version"
             )));
         }
+        if command.needs_domain_alias_level() && !self.is_at_level(LEVEL_DOMAIN_ALIASES).await? {
+            return Err(StoreError::Unacceptable(format!(
+                "alias domains need feature level {LEVEL_DOMAIN_ALIASES}, which the cluster has once all nodes run this version"
+            )));
+        }
+        if matches!(command, MetaCommand::ChangePolicies(_))
+            && !self.is_at_level(LEVEL_POLICIES).await?
+        {
+            return Err(StoreError::Unacceptable(format!(
+                "this setting needs feature level {LEVEL_POLICIES}, which the cluster has once all nodes run this version"
+            )));
+        }
         let mut sequence = self.borrow_operation_sequence().await?;
         let op = sequence.begin_operation();
         let operation = IdempotentMetaCommand { op, command };
@@ -74,6 +88,13 @@ impl StoreClient {
             }
             (MetaCommand::SetQuota { .. }, MetaReply::Account(record)) => {
                 self.set_quota_on_shard(record).await?;
+            }
+            (
+                MetaCommand::RenameAccount { from, .. }
+                | MetaCommand::RenameAccountWithAlias { from, .. },
+                MetaReply::Account(record),
+            ) => {
+                self.follow_domain_quota(&from.domain, record).await;
             }
             (_, MetaReply::Removed(record)) => {
                 self.inner.placement.forget(record.id);
@@ -102,14 +123,28 @@ impl AccountDirectory for StoreClient {
 
     fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
         async move {
-            // Older leaders cannot decode these queries, and their clusters have no back ends.
-            let without_backends = match &query {
-                MetaQuery::Backend(_) => Some(MetaAnswer::Backend(None)),
-                MetaQuery::Backends { .. } => Some(MetaAnswer::Backends(Vec::new())),
+            // Older leaders cannot decode these queries, and their clusters have no such records.
+            let empty_below = match &query {
+                MetaQuery::Backend(_) => Some((LEVEL_BACKENDS, MetaAnswer::Backend(None))),
+                MetaQuery::Backends { .. } => {
+                    Some((LEVEL_BACKENDS, MetaAnswer::Backends(Vec::new())))
+                }
+                MetaQuery::Domain(_) => {
+                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Domains(Vec::new())))
+                }
+                MetaQuery::CanonicalAddress(address) => {
+                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Address(address.clone())))
+                }
+                MetaQuery::TraversedAliases(_) => {
+                    Some((LEVEL_DOMAIN_ALIASES, MetaAnswer::Addresses(Vec::new())))
+                }
+                MetaQuery::Policies { .. } => {
+                    Some((LEVEL_POLICIES, MetaAnswer::Policies(Vec::new())))
+                }
                 _ => None,
             };
-            if let Some(answer) = without_backends
-                && !self.is_at_level(LEVEL_BACKENDS).await?
+            if let Some((level, answer)) = empty_below
+                && !self.is_at_level(level).await?
             {
                 return Ok(answer);
             }

@@ -284,11 +284,13 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::RemoveAlias { .. }
             | MetaCommand::PutSetting { .. }
             | MetaCommand::PutSharedScript { .. }
+            | MetaCommand::ChangePolicies(_)
             | MetaCommand::SetSecondFactor { .. }
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)
             | MetaCommand::RecheckSessions(_)
     ) || command.is_about_backends()
+        || command.needs_domain_alias_level()
 }
 
 fn answer_with_revision(

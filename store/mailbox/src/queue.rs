@@ -224,6 +224,8 @@ pub enum QueuedMessageOrigin {
     LocalRedirect(MessageProvenance),
     /// Vacation reply, notification or rejection notice of a Sieve script.
     Automatic,
+    /// Journal report, which stays queued until it is delivered. Since feature level 13.
+    Journal,
 }
 
 impl QueuedMessageOrigin {
@@ -246,6 +248,12 @@ pub struct NewDeliveryJob {
     pub recipients: Vec<QueuedRecipient>,
     /// Time of the first attempt; `None` for immediately.
     pub due: Option<Timestamp>,
+}
+
+impl NewDeliveryJob {
+    /// Value of `due` for a job that starts on hold, and is due when it is released. Needs feature
+    /// level 13.
+    pub const ON_HOLD: Timestamp = Timestamp(i64::MAX);
 }
 
 /// Recipient of a queued message.

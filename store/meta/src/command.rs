@@ -4,8 +4,8 @@ use mailrook_types::{AccountId, Address, Domain, NodeId, OperationId, ShardId, T
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountCopyProgress, AccountHome, Backend, CaKeyPair, NodeDescription, SecondFactor,
-    StorelessNodeRoles,
+    AccountCopyProgress, AccountHome, Backend, CaKeyPair, NodeDescription, PolicyChange,
+    SecondFactor, StorelessNodeRoles,
     encoding::{EncodedAccount, EncodedDomain},
 };
 
@@ -395,9 +395,49 @@ pub enum MetaCommand {
         /// New verifier.
         verifier: Vec<u8>,
     },
+    /// Applies all changes of policy records, or none. Answered by
+    /// [`MetaReply::PoliciesChanged`](crate::MetaReply::PoliciesChanged). Needs
+    /// [`LEVEL_POLICIES`](crate::LEVEL_POLICIES).
+    ChangePolicies(Vec<PolicyChange>),
+    /// Makes a new or empty domain an alias of another. Needs
+    /// [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES), as do the next two commands.
+    AddDomainAlias {
+        /// The alias domain.
+        alias: Domain,
+        /// Domain whose addresses it gets.
+        primary: Domain,
+    },
+    /// Begins or continues the rename of a domain, whose old name stays as an alias. Answered by
+    /// [`MetaReply::DomainRenamed`](crate::MetaReply::DomainRenamed).
+    RenameDomain {
+        /// Present name.
+        from: Domain,
+        /// New name: a new or empty domain, or an alias of `from`.
+        to: Domain,
+    },
+    /// Like [`RenameAccount`](MetaCommand::RenameAccount), but the new address may be an alias
+    /// whose only target is the account.
+    RenameAccountWithAlias {
+        /// Present address.
+        from: Address,
+        /// New address.
+        to: Address,
+        /// True makes the present address an alias of the new one.
+        keep_old_address: bool,
+    },
 }
 
 impl MetaCommand {
+    /// True if the command needs [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES).
+    pub fn needs_domain_alias_level(&self) -> bool {
+        matches!(
+            self,
+            MetaCommand::AddDomainAlias { .. }
+                | MetaCommand::RenameDomain { .. }
+                | MetaCommand::RenameAccountWithAlias { .. }
+        )
+    }
+
     /// True if the command needs [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS).
     pub fn is_about_backends(&self) -> bool {
         matches!(
@@ -444,9 +484,10 @@ impl MetaCommand {
     /// Versions below feature level 9 cannot decode other addresses, and would stop at the command.
     pub fn has_regular_addresses(&self) -> bool {
         match self {
-            MetaCommand::AddDomain(domain) | MetaCommand::RemoveDomain(domain) => {
-                domain.is_strictly_valid()
-            }
+            MetaCommand::AddDomain(domain)
+            | MetaCommand::RemoveDomain(domain)
+            | MetaCommand::AddDomainAlias { alias: domain, .. }
+            | MetaCommand::RenameDomain { to: domain, .. } => domain.is_strictly_valid(),
             MetaCommand::SetCatchAll { domain, target } => {
                 domain.is_strictly_valid() && target.as_ref().is_none_or(Address::is_strictly_valid)
             }
@@ -461,7 +502,8 @@ impl MetaCommand {
             | MetaCommand::PutCredential { address, .. }
             | MetaCommand::RemoveCredential { address, .. }
             | MetaCommand::SetSecondFactor { address, .. } => address.is_strictly_valid(),
-            MetaCommand::RenameAccount { from, to } => {
+            MetaCommand::RenameAccount { from, to }
+            | MetaCommand::RenameAccountWithAlias { from, to, .. } => {
                 from.is_strictly_valid() && to.is_strictly_valid()
             }
             MetaCommand::AddAlias { address, targets }
@@ -549,6 +591,12 @@ pub struct DomainRecord {
     pub created: Timestamp,
     /// Back end for all addresses that are neither account nor alias, `postmaster` included.
     pub backend: Option<String>,
+    /// Primary domain, if this is an alias domain.
+    pub alias_of: Option<Domain>,
+    /// Alias domains of this domain.
+    pub alias_domains: Vec<Domain>,
+    /// Old name of this domain, until its rename has moved all records.
+    pub renaming_from: Option<Domain>,
 }
 
 /// Mail account.

@@ -27,6 +27,8 @@
 //! | revocation log | `17` number modulo the ring's size | number, account id |
 //! | Sieve scripts | `18` domain `00` name; no domain for the site | `SharedScript` |
 //! | back ends | `19` name | `BackendRecord` |
+//! | policy records | `1a` kind owner target name | `PolicyRecord` |
+//! | policy records by subject | `1b` subject, key of the record | `PolicyKey` |
 //! | accounts that rule out SCRAM | `28` account | account id |
 //! | passwords at back ends | `29` account | account id, name of the back end |
 //!
@@ -36,6 +38,8 @@
 //! values.
 
 use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, StoreClientId};
+
+use crate::{PolicyKey, PolicyKind, PolicySubject};
 
 const COUNTER: u8 = 1;
 const DOMAIN: u8 = 2;
@@ -62,6 +66,8 @@ const SECOND_FACTOR: u8 = 22;
 const REVOCATION: u8 = 23;
 const SHARED_SCRIPT: u8 = 24;
 const BACKEND: u8 = 25;
+const POLICY: u8 = 26;
+const POLICY_REFERENCE: u8 = 27;
 const FOREIGN_PASSWORD: u8 = 40;
 const PASSWORD_AT_BACKEND: u8 = 41;
 
@@ -293,6 +299,43 @@ pub(crate) fn backend(name: &str) -> Vec<u8> {
     tagged(BACKEND, name.as_bytes())
 }
 
+/// Name of the counter of a kind's policy records.
+pub(crate) fn policy_count(kind: PolicyKind) -> String {
+    format!("policies-{}", kind.0)
+}
+
+/// Returns a subject's canonical form in storage keys. None is a prefix of another.
+pub(crate) fn policy_subject(subject: &PolicySubject) -> Vec<u8> {
+    match subject {
+        PolicySubject::Site => vec![1],
+        PolicySubject::Domain(domain) => tagged(2, &domain_prefix(domain)),
+        PolicySubject::Account(id) => tagged(3, &id.0.to_be_bytes()),
+        PolicySubject::Alias(address) => [tagged(4, &folded(address)), vec![0]].concat(),
+    }
+}
+
+/// Key prefix of the policy records of a kind, or of those with one owner.
+pub(crate) fn policies_of(kind: PolicyKind, owner: Option<&PolicySubject>) -> Vec<u8> {
+    let mut key = vec![POLICY, kind.0];
+    key.extend(owner.into_iter().flat_map(policy_subject));
+    key
+}
+
+pub(crate) fn policy(of: &PolicyKey) -> Vec<u8> {
+    let mut key = policies_of(of.kind, Some(&of.owner));
+    key.extend(of.target.as_ref().map_or(vec![0], policy_subject));
+    key.extend_from_slice(of.name.as_bytes());
+    key
+}
+
+pub(crate) fn policy_references(subject: &PolicySubject) -> Vec<u8> {
+    tagged(POLICY_REFERENCE, &policy_subject(subject))
+}
+
+pub(crate) fn policy_reference(subject: &PolicySubject, of: &PolicyKey) -> Vec<u8> {
+    [policy_references(subject), policy(of)].concat()
+}
+
 pub(crate) fn revocation(number: u64) -> Vec<u8> {
     tagged(
         REVOCATION,
@@ -306,6 +349,11 @@ pub(crate) fn referrer(target: &Address, referrer: &[u8]) -> Vec<u8> {
     let mut key = referrers_of(target);
     key.extend_from_slice(referrer);
     key
+}
+
+/// Key prefix of the aliases and catch-alls that point to any address in `domain`.
+pub(crate) fn referrers_into(domain: &Domain) -> Vec<u8> {
+    tagged(REFERRER, &domain_prefix(domain))
 }
 
 /// Key prefix of the aliases and catch-alls that point to exactly `target`.

@@ -9,6 +9,7 @@ mod answer;
 mod backend;
 mod cluster;
 mod command;
+mod domain_alias;
 mod encoding;
 mod foreign_password;
 mod home;
@@ -16,6 +17,7 @@ mod key;
 mod log_entry;
 mod node;
 mod placement;
+mod policy;
 mod query;
 mod reply;
 mod resolve;
@@ -45,6 +47,10 @@ pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
     LEVEL_APP_PASSWORDS, MetaCommand, NewAccount, PendingAccountRemoval,
 };
+pub use domain_alias::{
+    DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRenameStep, LEVEL_DOMAIN_ALIASES,
+    RENAME_STEP_RECORDS,
+};
 pub use foreign_password::{ForeignPassword, LEVEL_FOREIGN_PASSWORDS, inherited_verifier};
 pub use home::{AccountHome, ExternalHome, ExternalRecipient};
 pub use log_entry::decode_log_command;
@@ -53,6 +59,11 @@ pub use node::{
     StorelessNodeRoles,
 };
 pub use placement::{SLOTS_PER_MOVE_MAX, ShardPlacement, ShardSlotMap, SlotMove, TABLE_SLOTS};
+pub use policy::{
+    LEVEL_POLICIES, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX, POLICY_NAME_BYTES_MAX,
+    PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    SETTING_POLICY_VERSION_PREFIX,
+};
 pub use query::{
     LocalRecipient, LoginAccount, LoginTarget, MetaAnswer, MetaQuery, RecipientResolution,
 };

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord, ClusterSettings,
-    ClusterTrust, DomainRecord, ExternalRecipient, NodeRecord, PendingAccountRemoval, Revocations,
-    SecondFactor, ShardPlacement, ShardSlotMap, SharedScript, SlotMove,
-    encoding::EncodedResolution,
+    ClusterTrust, DomainRecord, ExternalRecipient, NodeRecord, PendingAccountRemoval, PolicyKey,
+    PolicyRecord, PolicySelection, Revocations, SecondFactor, ShardPlacement, ShardSlotMap,
+    SharedScript, SlotMove, encoding::EncodedResolution,
 };
 
 /// Query to the directory.
@@ -133,6 +133,21 @@ pub enum MetaQuery {
     /// [`MetaAnswer::NeedsPlaintextPasswords`]. Needs
     /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
     NeedsPlaintextPasswords,
+    /// Policy records in key order. Answered by [`MetaAnswer::Policies`].
+    Policies {
+        /// Records to list.
+        selection: PolicySelection,
+        /// Last key of the previous answer.
+        after: Option<PolicyKey>,
+    },
+    /// Domain by name. Answered by [`MetaAnswer::Domains`] with at most one. Needs
+    /// [`LEVEL_DOMAIN_ALIASES`](crate::LEVEL_DOMAIN_ALIASES), as do the next two queries.
+    Domain(Domain),
+    /// Address under which the account or alias for an address in an alias domain is stored.
+    /// Answered by [`MetaAnswer::Address`].
+    CanonicalAddress(Address),
+    /// Aliases that mail for an address passes. Answered by [`MetaAnswer::Addresses`].
+    TraversedAliases(Address),
 }
 
 /// Answer to a [`MetaQuery`].
@@ -204,6 +219,12 @@ pub enum MetaAnswer {
     },
     /// True if some login can be checked only against the plaintext password.
     NeedsPlaintextPasswords(bool),
+    /// List of policy records.
+    Policies(Vec<PolicyRecord>),
+    /// The address.
+    Address(Address),
+    /// List of addresses.
+    Addresses(Vec<Address>),
 }
 
 /// Recipients of an address after all aliases are followed.
@@ -245,8 +266,9 @@ pub struct LocalRecipient {
 pub struct LoginAccount {
     /// The account with its credentials and its home.
     pub record: AccountRecord,
-    /// Addresses that the user may send from: the account's own address, and aliases that resolve
-    /// to this account only.
+    /// Addresses that the user may send from: the account's own address, aliases that resolve to
+    /// this account only, and addresses granted to the account or to one of its groups; then
+    /// the same addresses in alias domains.
     pub senders: Vec<Address>,
 }
 

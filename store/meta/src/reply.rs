@@ -32,6 +32,10 @@ pub enum MetaReply {
     AccountMoves(Vec<AccountMove>),
     /// The move after the change.
     AccountMove(Box<AccountMove>),
+    /// For each change of a policy record, true if it had an effect.
+    PoliciesChanged(Vec<bool>),
+    /// Work done by one step of a domain's rename.
+    DomainRenamed(crate::DomainRenameStep),
 }
 
 /// Reason why a command was refused. A refused command changes nothing.
@@ -219,6 +223,9 @@ pub enum MetaRefusal {
     /// No account has the id.
     #[error("account {0} was removed")]
     AccountRemoved(AccountId),
+    /// An alias domain or a rename stands in the way.
+    #[error(transparent)]
+    DomainAlias(crate::DomainAliasRefusal),
 }
 
 /// Maximum number of names listed in a refusal.

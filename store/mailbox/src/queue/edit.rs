@@ -184,7 +184,10 @@ impl<'a> QueueEdit<'a> {
     ) -> Result<(), KvError> {
         self.summary.jobs += 1;
         self.destination(&record.destination)?.jobs += 1;
-        self.put_marker(key::waiting(&record.destination, record.due_ms, id));
+        match record.held {
+            true => self.summary.held += 1,
+            false => self.put_marker(key::waiting(&record.destination, record.due_ms, id)),
+        }
         self.put(key::job(id), record.encode());
         Ok(())
     }

@@ -84,7 +84,7 @@ impl CommandHandler<'_, '_> {
         domain: Domain,
         backend: Option<String>,
     ) -> HandlerResult {
-        let mut row = self.require_domain(&domain)?;
+        let mut row = self.require_primary_domain(&domain)?;
         if let Some(name) = &backend {
             let record = self.require_backend(name)?;
             let added = u64::from(row.record.backend != backend);

@@ -9,11 +9,14 @@ mod backends;
 mod ca;
 mod cluster;
 mod credentials;
+mod domain_aliases;
+mod domain_rename;
 mod domains;
 mod foreign_passwords;
 mod nodes;
 mod operations;
 mod placement;
+mod policies;
 mod revocations;
 mod rewind_time;
 mod second_factor;
@@ -280,6 +283,14 @@ impl CommandHandler<'_, '_> {
                 self.set_domain_backend(domain, backend)
             }
             MetaCommand::AddAccountWithHome { account, home } => self.add_account(account, home),
+            MetaCommand::AddDomainAlias { alias, primary } => self.add_domain_alias(alias, primary),
+            MetaCommand::RenameDomain { from, to } => self.rename_domain(from, to),
+            MetaCommand::RenameAccountWithAlias {
+                from,
+                to,
+                keep_old_address,
+            } => self.rename_account_with_alias(from, to, keep_old_address),
+            MetaCommand::ChangePolicies(changes) => self.change_policies(changes),
         }
     }
 

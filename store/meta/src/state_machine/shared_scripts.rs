@@ -18,7 +18,7 @@ impl CommandHandler<'_, '_> {
         text: Option<Vec<u8>>,
     ) -> HandlerResult {
         if let Some(domain) = domain {
-            self.require_domain(domain)?;
+            self.require_primary_domain(domain)?;
         }
         let key = key::shared_script(domain, &name);
         match text {

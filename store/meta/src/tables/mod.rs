@@ -1,6 +1,9 @@
 //! Typed access to the directory's tables.
 
 mod cluster;
+mod delegation;
+mod domain_aliases;
+mod policies;
 
 use std::ops::ControlFlow;
 
@@ -34,6 +37,7 @@ pub(crate) struct DomainRow {
 }
 
 pub(crate) use cluster::{JoinTokenRow, NodeRow};
+pub(crate) use domain_aliases::in_domain;
 
 /// Cached replies of an operation sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -73,6 +73,7 @@ impl FrontEnd {
             tokens: None,
             default_domain: None,
             app_password_uses: Arc::default(),
+            history: Arc::default(),
             foreign_passwords: Arc::default(),
             masters: Vec::new(),
         };

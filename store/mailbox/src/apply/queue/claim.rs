@@ -109,6 +109,7 @@ pub(super) fn claim_new_jobs(
             .backoff_until_ms
             .is_some_and(|until| until > now);
         if record.due_ms <= now
+            && !record.held
             && !is_in_backoff
             && builder.free_slots(queue, &record.destination)? > 0
         {

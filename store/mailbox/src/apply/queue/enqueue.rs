@@ -234,13 +234,15 @@ pub(super) fn write_message(
     let mut ids = Vec::with_capacity(jobs.len());
     for (number, job) in (0..).zip(jobs) {
         let id = DeliveryJobId { message, number };
+        let held = job.due == Some(NewDeliveryJob::ON_HOLD);
+        let due = job.due.filter(|_| !held);
         let record = DeliveryJobRecord {
             destination: job.destination,
             recipients: job.recipients.into_iter().map(|one| (one, false)).collect(),
-            due_ms: job.due.map_or(queue.now, |due| due.0.max(queue.now)),
+            due_ms: due.map_or(queue.now, |due| due.0.max(queue.now)),
             attempts: 0,
             delay_dsn_sent: false,
-            held: false,
+            held,
             claim: None,
         };
         queue.add_job(id, &record)?;

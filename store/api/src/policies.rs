@@ -1,0 +1,192 @@
+//! Typed access to the directory's policy records, and a cache of them for front ends.
+//!
+//! Values are JSON. A new field needs `#[serde(default)]`, and existing fields keep their meaning.
+
+use std::sync::Arc;
+
+use mailrook_meta::{
+    MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply, PolicyChange, PolicyKey,
+    PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+};
+use mailrook_types::Timestamp;
+use parking_lot::RwLock;
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{AccountDirectory, StoreError, unexpected_reply};
+
+/// Value of one kind of policy record.
+pub trait Policy: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Kind under which the values are stored.
+    const KIND: PolicyKind;
+}
+
+/// Decoded policy record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored<P> {
+    /// Identity of the record.
+    pub key: PolicyKey,
+    /// Value of the record.
+    pub value: P,
+    /// Version for [`PolicyChange::version_before`].
+    pub version: u64,
+    /// Log time of the last change.
+    pub modified: Timestamp,
+}
+
+impl<P: Policy> TryFrom<PolicyRecord> for Stored<P> {
+    type Error = StoreError;
+
+    fn try_from(record: PolicyRecord) -> Result<Stored<P>, StoreError> {
+        let value = serde_json::from_slice(&record.value).map_err(|error| {
+            StoreError::Internal(format!("cannot decode policy {:?}: {error}", record.key))
+        })?;
+        Ok(Stored {
+            key: record.key,
+            value,
+            version: record.version,
+            modified: record.modified,
+        })
+    }
+}
+
+/// Builds an unconditional change that stores `value`.
+pub fn put<P: Policy>(key: PolicyKey, value: &P) -> PolicyChange {
+    assert_eq!(key.kind, P::KIND, "the key is for another kind of policy");
+    PolicyChange {
+        key,
+        version_before: None,
+        value: Some(serde_json::to_vec(value).expect("policy values have only string keys")),
+    }
+}
+
+/// Builds an unconditional change that deletes a record.
+pub fn delete(key: PolicyKey) -> PolicyChange {
+    PolicyChange {
+        key,
+        version_before: None,
+        value: None,
+    }
+}
+
+/// Applies all changes or none, and reports for each whether it had an effect. Every node sees the
+/// result when this returns. A version mismatch is [`MetaRefusal::EpochChanged`].
+pub async fn change(
+    directory: &dyn AccountDirectory,
+    changes: Vec<PolicyChange>,
+) -> Result<Result<Vec<bool>, MetaRefusal>, StoreError> {
+    let command = MetaCommand::ChangePolicies(changes);
+    match directory.command(command).await? {
+        MetaReply::PoliciesChanged(changed) => Ok(Ok(changed)),
+        MetaReply::Refused(refusal) => Ok(Err(refusal)),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+/// Reads one record.
+pub async fn get<P: Policy>(
+    directory: &dyn AccountDirectory,
+    key: PolicyKey,
+) -> Result<Option<Stored<P>>, StoreError> {
+    let mut found = page(directory, PolicySelection::Key(key), None).await?;
+    found.pop().map(Stored::try_from).transpose()
+}
+
+/// Reads all records of a kind, or those of one owner.
+pub async fn list<P: Policy>(
+    directory: &dyn AccountDirectory,
+    owner: Option<PolicySubject>,
+) -> Result<Vec<Stored<P>>, StoreError> {
+    let selection = match owner {
+        Some(owner) => PolicySelection::Owned(P::KIND, owner),
+        None => PolicySelection::Kind(P::KIND),
+    };
+    let found = records(directory, selection).await?;
+    found.into_iter().map(Stored::try_from).collect()
+}
+
+/// Reads all selected records without decoding them.
+pub async fn records(
+    directory: &dyn AccountDirectory,
+    selection: PolicySelection,
+) -> Result<Vec<PolicyRecord>, StoreError> {
+    let mut all: Vec<PolicyRecord> = Vec::new();
+    loop {
+        let after = all.last().map(|last| last.key.clone());
+        let found = page(directory, selection.clone(), after).await?;
+        if found.is_empty() {
+            return Ok(all);
+        }
+        all.extend(found);
+    }
+}
+
+async fn page(
+    directory: &dyn AccountDirectory,
+    selection: PolicySelection,
+    after: Option<PolicyKey>,
+) -> Result<Vec<PolicyRecord>, StoreError> {
+    let query = MetaQuery::Policies { selection, after };
+    match directory.query(query).await? {
+        MetaAnswer::Policies(found) => Ok(found),
+        // Do not include the response in the error: it may contain keys.
+        _ => Err(unexpected_reply(&"no policy records")),
+    }
+}
+
+/// Index `T` over all records of the kind `P`, rebuilt when one of them changes.
+///
+/// A read costs one lookup of the kind's version, which is local under a directory lease, and
+/// reflects every change that has returned on any node.
+pub struct PolicyCache<P, T> {
+    build: fn(Vec<Stored<P>>) -> T,
+    setting: String,
+    cached: RwLock<Option<Versioned<T>>>,
+    /// Held during a rebuild, so that concurrent readers share it.
+    rebuilding: tokio::sync::Mutex<()>,
+}
+
+struct Versioned<T> {
+    version: Option<Vec<u8>>,
+    index: Arc<T>,
+}
+
+impl<P: Policy, T: Send + Sync + 'static> PolicyCache<P, T> {
+    /// Creates an empty cache that builds its index with `build`.
+    pub fn new(build: fn(Vec<Stored<P>>) -> T) -> PolicyCache<P, T> {
+        PolicyCache {
+            build,
+            setting: P::KIND.version_setting(),
+            cached: RwLock::new(None),
+            rebuilding: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Returns the current index.
+    pub async fn get(&self, directory: &dyn AccountDirectory) -> Result<Arc<T>, StoreError> {
+        if let Some(index) = self.at(&directory.setting(&self.setting).await?) {
+            return Ok(index);
+        }
+        let _rebuilding = self.rebuilding.lock().await;
+        // Read before the records: a change in between only causes another rebuild.
+        let version = directory.setting(&self.setting).await?;
+        if let Some(index) = self.at(&version) {
+            return Ok(index);
+        }
+        let records = match version {
+            Some(_) => list(directory, None).await?,
+            None => Vec::new(),
+        };
+        let index = Arc::new((self.build)(records));
+        *self.cached.write() = Some(Versioned {
+            version,
+            index: Arc::clone(&index),
+        });
+        Ok(index)
+    }
+
+    fn at(&self, version: &Option<Vec<u8>>) -> Option<Arc<T>> {
+        let cached = self.cached.read();
+        let current = cached.as_ref().filter(|cached| cached.version == *version);
+        current.map(|cached| Arc::clone(&cached.index))
+    }
+}

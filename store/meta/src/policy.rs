@@ -1,0 +1,142 @@
+//! Policy records: what an administrator sets for the site, a domain, an account or an alias.
+//!
+//! Values are opaque here. The directory keeps the references: a record is deleted together with
+//! its owner or its target, and follows them through a rename.
+
+use mailrook_types::{AccountId, Address, Domain, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Minimum feature level for policy records.
+pub const LEVEL_POLICIES: u32 = 13;
+/// Maximum length of a record's name: two addresses and a label.
+pub const POLICY_NAME_BYTES_MAX: usize = 1024;
+/// Maximum length of a record's value.
+pub const POLICY_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of changes in one command.
+pub const POLICY_CHANGES_MAX: usize = 1000;
+/// Maximum number of records of one kind. Front ends keep all records of a kind in memory.
+pub const POLICIES_MAX: u64 = 200_000;
+
+/// Prefix of the settings that hold the version of each kind.
+pub const SETTING_POLICY_VERSION_PREFIX: &str = "policy-version-";
+
+/// Type of a policy record. The numbers are stored, so they are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PolicyKind(pub u8);
+
+impl PolicyKind {
+    /// Access rule for mail.
+    pub const RULE: PolicyKind = PolicyKind(1);
+    /// Restriction on the senders who may write to an alias.
+    pub const ALIAS_SENDERS: PolicyKind = PolicyKind(2);
+    /// Relay host for a sender's outbound mail.
+    pub const SENDER_RELAY: PolicyKind = PolicyKind(3);
+    /// Permission to send from another address.
+    pub const SEND_AS: PolicyKind = PolicyKind(4);
+    /// Access to all mailboxes of another account.
+    pub const ACCOUNT_SHARE: PolicyKind = PolicyKind(5);
+    /// Default quota of accounts.
+    pub const DEFAULT_QUOTA: PolicyKind = PolicyKind(6);
+    /// Age at which mail in Trash and Junk is expunged.
+    pub const AUTOEXPUNGE: PolicyKind = PolicyKind(7);
+    /// Limits on outbound mail.
+    pub const SENDING_LIMITS: PolicyKind = PolicyKind(8);
+    /// Hold on an account's outbound mail.
+    pub const SENDING_HOLD: PolicyKind = PolicyKind(9);
+    /// Recipient of journal copies.
+    pub const JOURNAL: PolicyKind = PolicyKind(10);
+    /// Schedule and state of a DKIM key rotation.
+    pub const DKIM_ROTATION: PolicyKind = PolicyKind(11);
+    /// Account whose mail is searched for DMARC and TLS reports.
+    pub const REPORT_MAILBOX: PolicyKind = PolicyKind(12);
+    /// Retention of trace events.
+    pub const TRACE_SETTINGS: PolicyKind = PolicyKind(13);
+
+    /// Name of the setting that changes whenever a record of this kind does. It is unset before
+    /// the first record.
+    pub fn version_setting(self) -> String {
+        format!("{SETTING_POLICY_VERSION_PREFIX}{}", self.0)
+    }
+}
+
+/// Object of the directory that a policy record refers to.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum PolicySubject {
+    /// The whole cluster.
+    Site,
+    /// A local domain.
+    Domain(Domain),
+    /// An account.
+    Account(AccountId),
+    /// An alias. Stored records spell the address as the alias does.
+    Alias(Address),
+}
+
+/// Identity of a policy record.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PolicyKey {
+    /// Type of the record.
+    pub kind: PolicyKind,
+    /// Subject that the record applies to.
+    pub owner: PolicySubject,
+    /// Second subject that the record depends on, such as the other party of a grant.
+    pub target: Option<PolicySubject>,
+    /// Distinguishes records that agree in all else; may be empty.
+    pub name: String,
+}
+
+impl PolicyKey {
+    /// Key without a target or a name, for kinds with one record per owner.
+    pub fn of(kind: PolicyKind, owner: PolicySubject) -> PolicyKey {
+        PolicyKey {
+            kind,
+            owner,
+            target: None,
+            name: String::new(),
+        }
+    }
+
+    /// Owner and target.
+    pub fn subjects(&self) -> impl Iterator<Item = &PolicySubject> {
+        [&self.owner].into_iter().chain(&self.target)
+    }
+}
+
+/// Stored policy record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyRecord {
+    /// Identity of the record.
+    pub key: PolicyKey,
+    /// Value, in a format that the kind defines.
+    pub value: Vec<u8>,
+    /// Increases with every change of the record; never 0.
+    pub version: u64,
+    /// Log time of the last change of the value.
+    pub modified: Timestamp,
+}
+
+/// Change of one policy record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyChange {
+    /// Identity of the record.
+    pub key: PolicyKey,
+    /// Version that the record must have, 0 if it must not exist, or `None` for any.
+    pub version_before: Option<u64>,
+    /// New value; `None` deletes the record.
+    pub value: Option<Vec<u8>>,
+}
+
+/// Set of policy records to list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PolicySelection {
+    /// The record with this key.
+    Key(PolicyKey),
+    /// All records of a kind.
+    Kind(PolicyKind),
+    /// Records of a kind with this owner.
+    Owned(PolicyKind, PolicySubject),
+    /// Records of any kind whose owner or target is this subject.
+    Referring(PolicySubject),
+    /// Records of a kind whose target is this account or alias, or an alias that expands to it.
+    GrantedTo(PolicyKind, PolicySubject),
+}

@@ -1,0 +1,145 @@
+//! Policy records, and the references that they hold.
+
+use mailrook_meta::{
+    LIST_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+};
+
+use super::*;
+
+const KIND: PolicyKind = PolicyKind::RULE;
+
+fn key(owner: &PolicySubject, target: Option<&PolicySubject>, name: &str) -> PolicyKey {
+    PolicyKey {
+        kind: KIND,
+        owner: owner.clone(),
+        target: target.cloned(),
+        name: name.to_owned(),
+    }
+}
+
+fn change(key: &PolicyKey, version_before: Option<u64>, value: Option<&str>) -> PolicyChange {
+    PolicyChange {
+        key: key.clone(),
+        version_before,
+        value: value.map(|text| text.as_bytes().to_vec()),
+    }
+}
+
+impl Directory {
+    fn change_policies(&mut self, changes: Vec<PolicyChange>) -> Vec<bool> {
+        match self.apply(MetaCommand::ChangePolicies(changes)) {
+            MetaReply::PoliciesChanged(changed) => changed,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn all_policies(&self, selection: PolicySelection) -> Vec<PolicyRecord> {
+        let mut all: Vec<PolicyRecord> = Vec::new();
+        loop {
+            let after = all.last().map(|last| last.key.clone());
+            let selection = selection.clone();
+            match self.ask(MetaQuery::Policies { selection, after }) {
+                MetaAnswer::Policies(page) if page.is_empty() => return all,
+                MetaAnswer::Policies(page) => all.extend(page),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn policy_names(&self) -> Vec<String> {
+        let all = self.all_policies(PolicySelection::Kind(KIND)).into_iter();
+        all.map(|record| record.key.name).collect()
+    }
+
+    fn policy_version(&self) -> MetaAnswer {
+        self.ask(MetaQuery::Setting(KIND.version_setting()))
+    }
+}
+
+#[test]
+fn the_reply_and_the_version_show_only_real_changes() {
+    let mut directory = Directory::new();
+    let [a, b] = ["a", "b"].map(|name| key(&PolicySubject::Site, None, name));
+    let both = || vec![change(&a, None, Some("1")), change(&b, None, None)];
+    assert_eq!(directory.change_policies(both()), [true, false]);
+    let version = directory.policy_version();
+    assert_eq!(directory.change_policies(both()), [false, false]);
+    assert_eq!(directory.policy_version(), version);
+    assert_eq!(
+        directory.change_policies(vec![change(&a, None, None)]),
+        [true]
+    );
+    assert_ne!(directory.policy_version(), version);
+}
+
+#[test]
+fn a_stale_version_or_a_missing_subject_refuses_all_changes() {
+    let mut directory = Directory::new();
+    let [a, b] = ["a", "b"].map(|name| key(&PolicySubject::Site, None, name));
+    directory.change_policies(vec![change(&a, Some(0), Some("1"))]);
+    let gone = key(&PolicySubject::Account(AccountId(99)), None, "c");
+    for (bad, why) in [
+        (change(&a, Some(0), Some("2")), "changed concurrently"),
+        (change(&gone, None, Some("2")), "was removed"),
+        (change(&b, None, None), "only once"),
+    ] {
+        let changes = vec![change(&b, None, Some("2")), bad];
+        let refusal = directory.refused(MetaCommand::ChangePolicies(changes));
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    let version = directory.all_policies(PolicySelection::Key(a.clone()))[0].version;
+    directory.change_policies(vec![change(&a, Some(version), Some("2"))]);
+}
+
+#[test]
+fn records_are_deleted_with_their_owner_or_target() {
+    let mut directory = Directory::new();
+    let ann = PolicySubject::Account(directory.account("ann@example.test"));
+    let bob = PolicySubject::Account(directory.account("bob@example.test"));
+    directory.alias("Team@example.test", &["ann@example.test"]);
+    let team = PolicySubject::Alias(address("team@example.test"));
+    directory.done(MetaCommand::AddDomain(domain("other.test")));
+    let other = PolicySubject::Domain(domain("other.test"));
+    let keys = [
+        key(&other, None, "domain"),
+        key(&ann, None, "owner"),
+        key(&bob, None, "stays"),
+        key(&bob, Some(&ann), "target"),
+        key(&bob, Some(&team), "alias"),
+    ];
+    directory.change_policies(
+        keys.iter()
+            .map(|key| change(key, None, Some("1")))
+            .collect(),
+    );
+    let granted = directory.all_policies(PolicySelection::Referring(team));
+    let spelled = PolicySubject::Alias(address("Team@example.test"));
+    assert_eq!(granted[0].key.target, Some(spelled));
+
+    let version = directory.policy_version();
+    directory.done(MetaCommand::RemoveAccount(address("ann@example.test")));
+    assert_eq!(directory.policy_names(), ["domain", "stays"]);
+    assert_ne!(directory.policy_version(), version);
+    directory.done(MetaCommand::RemoveDomain(domain("other.test")));
+    assert_eq!(directory.policy_names(), ["stays"]);
+    assert_eq!(
+        directory
+            .all_policies(PolicySelection::Referring(bob))
+            .len(),
+        1
+    );
+}
+
+#[test]
+fn long_lists_are_paged_without_gaps() {
+    let mut directory = Directory::new();
+    let owner = PolicySubject::Domain(domain("example.test"));
+    let names: Vec<String> = (0..LIST_MAX + 7).map(|n| format!("{n:05}")).collect();
+    for part in names.chunks(500) {
+        let put = |name: &String| change(&key(&owner, None, name), None, Some("1"));
+        directory.change_policies(part.iter().map(put).collect());
+    }
+    assert_eq!(directory.policy_names(), names);
+    let referring = directory.all_policies(PolicySelection::Referring(owner));
+    assert_eq!(referring.len(), names.len());
+}
