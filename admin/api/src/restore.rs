@@ -1,7 +1,7 @@
 //! Restoring an account's mail from a backup. The client reads the backup with its secret key and
 //! sends the server the messages that the account is missing.
 
-use mailrook_types::{Address, Uid};
+use mailrook_types::{Address, Domain, Uid};
 use serde::{Deserialize, Serialize};
 
 use crate::{ForwardingInfo, PasswordScope, Secret};
@@ -70,6 +70,43 @@ pub enum RestoreStep {
     Forwarding { forwarding: ForwardingInfo },
     /// Stores the POP3 UIDLs of messages in INBOX that have kept their UIDs.
     Uidls { uidls: Vec<RestoredUidl> },
+    /// Compares a policy record with the live one. The request's `user` need not exist.
+    Policy {
+        policy: Box<RestoredPolicy>,
+        /// True to add the record if it is missing. An existing one is never replaced.
+        add: bool,
+    },
+}
+
+/// Policy record of a backup, such as a rule or a grant, in the store's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredPolicy {
+    pub kind: u8,
+    pub owner: RestoredSubject,
+    pub target: Option<RestoredSubject>,
+    pub name: String,
+    /// JSON text, which may contain a password.
+    pub value: Secret,
+}
+
+/// Owner or target of a policy record, by its present name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoredSubject {
+    Site,
+    Domain(Domain),
+    Account(Address),
+    Alias(Address),
+}
+
+/// State of a backed-up policy record in the running cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PolicyState {
+    Unchanged,
+    Changed,
+    Missing,
+    Restored,
 }
 
 /// POP3 UIDL that a message had on another server, with its position in the maildrop.
@@ -114,6 +151,8 @@ pub enum RestoreReply {
     /// ID of the account that was restored in place of a removed one; `None` if it was never
     /// restored.
     RestoredAs { id: Option<String> },
+    /// Result of comparing or adding a policy record.
+    Policy(PolicyState),
 }
 
 /// Identity of a stored message, used to detect duplicates.

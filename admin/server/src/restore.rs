@@ -93,6 +93,11 @@ impl RequestHandler {
                 other => Err(unexpected_answer(&other)),
             };
         }
+        if let RestoreStep::Policy { policy, add } = step {
+            return restored(RestoreReply::Policy(
+                self.restore_policy(*policy, add).await?,
+            ));
+        }
         let account = self.known_account(user).await?;
         match step {
             RestoreStep::MarkRestored { origin } => {
@@ -192,7 +197,9 @@ impl RequestHandler {
                     .map_err(refused)?;
                 restored(RestoreReply::Done)
             }
-            other @ (RestoreStep::Account { .. } | RestoreStep::FindRestored { .. }) => {
+            other @ (RestoreStep::Account { .. }
+            | RestoreStep::Policy { .. }
+            | RestoreStep::FindRestored { .. }) => {
                 Err(AdminError::Internal(format!("no handler for {other:?}")))
             }
         }

@@ -5,7 +5,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, counted};
-use mailrook_store_api::meta::AccountRecord;
+use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, MailboxName, Timestamp};
 
 use super::{
@@ -13,13 +13,15 @@ use super::{
     account_report::AccountReport,
     account_state::{AccountState, DirectoryState},
     comparison::PresentMessages,
+    current_names::CurrentNames,
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
     losses::Losses,
     mail_transfer::MailTransfer,
+    policies::restore_policies,
     progress::Progress,
     repository::RepositorySource,
-    routes::{Route, by_account, past_routes},
+    routes::{Route, by_account, removed_aliases},
     selection::{Selection, SelectionArguments},
     sieve::SieveTransfer,
 };
@@ -60,22 +62,26 @@ pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Re
             dry_run: arguments.dry_run,
             context,
         };
-        let record = restore.find_record(arguments)?;
+        let names = CurrentNames::load(directory, restore.live)?;
+        let record = names.record(restore.find_record(arguments, &names)?);
         let destination = restore.destination(&record, arguments.into.as_ref())?;
         let mut report = restore.run(&record, destination.as_ref())?;
         if arguments.into.is_none() {
             let routes =
-                by_account(&past_routes(directory)?).remove(&record.address.to_lowercase());
-            restore.restore_routes(
-                &routes.unwrap_or_default(),
-                &record,
-                destination.as_ref(),
-                &mut report,
-            )?;
+                by_account(&names.routes(directory)?).remove(&record.address.to_lowercase());
+            let routes = routes.unwrap_or_default();
+            restore.restore_routes(&routes, &record, destination.as_ref(), &mut report)?;
+            let mut subjects = vec![PolicySubject::Account(record.id)];
+            if destination.is_none() {
+                subjects.extend(removed_aliases(&routes, restore.live));
+            }
+            let policies = restore_policies(&restore, &record.address, &subjects)?;
+            report.notes.extend(policies.notes);
+            report.losses.extend(policies.losses);
         }
         let addresses = [&record.address, &arguments.address].map(Address::to_lowercase);
         for (address, loss) in directory.removals_since(selection.deleted_since) {
-            if addresses.contains(&address) {
+            if addresses.contains(&names.address(&address)) {
                 report.losses.push(loss);
             }
         }
@@ -114,9 +120,13 @@ pub(super) struct AccountRestore<'a> {
 impl AccountRestore<'_> {
     /// Finds the account in the backup. If the address has a live account, searches by id, because
     /// the account may have been renamed.
-    fn find_record(&self, arguments: &AccountArguments) -> Result<AccountRecord, CliError> {
+    fn find_record(
+        &self,
+        arguments: &AccountArguments,
+        names: &CurrentNames,
+    ) -> Result<AccountRecord, CliError> {
         let address = &arguments.address;
-        let by_address = self.directory.account(address)?.map(|record| *record);
+        let by_address = names.find_account(self.directory, address)?;
         let by_id = match self.live.account(address) {
             Some(live) => {
                 let mut accounts = self.directory.accounts()?.into_iter();

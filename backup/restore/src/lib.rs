@@ -18,6 +18,7 @@ mod browse;
 mod cluster;
 mod cluster_import;
 mod comparison;
+mod current_names;
 mod deletions;
 mod domain;
 mod live_account;
@@ -28,7 +29,7 @@ mod lost_bodies;
 mod mail_transfer;
 mod mbox;
 mod offline_commands;
-mod point_in_time;
+mod policies;
 mod progress;
 mod removed_accounts;
 mod repository;
@@ -50,6 +51,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use mailrook_admin_cli::point_in_time;
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotId};
 use mailrook_config::Config;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, MailboxInfo, PasswordScope, RestoreReply, RestoreStep,
-    RestoredPassword, RestoredSecondFactor, Secret,
+    AdminReply, AdminRequest, MailboxInfo, PasswordScope, QUOTA_UNLIMITED, RestoreReply,
+    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret,
 };
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::{
@@ -72,8 +72,8 @@ impl<'c> LiveAccount<'c> {
         account.step(RestoreStep::Account {
             enabled: false,
             // Quotas are set after the restore, because the account may have exceeded them.
-            quota_bytes: None,
-            quota_messages: None,
+            quota_bytes: Some(QUOTA_UNLIMITED),
+            quota_messages: Some(QUOTA_UNLIMITED),
             passwords: passwords.collect(),
             second_factor: past_second_factor(directory, record)?,
         })?;

@@ -20,6 +20,8 @@ pub(super) struct LiveDirectory {
     aliases: HashMap<Address, Vec<Address>>,
     /// Domains with their catch-alls.
     domains: HashMap<Domain, Option<Address>>,
+    /// Primary domain of each alias domain.
+    pub(super) primaries: HashMap<Domain, Domain>,
 }
 
 impl LiveDirectory {
@@ -39,7 +41,18 @@ impl LiveDirectory {
         while let Some(page) = request {
             request = live.add_page(context.ask(&page)?)?.or_else(|| rest.pop());
         }
+        let targets = live.aliases.values_mut().flatten();
+        for target in targets.chain(live.domains.values_mut().flatten()) {
+            if let Some(primary) = live.primaries.get(&target.domain) {
+                target.domain = primary.clone();
+            }
+        }
         Ok(live)
+    }
+
+    /// Replaces an alias domain with its primary domain.
+    pub(super) fn primary_domain<'a>(&'a self, domain: &'a Domain) -> &'a Domain {
+        self.primaries.get(domain).unwrap_or(domain)
     }
 
     /// Adds a page of a list, and returns the request for the next page.
@@ -50,6 +63,8 @@ impl LiveDirectory {
                 for info in domains {
                     let after = Some(info.domain.clone());
                     next = Some(AdminRequest::DomainList { after });
+                    let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
+                    self.primaries.extend(primary);
                     self.domains.insert(info.domain, info.catch_all);
                 }
             }
@@ -81,7 +96,11 @@ impl LiveDirectory {
     }
 
     pub(super) fn account(&self, address: &Address) -> Option<&AccountInfo> {
-        self.accounts.get(&address.to_lowercase())
+        let mut address = address.to_lowercase();
+        if !self.accounts.contains_key(&address) {
+            address.domain = self.primary_domain(&address.domain).clone();
+        }
+        self.accounts.get(&address)
     }
 
     fn account_by_id(&self, id: &str) -> Option<&AccountInfo> {

@@ -4,7 +4,7 @@ use std::{collections::HashMap, fmt};
 
 use mailrook_admin_api::AdminRequest;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::meta::{DomainRecord, MetaAnswer, MetaQuery};
+use mailrook_store_api::meta::{DomainRecord, MetaAnswer, MetaQuery, PolicySubject};
 use mailrook_types::{Address, Domain};
 
 use super::{account_state::DirectoryState, live_directory::LiveDirectory};
@@ -98,6 +98,19 @@ pub(super) fn by_account(routes: &[Route]) -> HashMap<Address, Vec<Route>> {
         }
     }
     found
+}
+
+/// Aliases of `routes` that the running cluster lacks.
+pub(super) fn removed_aliases<'a>(
+    routes: impl IntoIterator<Item = &'a Route>,
+    live: &LiveDirectory,
+) -> impl Iterator<Item = PolicySubject> {
+    routes.into_iter().filter_map(|route| match &route.from {
+        RouteSource::Alias(alias) if live.alias(alias).is_none() => {
+            Some(PolicySubject::Alias(alias.clone()))
+        }
+        _ => None,
+    })
 }
 
 /// All domains in the backup.

@@ -10,6 +10,7 @@ use mailrook_admin_cli::CliError;
 use mailrook_cluster::GroupImport;
 use mailrook_store_api::{
     meta::AccountRecord,
+    quota::finite,
     shard::{
         AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch,
         MailboxInfo, MailboxRef, NewMailbox, NewMessage, QuotaLimit, ReplacementMessage,
@@ -105,9 +106,10 @@ impl AccountWriter<'_> {
         for mailbox in contents {
             self.write_mailbox(state, mailbox)?;
         }
+        // The quota sweep adds the defaults once the server runs.
         let quota = AccountAdminOperation::SetQuota(QuotaLimit {
-            storage_bytes: self.record.quota_storage_bytes,
-            messages: self.record.quota_messages,
+            storage_bytes: finite(self.record.quota_storage_bytes),
+            messages: finite(self.record.quota_messages),
         });
         self.operate("quota", AccountOperation::Account(quota))
     }

@@ -174,6 +174,7 @@ pub(super) fn restore_domain_scripts(
     let MetaAnswer::SharedScripts(past) = restore.directory.ask(&query)? else {
         return Err(unexpected());
     };
+    let domain = restore.live.primary_domain(domain);
     let (context, owner) = (restore.context, ScriptOwner::Domain(domain.clone()));
     let live = match !past.is_empty() && restore.live.has_domain(domain) {
         true => list_scripts(&owner, context)?,

@@ -1,0 +1,247 @@
+//! Restore of policy records (rules, grants, limits and the like) into a running cluster.
+//!
+//! A record is deleted with its owner or its target, so it comes back when one of them is
+//! recreated. Any other difference may be intentional, and is only reported.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredPolicy,
+    RestoredSubject, Secret,
+};
+use mailrook_admin_cli::CliError;
+use mailrook_store_api::meta::{
+    MetaAnswer, MetaQuery, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+};
+use mailrook_types::{AccountId, Address, Domain, LocalPart};
+
+use super::{
+    account::{AccountRestore, unexpected},
+    current_names::CurrentNames,
+    live_directory::LiveDirectory,
+    losses::Losses,
+};
+
+/// Report lines of a policy restore.
+#[derive(Default)]
+pub(super) struct PolicyReport {
+    pub(super) notes: Vec<String>,
+    pub(super) losses: Vec<String>,
+}
+
+/// Subject of the backup as it is in the running cluster.
+#[derive(Clone)]
+struct Located {
+    /// Name in the backup.
+    name: String,
+    /// `None` if it does not exist.
+    now: Option<RestoredSubject>,
+    /// True if it was absent when the restore began.
+    was_absent: bool,
+}
+
+struct PolicyTransfer<'a> {
+    restore: &'a AccountRestore<'a>,
+    /// The directory after accounts and aliases were restored.
+    live: LiveDirectory,
+    names: CurrentNames,
+    located: HashMap<PolicySubject, Located>,
+    /// Subjects that the restore covers.
+    scope: HashSet<&'a PolicySubject>,
+    report: PolicyReport,
+}
+
+/// Restores the records that refer to `subjects`. Call it after these have been restored. `user`
+/// only names the restore in the audit log.
+pub(super) fn restore_policies(
+    restore: &AccountRestore<'_>,
+    user: &Address,
+    subjects: &[PolicySubject],
+) -> Result<PolicyReport, CliError> {
+    let mut records = Vec::new();
+    let names = CurrentNames::load(restore.directory, restore.live)?;
+    for subject in subjects.iter().flat_map(|now| names.past_subjects(now)) {
+        records.extend(past_records(restore, &subject)?);
+    }
+    let mut seen = HashSet::new();
+    // The state of a rotation names DKIM keys, which are not restored.
+    records.retain(|of| of.key.kind != PolicyKind::DKIM_ROTATION && seen.insert(of.key.clone()));
+    if records.is_empty() {
+        return Ok(PolicyReport::default());
+    }
+    let mut transfer = PolicyTransfer {
+        restore,
+        live: LiveDirectory::load(restore.context)?,
+        names,
+        located: HashMap::new(),
+        scope: subjects.iter().collect(),
+        report: PolicyReport::default(),
+    };
+    for record in records {
+        transfer.restore_record(user, record)?;
+    }
+    Ok(transfer.report)
+}
+
+/// Like [`restore_policies`] for a domain, and prints the result.
+pub(super) fn restore_domain_policies(
+    restore: &AccountRestore<'_>,
+    domain: &Domain,
+    subjects: &[PolicySubject],
+    losses: &mut Losses,
+) -> Result<(), CliError> {
+    let postmaster = Address {
+        local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
+        domain: domain.clone(),
+    };
+    let report = restore_policies(restore, &postmaster, subjects)?;
+    losses.add_all(domain, &report.losses);
+    if !report.notes.is_empty() {
+        let value = serde_json::json!({ "domain": domain, "notes": &report.notes });
+        let output = restore.context.output;
+        output.print(&value, || report.notes.join("\n"));
+    }
+    Ok(())
+}
+
+fn past_records(
+    restore: &AccountRestore<'_>,
+    subject: &PolicySubject,
+) -> Result<Vec<PolicyRecord>, CliError> {
+    let mut records: Vec<PolicyRecord> = Vec::new();
+    loop {
+        let query = MetaQuery::Policies {
+            selection: PolicySelection::Referring(subject.clone()),
+            after: records.last().map(|last| last.key.clone()),
+        };
+        match restore.directory.ask(&query)? {
+            MetaAnswer::Policies(page) if page.is_empty() => return Ok(records),
+            MetaAnswer::Policies(page) => records.extend(page),
+            _ => return Err(unexpected()),
+        }
+    }
+}
+
+impl PolicyTransfer<'_> {
+    fn restore_record(&mut self, user: &Address, record: PolicyRecord) -> Result<(), CliError> {
+        let (key, mut parties, mut is_recreated) = (record.key, Vec::new(), false);
+        for subject in key.subjects() {
+            let subject = &self.names.subject(subject);
+            let located = self.locate(subject)?;
+            is_recreated |= located.was_absent && self.scope.contains(subject);
+            parties.push(located);
+        }
+        let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
+        let what = describe(key.kind, &key.name, &names);
+        if is_recreated && self.restore.dry_run {
+            self.report.notes.push(format!("Missing: {what}."));
+            return Ok(());
+        }
+        if let Some(gone) = parties.iter().find(|party| party.now.is_none()) {
+            let note = format!("Left out, because {} is gone: {what}.", gone.name);
+            self.report.notes.push(note);
+            return Ok(());
+        }
+        let mut subjects = parties.into_iter().filter_map(|party| party.now);
+        let policy = RestoredPolicy {
+            kind: key.kind.0,
+            owner: subjects.next().ok_or_else(unexpected)?,
+            target: subjects.next(),
+            name: key.name,
+            value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
+        };
+        let request = AdminRequest::Restore {
+            user: user.clone(),
+            step: RestoreStep::Policy {
+                policy: Box::new(policy),
+                add: is_recreated,
+            },
+        };
+        let verb = match self.restore.context.ask(&request) {
+            Ok(AdminReply::Restored {
+                restored: RestoreReply::Policy(state),
+            }) => match state {
+                PolicyState::Unchanged => return Ok(()),
+                PolicyState::Restored => "Restored",
+                PolicyState::Changed => "Changed since the backup, and left unchanged",
+                PolicyState::Missing => "Removed since the backup, and not restored",
+            },
+            Ok(_) => return Err(unexpected()),
+            Err(CliError::Refused(why)) => {
+                self.report.losses.push(format!("{what}: {why}"));
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        self.report.notes.push(format!("{verb}: {what}."));
+        Ok(())
+    }
+
+    fn locate(&mut self, subject: &PolicySubject) -> Result<Located, CliError> {
+        if let Some(known) = self.located.get(subject) {
+            return Ok(known.clone());
+        }
+        let (before, now) = (self.restore.live, &self.live);
+        let located = match subject {
+            PolicySubject::Site => Located {
+                name: "the site".to_owned(),
+                now: Some(RestoredSubject::Site),
+                was_absent: false,
+            },
+            PolicySubject::Domain(domain) => Located {
+                name: domain.to_string(),
+                now: (now.has_domain(domain)).then(|| RestoredSubject::Domain(domain.clone())),
+                was_absent: !before.has_domain(domain),
+            },
+            PolicySubject::Alias(alias) => Located {
+                name: alias.to_string(),
+                now: (now.alias(alias)).map(|_| RestoredSubject::Alias(alias.clone())),
+                was_absent: before.alias(alias).is_none(),
+            },
+            PolicySubject::Account(id) => self.locate_account(*id)?,
+        };
+        self.located.insert(subject.clone(), located.clone());
+        Ok(located)
+    }
+
+    fn locate_account(&self, id: AccountId) -> Result<Located, CliError> {
+        let past = self.restore.directory.ask(&MetaQuery::AccountById(id))?;
+        let MetaAnswer::Account(Some(record)) = past else {
+            return Ok(Located {
+                name: format!("account {id}"),
+                now: None,
+                was_absent: false,
+            });
+        };
+        // The address may belong to someone else now, who must not inherit a grant.
+        let find = |live: &LiveDirectory| match live.locate(&record, self.restore.context) {
+            Err(CliError::Refused(_)) => Ok(None),
+            found => found,
+        };
+        Ok(Located {
+            name: record.address.to_string(),
+            now: find(&self.live)?.map(RestoredSubject::Account),
+            was_absent: find(self.restore.live)?.is_none(),
+        })
+    }
+}
+
+/// Describes a record, such as `send-as grant of info@example.org for ann@example.org`.
+fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
+    let kind = match kind {
+        PolicyKind::RULE => "rule",
+        PolicyKind::ALIAS_SENDERS => "sender restriction",
+        PolicyKind::SENDER_RELAY => "relay host",
+        PolicyKind::SEND_AS => "send-as grant",
+        PolicyKind::ACCOUNT_SHARE => "share",
+        PolicyKind::DEFAULT_QUOTA => "quota setting",
+        PolicyKind::AUTOEXPUNGE => "autoexpunge setting",
+        PolicyKind::SENDING_LIMITS => "sending limits",
+        PolicyKind::SENDING_HOLD => "sending hold",
+        PolicyKind::JOURNAL => "journal",
+        PolicyKind::REPORT_MAILBOX => "report mailbox",
+        _ => "setting",
+    };
+    let gap = if name.is_empty() { "" } else { " " };
+    format!("{kind}{gap}{name} of {}", subjects.join(" for "))
+}
