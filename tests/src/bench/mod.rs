@@ -33,6 +33,7 @@ mod stored_mail;
 mod survive;
 mod system;
 mod table;
+mod trace;
 
 use std::fs;
 use std::io::{self, Write};
@@ -63,6 +64,7 @@ pub use stored_mail::{measure_garbage_collection, measure_start_up};
 pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};
 pub use system::{Kind, System, disk_bytes};
 pub use table::{Row, json, markdown};
+pub use trace::measure_trace;
 
 use loads::{Fresh, Load};
 

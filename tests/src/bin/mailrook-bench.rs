@@ -18,7 +18,8 @@ use mailrook_tests::bench::{
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
     measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency,
     measure_migration, measure_moves, measure_outgoing, measure_scrub, measure_size,
-    measure_start_up, measure_survival, measure_ways, moves_table, run, survival_table, ways_table,
+    measure_start_up, measure_survival, measure_trace, measure_ways, moves_table, run,
+    survival_table, ways_table,
 };
 use mailrook_tests::harness::raise_file_limit;
 
@@ -38,6 +39,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
+       mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
        mailrook-bench gc [MEGABYTES [ROUNDS]]
        mailrook-bench start-up [MEGABYTES]
@@ -67,6 +69,8 @@ medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
 nodes (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
+`trace` measures SMTP with tracing and 10,000 access rules beside neither (9 rounds), and a trace among so many events (1,000,000)
+beside a tenth of them.
 `catch-up` stores this much mail (10,000 MB) on three nodes, and measures the bytes that a node receives after it has missed 1 % and
 10 % of it, and deliveries meanwhile (3 rounds).
 `size` measures commands in mailboxes of up to a million messages, accounts of up to 10,000 mailboxes, and beside up to a million
@@ -273,6 +277,13 @@ fn outgoing(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
+fn trace(arguments: &[String]) -> io::Result<()> {
+    let [rounds, events] = positive_numbers(arguments, [9, 1_000_000])?;
+    let tables = measure_trace(rounds as usize, events as usize, &mut io::stderr())?;
+    println!("{tables}");
+    Ok(())
+}
+
 fn scrub(arguments: &[String]) -> io::Result<()> {
     let [megabytes, rounds] = positive_numbers(arguments, [1_000, 3])?;
     raise_file_limit()?;
@@ -449,6 +460,7 @@ fn bench() -> io::Result<()> {
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
         Some(("scrub", rest)) => return scrub(rest),
+        Some(("trace", rest)) => return trace(rest),
         Some(("size", rest)) => return size(rest),
         Some(("gc", rest)) => return garbage_collection(rest),
         Some(("start-up", rest)) => return start_up(rest),

@@ -10,13 +10,13 @@ use crate::client::wire_error;
 use crate::harness::Node;
 
 /// Connection to a server's admin socket.
-pub(super) struct Admin {
+pub(in crate::bench) struct Admin {
     stream: BufReader<UnixStream>,
 }
 
 impl Admin {
     /// Connects to the socket beside the server's configuration, or to the one that it names.
-    pub(super) fn connect(node: &Node) -> io::Result<Admin> {
+    pub(in crate::bench) fn connect(node: &Node) -> io::Result<Admin> {
         let config = node.info().config.first();
         let config = config.ok_or_else(|| io::Error::other("dev named no configuration"))?;
         let text = std::fs::read_to_string(config)?;
@@ -35,7 +35,7 @@ impl Admin {
     }
 
     /// Sends a request, and returns the reply to it.
-    pub(super) fn call(&mut self, request: &Value) -> io::Result<Value> {
+    pub(in crate::bench) fn call(&mut self, request: &Value) -> io::Result<Value> {
         let body = request.to_string();
         let head =
             "POST /v1/command HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";

@@ -11,6 +11,8 @@ mod folders;
 mod gauge;
 mod messages;
 
+pub(super) use admin::Admin;
+
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
