@@ -104,12 +104,20 @@ function quoted({ introduction, html }: Quotation): string {
   return `<div>${escapeHtml(introduction)}</div><blockquote type="cite">${html}</blockquote>`;
 }
 
-export function replyTo(email: Email, toAll: boolean, identities: Identity[], quotation: Quotation): Draft {
+export function replyTo(
+  email: Email,
+  toAll: boolean,
+  identities: Identity[],
+  quotation: Quotation,
+  isInSent = false,
+): Draft {
   const identity = identityFor(email, identities);
   const draft = emptyDraft(identity);
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
-  // A reply to one's own message goes to its original recipients.
-  const isOwn = sender.some((address) => identities.some((own) => isSameAddress(own, address)));
+  // A reply to one's own message goes to its original recipients. Only the first identity is the user's alone: others
+  // may be granted addresses of colleagues, so mail from them counts as one's own only in the Sent mailbox.
+  const authors = isInSent ? identities : identities.slice(0, 1);
+  const isOwn = sender.some((address) => authors.some((own) => isSameAddress(own, address)));
   const to = isOwn ? (email.to ?? []) : sender;
   const others = isOwn ? (email.cc ?? []) : [...(email.to ?? []), ...(email.cc ?? [])];
   const withoutOwn = others.filter((address) => !identities.some((own) => isSameAddress(own, address)));

@@ -49,6 +49,8 @@ export async function answer(
   } else {
     const name = email.from?.[0] ? displayName(email.from[0]) : t("noSender");
     const introduction = t("wrote", { date: mediumDate(email.sentAt ?? email.receivedAt), name });
-    write(app, replyTo(email, kind === "replyAll", identities, { introduction, ...content }));
+    const sent = app.store.mailboxByRole("sent");
+    const isInSent = sent !== undefined && sent.id in email.mailboxIds;
+    write(app, replyTo(email, kind === "replyAll", identities, { introduction, ...content }, isInSent));
   }
 }

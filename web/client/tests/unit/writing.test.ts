@@ -37,6 +37,13 @@ test("an answer comes from the address that was written to, and one to oneself g
   assert.deepEqual(replyTo(own, false, [ANNA, WORK], QUOTATION).to, [person("ben@example.org")]);
 });
 
+test("a reply to a colleague goes to the colleague, even if the user may send as them", () => {
+  const email = received({ from: [WORK], to: [person("staff@example.org")] });
+  const recipient = (isInSent: boolean) => replyTo(email, false, [ANNA, WORK], QUOTATION, isInSent).to[0]?.email;
+  assert.equal(recipient(false), WORK.email);
+  assert.equal(recipient(true), "staff@example.org");
+});
+
 test("a forgotten attachment is noticed in the writer's words only", () => {
   const draft = { ...emptyDraft(ANNA), subject: "Plan" };
   assert.ok(isAttachmentForgotten(draft, "The plan is attached."));
