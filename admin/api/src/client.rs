@@ -128,9 +128,12 @@ impl AdminClient {
             .await
             .map_err(|error| self.no_connection(&error))?;
         let broken = |error: &dyn std::fmt::Display| self.unreachable(error.to_string());
-        let http = hyper::Request::post(path)
+        let mut http = hyper::Request::post(path)
             .header(header::HOST, "localhost")
             .header(header::CONTENT_TYPE, content_type);
+        if let Some(uid) = crate::login_uid("self") {
+            http = http.header(crate::LOGIN_UID_HEADER, uid);
+        }
         let answer = send_http_request(stream, http, body.into()).await;
         let answer = answer.map_err(|error| broken(&error))?;
         let status = answer.status();

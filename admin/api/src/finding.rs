@@ -67,6 +67,8 @@ pub enum Subsystem {
     Queue,
     /// Nodes, replicas and quorums.
     Replica,
+    /// Holds on the outbound mail of accounts.
+    Sending,
     /// Readiness, and any subsystem unknown to this version.
     #[serde(other)]
     Server,
@@ -74,7 +76,7 @@ pub enum Subsystem {
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 13] = [
+    pub const ALL: [Subsystem; 14] = [
         Subsystem::Acme,
         Subsystem::Backend,
         Subsystem::Backup,
@@ -87,6 +89,7 @@ impl Subsystem {
         Subsystem::Migration,
         Subsystem::Queue,
         Subsystem::Replica,
+        Subsystem::Sending,
         Subsystem::Server,
     ];
 
@@ -105,6 +108,7 @@ impl Subsystem {
             Subsystem::Migration => "migration",
             Subsystem::Queue => "queue",
             Subsystem::Replica => "replica",
+            Subsystem::Sending => "sending",
             Subsystem::Server => "server",
         }
     }

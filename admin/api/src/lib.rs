@@ -16,31 +16,41 @@
 
 mod account;
 mod account_import;
+mod audit;
 mod backend;
 mod backup;
 mod bayes;
 mod catch_up;
 mod client;
 mod cluster;
+mod delegation;
 mod dkim;
 mod dns_record;
 mod erasure;
 mod finding;
+mod journal;
+mod lifecycle;
 mod lockout;
+mod message;
 mod migration;
 mod moves;
 mod queue;
+mod quota;
 mod reply;
+mod report;
 mod request;
 mod restore;
+mod rule;
 mod scrub;
 mod secret;
+mod sending;
 mod session;
 mod shards;
 mod share;
 mod sieve;
 mod status;
 mod subject;
+mod trace;
 
 pub use account::{
     AccountInfo, AccountLocation, AccountUsage, AliasInfo, AppPasswordInfo, AppPasswordUse,
@@ -49,6 +59,7 @@ pub use account::{
 pub use account_import::{
     IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount, ImportedSecret,
 };
+pub use audit::{LOGIN_UID_HEADER, login_uid};
 pub use backend::{
     AccountHomeInfo, BackendChange, BackendDeliveryTarget, BackendInfo, BackendLogin, BackendProbe,
     BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
@@ -66,11 +77,21 @@ pub use cluster::{
     NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
     VerificationVerdict, ZoneLossImpact,
 };
-pub use dkim::{DkimKey, DkimKeyKind};
+pub use delegation::{DelegationReply, DelegationRequest, Grant, GrantPermission};
+pub use dkim::{DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest, DkimRotationStep};
 pub use dns_record::{DnsRecord, quoted, zone_text};
 pub use erasure::{ErasureGap, ErasureReport};
 pub use finding::{Finding, Severity, Subsystem};
+pub use journal::{JournalBacklog, JournalInfo, JournalReply, JournalRequest};
+pub use lifecycle::{
+    DomainAliasChange, DomainRecordCounts, DomainRenamePlan, DomainRenameProgress, LifecycleReply,
+    LifecycleRequest, Offboarding, OffboardingRequest, OffboardingStep, StepOutcome,
+};
 pub use lockout::AccountLockout;
+pub use message::{
+    FoundMessage, MESSAGES_REMOVED_MAX, MailboxLocation, MessageCursor, MessagePage, MessageReply,
+    MessageRequest, MessageSearch, UnsearchedMail,
+};
 pub use migration::{
     MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationAction, MigrationInfo,
     MigrationOutcome, MigrationPreview, MigrationState, MigrationSummary,
@@ -81,17 +102,35 @@ pub use moves::{
 pub use queue::{
     CHANGED_MAX, DeliveryState, DestinationBacklog, InvalidQueueName, QueueAction,
     QueueAddressFilter, QueueCursor, QueueEntryName, QueueFilter, QueueOrLogName, QueueOverview,
-    QueuePage, QueuedJobInfo, QueuedJobName, QueuedMessageInfo, QueuedMessageName,
-    QueuedRecipientInfo, UnreachedShard,
+    QueuePage, QueueSenders, QueuedJobInfo, QueuedJobName, QueuedMessageInfo, QueuedMessageName,
+    QueuedRecipientInfo, SenderBacklog, UnreachedShard,
+};
+pub use quota::{
+    AccountWithUsage, AutoexpungeInfo, DefaultQuotaInfo, EffectiveLimit, EffectiveQuota,
+    LimitSetting, QUOTA_UNLIMITED, QuotaReply, QuotaRequest, QuotaSource,
 };
 pub use reply::{AdminReply, ErrorBody, ReloadResult};
+pub use report::{
+    DmarcSource, DmarcSummary, ImportedReport, REPORT_FILE_BYTES_MAX, REPORT_ROWS_MAX,
+    ReportCoverage, ReportDescription, ReportMailbox, ReportReply, ReportRequest, ReportSelection,
+    TlsFailure, TlsSessions, TlsSummary, UnreadableReportInfo,
+};
 pub use request::AdminRequest;
 pub use restore::{
-    RESTORE_BYTES_MAX, RESTORE_STAGING_PREFIX, RestoreBatch, RestoreReply, RestoreStep,
-    RestoredPassword, RestoredSecondFactor, RestoredUidl, StoredMessageInfo,
+    PolicyState, RESTORE_BYTES_MAX, RESTORE_STAGING_PREFIX, RestoreBatch, RestoreReply,
+    RestoreStep, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSubject,
+    RestoredUidl, StoredMessageInfo,
+};
+pub use rule::{
+    NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo, RuleOrigin, RuleReply, RuleRequest,
+    RuleScope, RuleTestDestination, RuleTestMatch, RuleTestMessage,
 };
 pub use scrub::{DamagedMessage, ReplicaDamage, ScrubStatus};
 pub use secret::Secret;
+pub use sending::{
+    HoldInfo, LimitChange, LimitInfo, OwnerLimits, PerLimit, RelayInfo, RelayLogin, RelaySender,
+    RelayTlsPolicy, SendingReply, SendingRequest,
+};
 pub use session::{
     BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage, SessionProtocol, SessionStall,
     SessionsEnded, UnreachedNode, format_duration_ms,
@@ -100,3 +139,8 @@ pub use shards::list_shards;
 pub use share::{MailboxShare, ShareGrantee};
 pub use sieve::{AccountSieveInfo, ForwardingInfo, ScriptOwner, SieveScriptInfo, VacationInfo};
 pub use status::{CertificateInfo, FailedOrderInfo, ListenerInfo, ServerHealth, ServerStatus};
+pub use trace::{
+    AccountLoginsInfo, AuditEntryInfo, FailedLoginInfo, LoginInfo, MessageTrace,
+    TRACED_MESSAGES_MAX, TraceClientInfo, TraceEventInfo, TraceReply, TraceRequest, TraceResult,
+    TraceRetention, TraceStepInfo,
+};

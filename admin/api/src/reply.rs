@@ -17,6 +17,40 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AdminReply {
+    /// Grants, and changes to them.
+    Delegation {
+        delegation_reply: Box<crate::DelegationReply>,
+    },
+    /// Default quotas, usage and autoexpunge.
+    Quota { quota_reply: Box<crate::QuotaReply> },
+    /// Received DMARC and TLS reports.
+    Report {
+        report_reply: Box<crate::ReportReply>,
+    },
+    /// State of a DKIM key rotation.
+    DkimRotation {
+        dkim_rotation: Box<crate::DkimRotationReply>,
+    },
+    /// Result of a request about an alias domain, a domain's rename or an offboarding.
+    Lifecycle {
+        lifecycle_reply: Box<crate::LifecycleReply>,
+    },
+    /// Sending limits, holds on accounts, and relay hosts by sender.
+    Sending {
+        sending_reply: Box<crate::SendingReply>,
+    },
+    /// Message traces, logins, or a page of the audit log.
+    Trace { trace_reply: Box<crate::TraceReply> },
+    /// Journals.
+    Journal {
+        journal_reply: Box<crate::JournalReply>,
+    },
+    /// Messages that were found or removed.
+    Message {
+        message_reply: Box<crate::MessageReply>,
+    },
+    /// Access rules, or the senders of an alias.
+    Rule { rule_reply: Box<crate::RuleReply> },
     /// Accounts.
     Accounts { accounts: Vec<AccountInfo> },
     /// Results of an import, one per account.

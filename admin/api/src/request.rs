@@ -130,7 +130,8 @@ pub enum AdminRequest {
     AccountEnable { address: Address, enabled: bool },
     /// Locks an intruder out: ends all sessions, leaves `password` as the only credential, and holds queued mail.
     AccountLockout { address: Address, password: Secret },
-    /// Sets an account's quota.
+    /// Sets an account's quota. `None` follows the default, and
+    /// [`QUOTA_UNLIMITED`](crate::QUOTA_UNLIMITED) is unlimited.
     AccountQuota {
         address: Address,
         quota_bytes: Option<u64>,
@@ -495,6 +496,26 @@ pub enum AdminRequest {
         #[serde(default)]
         keep_copy: bool,
     },
+    /// Manages send-as grants, shares of whole accounts, and team mailboxes.
+    Delegation(crate::DelegationRequest),
+    /// Manages alias domains, renames that keep the old name, and offboarding.
+    Lifecycle(crate::LifecycleRequest),
+    /// Summarises and imports received DMARC and TLS reports.
+    Report(crate::ReportRequest),
+    /// Changes the automatic rotation of a domain's DKIM keys.
+    DkimRotation(crate::DkimRotationRequest),
+    /// Default quotas, usage and autoexpunge.
+    Quota(crate::QuotaRequest),
+    /// Sending limits, holds on accounts, and relay hosts by sender.
+    Sending(crate::SendingRequest),
+    /// Shows message traces, logins and the audit log.
+    Trace(crate::TraceRequest),
+    /// Manages journals.
+    Journal(crate::JournalRequest),
+    /// Searches and removes messages across accounts.
+    Message(crate::MessageRequest),
+    /// Manages access rules, and the senders who may write to an alias.
+    Rule(crate::RuleRequest),
 }
 
 impl AdminRequest {
@@ -541,6 +562,11 @@ impl AdminRequest {
             AdminRequest::AliasAdd { .. } => "alias-add",
             AdminRequest::AliasList { .. } => "alias-list",
             AdminRequest::AliasRemove { .. } => "alias-remove",
+            AdminRequest::Delegation(request) => request.name(),
+            AdminRequest::Lifecycle(request) => request.name(),
+            AdminRequest::Report(request) => request.name(),
+            AdminRequest::DkimRotation(request) => request.name(),
+            AdminRequest::Rule(request) => request.name(),
             AdminRequest::MailboxList { .. } => "mailbox-list",
             AdminRequest::MailboxWhere { .. } => "mailbox-where",
             AdminRequest::MailboxShare { rights, .. } if rights.is_empty() => "mailbox-unshare",
@@ -605,12 +631,17 @@ impl AdminRequest {
             AdminRequest::BackupRun { .. } => "backup-run",
             AdminRequest::BackupPrune { .. } => "backup-prune",
             AdminRequest::Restore { .. } => "restore",
+            AdminRequest::Trace(request) => request.name(),
             AdminRequest::Status => "status",
             AdminRequest::Health => "health",
             AdminRequest::CertificateRenew { .. } => "certificate-renew",
             AdminRequest::EraseDeleted { .. } => "erase-deleted",
             AdminRequest::Reload => "reload",
             AdminRequest::ClearErrors => "clear-errors",
+            AdminRequest::Quota(request) => request.name(),
+            AdminRequest::Journal(request) => request.name(),
+            AdminRequest::Message(request) => request.name(),
+            AdminRequest::Sending(request) => request.name(),
             AdminRequest::Stop => "stop",
         }
     }

@@ -92,6 +92,10 @@ impl AdminRequest {
                 true => address.to_string(),
                 false => format!("{address}: {}", some(targets)),
             }),
+            AdminRequest::Delegation(request) => request.subject(),
+            AdminRequest::Lifecycle(request) => request.subject(),
+            AdminRequest::Report(request) => request.subject(),
+            AdminRequest::DkimRotation(request) => request.subject(),
             AdminRequest::MailboxShare {
                 owner,
                 mailbox,
@@ -154,6 +158,7 @@ impl AdminRequest {
             AdminRequest::MigrationChange { users, action, .. } => {
                 Some(format!("{action:?}: {}", some(users)))
             }
+            AdminRequest::Trace(request) => request.subject(),
             AdminRequest::SessionShow { id } => Some(id.clone()),
             AdminRequest::SessionKill { id, user, .. } => id.clone().or_else(|| given(user)),
             AdminRequest::QueueFind { log_id } => Some(log_id.clone()),
@@ -168,6 +173,11 @@ impl AdminRequest {
                 .as_ref()
                 .map(|destination| destination.to.clone()),
             AdminRequest::CertificateRenew { name, .. } => name.as_ref().map(ToString::to_string),
+            AdminRequest::Quota(request) => request.subject(),
+            AdminRequest::Journal(request) => request.subject(),
+            AdminRequest::Message(request) => request.subject(),
+            AdminRequest::Sending(request) => request.subject(),
+            AdminRequest::Rule(request) => request.subject(),
             AdminRequest::BackupRun { id } => Some(id.clone()),
             AdminRequest::Doctor { domain, .. } => domain.as_ref().map(ToString::to_string),
             AdminRequest::DomainList { .. }

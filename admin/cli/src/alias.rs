@@ -35,6 +35,19 @@ pub enum Command {
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
     },
+    /// Show or set who may write to an alias
+    #[command(
+        after_help = "Examples:\n  mailrook alias senders all@example.org local\n  mailrook alias senders \
+         board@example.org members auditor@firm.example\n  mailrook alias senders all@example.org \
+         anyone\n\nLocal users must log in. SPF or DKIM must prove all other senders."
+    )]
+    Senders {
+        /// Alias address
+        #[arg(value_parser = Address::parse)]
+        alias: Address,
+        /// New list: anyone, or any of local, members, addresses and @domains
+        senders: Vec<String>,
+    },
     /// Remove targets from an alias, or the whole alias
     #[command(
         after_help = "Examples:\n  mailrook alias remove team@example.org bob@example.org\n  mailrook alias remove team@example.org"
@@ -69,6 +82,7 @@ fn parse_new_alias(text: &str) -> Result<Address, String> {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::List { domain } => list(domain, context),
+        Command::Senders { alias, senders } => super::rule::alias_senders(alias, senders, context),
         Command::Add { alias, targets } if is_anybody(&alias) => {
             let [target] = targets.as_slice() else {
                 return Err(CliError::Usage(format!(
@@ -245,10 +259,20 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Alias
 
 fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
     let aliases = all(domain, context)?;
-    let row = |alias: &AliasInfo| vec![alias.alias.to_string(), joined(&alias.targets)];
+    let row = |alias: &AliasInfo| {
+        vec![
+            alias.alias.to_string(),
+            joined(&alias.targets),
+            super::rule::senders_text(alias.senders.as_deref()),
+        ]
+    };
     let text = || {
         let rows: Vec<_> = aliases.iter().map(row).collect();
-        table(&["ALIAS", "TARGETS"], &rows, "There are no aliases.")
+        table(
+            &["ALIAS", "TARGETS", "SENDERS"],
+            &rows,
+            "There are no aliases.",
+        )
     };
     context.output.print(&aliases, text);
     Ok(())

@@ -5,8 +5,11 @@
 
 mod account;
 mod account_import;
+mod account_list;
 mod alias;
 mod app_password;
+mod audit;
+mod autoexpunge;
 mod backend;
 mod backup;
 mod bayes;
@@ -14,30 +17,42 @@ mod catch_up;
 mod certificate;
 mod cluster;
 mod confirm;
+mod delegation;
 mod dependents;
 mod dkim;
 mod doctor;
 mod domain;
+mod domain_alias;
 mod erasure;
 mod forward;
+mod journal;
 mod json_names;
 mod lockout;
 mod mailbox;
+pub mod message;
 mod message_files;
 mod migrate;
 mod move_progress;
 mod moves;
 mod new_address;
+mod offboard;
 mod output;
 mod password;
+pub mod point_in_time;
 mod queue;
+mod quota;
 mod random_password;
+mod report;
+mod report_import;
+mod rule;
+mod sending;
 mod server;
 mod session;
 mod sieve;
 mod sieve_test;
 mod status;
 pub mod systemd;
+mod trace;
 mod vacation;
 mod vip;
 
@@ -69,15 +84,27 @@ pub enum ServerCommand {
     /// Manage DKIM signing keys
     #[command(subcommand)]
     Dkim(dkim::Command),
+    /// Summarise the DMARC and TLS reports that other servers send
+    #[command(subcommand)]
+    Report(report::Command),
     /// Manage ACME certificates
     #[command(subcommand)]
     Certificate(certificate::Command),
     /// Manage accounts and passwords
     #[command(subcommand)]
     Account(account::Command),
+    /// Manage default quotas
+    #[command(subcommand)]
+    Quota(quota::Command),
+    /// Delete old mail from Trash and Junk automatically
+    #[command(subcommand)]
+    Autoexpunge(autoexpunge::Command),
     /// Manage aliases
     #[command(subcommand)]
     Alias(alias::Command),
+    /// Reject, allow, hold or discard mail by sender, client, recipient or header
+    #[command(subcommand)]
+    Rule(rule::Command),
     /// Manage mailboxes, shares and account moves
     #[command(subcommand)]
     Mailbox(mailbox::Command),
@@ -103,9 +130,26 @@ pub enum ServerCommand {
     /// List, inspect and close client sessions
     #[command(subcommand)]
     Session(session::Command),
+    /// Send copies of all mail to an archive
+    #[command(subcommand)]
+    Journal(journal::Command),
     /// Manage the outbound mail queue
     #[command(subcommand)]
     Queue(queue::Command),
+    /// Limit, hold or relay the outbound mail of senders
+    #[command(subcommand)]
+    Sending(sending::Command),
+    /// Show what happened to messages, on all nodes
+    #[command(
+        after_help = "Examples:\n  mailrook trace alice@example.org --since 2h\n  mailrook trace supplier.example\n  \
+         mailrook trace '<1234@supplier.example>' --json\n  mailrook trace 5kx0c2m9rt.1\n  mailrook trace retention 14d"
+    )]
+    Trace(trace::Arguments),
+    /// Show who changed what, and when
+    #[command(
+        after_help = "Examples:\n  mailrook audit\n  mailrook audit alice@example.org\n  mailrook audit 'account remove' --since 4w --json"
+    )]
+    Audit(audit::Arguments),
     /// Show server status
     #[command(
         after_help = "Examples:\n  mailrook status\n  mailrook status --watch\n  mailrook status --json\n  mailrook status --ready > /dev/null"
@@ -153,9 +197,11 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ServerCommand::Domain(command) => domain::run(command, context),
         ServerCommand::Dkim(command) => dkim::run(command, context),
+        ServerCommand::Report(command) => report::run(command, context),
         ServerCommand::Certificate(command) => certificate::run(command, context),
         ServerCommand::Account(command) => account::run(command, context),
         ServerCommand::Alias(command) => alias::run(command, context),
+        ServerCommand::Rule(command) => rule::run(command, context),
         ServerCommand::Mailbox(command) => mailbox::run(command, context),
         ServerCommand::Backend(command) => backend::run(command, context),
         ServerCommand::Migrate(command) => migrate::run(command, context),
@@ -163,10 +209,16 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Bayes(command) => bayes::run(command, context),
         ServerCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),
         ServerCommand::Session(command) => session::run(command, context),
+        ServerCommand::Sending(command) => sending::run(command, context),
+        ServerCommand::Journal(command) => journal::run(command, context),
         ServerCommand::Queue(command) => queue::run(command, context),
+        ServerCommand::Trace(arguments) => trace::run(arguments, context),
+        ServerCommand::Audit(arguments) => audit::run(&arguments, context),
         ServerCommand::Status(arguments) => status::run(&arguments, context),
         ServerCommand::Vip(command) => vip::run(command, context),
         ServerCommand::Doctor(arguments) => doctor::run(&arguments, context),
+        ServerCommand::Quota(command) => quota::run(command, context),
+        ServerCommand::Autoexpunge(command) => autoexpunge::run(command, context),
         ServerCommand::Reload => server::reload(context),
         ServerCommand::EraseDeleted { no_wait } => erasure::run(no_wait, context),
         ServerCommand::Stop => server::stop(context),

@@ -85,7 +85,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     }
     if lockout.held_jobs > 0 {
         lines.push(format!(
-            "Held {}; review with `mailrook queue list --user {user}`, then release or delete.",
+            "Held {}; review with `mailrook queue list --user {user}`, then run `mailrook sending release {user}`, with --delete to delete the mail.",
             counted(lockout.held_jobs, "queued job", "queued jobs")
         ));
     }

@@ -44,7 +44,7 @@ use mailrook_types::{Domain, Timestamp};
 
 pub use certificate::renewed_before;
 pub use certificate_names::OrderedName;
-pub use dkim::examine_key;
+pub use dkim::{examine_key, is_key_published};
 pub use loss_forecast::stopped_mail;
 pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
 pub use site::SiteFacts;

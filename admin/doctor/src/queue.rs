@@ -32,6 +32,15 @@ pub(super) fn judge(notes: &mut FindingsBuilder, queue: &QueueOverview) {
             "`mailrook status` shows the state of the nodes and their replicas.",
         );
     }
+    for backlog in &queue.journal {
+        let cause = backlog.last_error.as_deref().unwrap_or("they are on hold");
+        let to = &backlog.to;
+        notes.add(
+            Severity::Warning,
+            format!("The queue cannot deliver the journal reports for {to}: {cause}."),
+            format!("They stay queued. `mailrook queue list --to {to}` lists them, and `mailrook queue retry --to {to}` tries again now."),
+        );
+    }
     judge_deferred(notes, queue);
     if queue.held > 0 {
         notes.add(

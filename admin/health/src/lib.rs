@@ -16,6 +16,7 @@ mod quarantine;
 mod queue_cache;
 mod queue_metrics;
 mod settings;
+mod trace;
 
 pub use catch_up::{catch_ups, failing_catch_up};
 pub use garbage::{add_garbage_metrics, garbage_problems};
@@ -25,3 +26,4 @@ pub use peers::{HealthReport, HealthRequest, fetch_reports, merge_reports};
 pub use quarantine::forgotten_quarantine;
 pub use queue_cache::QueueOverviewCache;
 pub use queue_metrics::QueueMetrics;
+pub use trace::{add_trace_metrics, unwritten_audit_entries};

@@ -234,5 +234,8 @@ pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
 
 /// Applies an imported limit, of which 0 means none, to the present one.
 fn limit(imported: Option<u64>, present: Option<u64>) -> Option<u64> {
-    imported.map_or(present, |limit| (limit > 0).then_some(limit))
+    match imported {
+        Some(0) => Some(mailrook_admin_api::QUOTA_UNLIMITED),
+        imported => imported.or(present),
+    }
 }

@@ -44,6 +44,10 @@ impl RequestHandler {
                     let mut findings =
                         examine_domain(&examined.site, &domain, Some(&registered)).await;
                     findings.extend(self.examine_recipients(&domain).await?);
+                    findings.extend(
+                        self.examine_rotation(&domain, mailrook_types::Timestamp::now())
+                            .await?,
+                    );
                     findings
                 }
                 // The DNS checks can still run.
@@ -75,6 +79,8 @@ impl RequestHandler {
                     examine_host(&examined.site, Some(&running), try_out.as_ref()).await;
                 let hostname = &examined.site.hostname;
                 if has_directory {
+                    let quotas = super::quota_summary(&*self.tables).await;
+                    findings.extend(quotas.and_then(|quotas| quotas.finding(hostname)));
                     findings.extend(self.local_mail(hostname, examined.local_mail_to).await?);
                 }
                 findings

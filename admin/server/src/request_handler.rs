@@ -19,6 +19,7 @@ use mailrook_store_api::{
         AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, MetaAnswer,
         MetaCommand, MetaQuery, MetaRefusal, MetaReply, NewAccount,
     },
+    quota::finite,
 };
 use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use thiserror::Error;
@@ -92,6 +93,10 @@ pub trait ServerHost: Send + Sync + 'static {
     /// True if an `[[outgoing.route]]` names exactly this domain.
     fn has_route_for(&self, _domain: &Domain) -> bool {
         false
+    }
+    /// Returns the sending limits of the configuration file.
+    fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
+        mailrook_smtp_server::SendingLimits::default()
     }
     /// Returns the migration service; `None` once the store is closed.
     fn migrations(&self) -> Option<Arc<dyn crate::MigrationHost>> {
@@ -239,6 +244,9 @@ impl RequestHandler {
                     .await
             }
             AdminRequest::AliasList { domain, after } => self.aliases(domain, after).await,
+            AdminRequest::Lifecycle(request) => Box::pin(self.handle_lifecycle(request)).await,
+            AdminRequest::Delegation(request) => Box::pin(self.handle_delegation(request)).await,
+            AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,
             AdminRequest::MailboxShare {
@@ -274,6 +282,11 @@ impl RequestHandler {
             | AdminRequest::MigrationChange { .. }
             | AdminRequest::MigrationList { .. }
             | AdminRequest::MigrationRate { .. } => self.handle_migration(request).await,
+            AdminRequest::Report(request) => Box::pin(self.handle_report(request)).await,
+            AdminRequest::DkimRotation(request) => {
+                Box::pin(self.handle_dkim_rotation(request)).await
+            }
+            AdminRequest::Sending(request) => Box::pin(self.handle_sending(request)).await,
             AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
             AdminRequest::NodeToken { .. }
             | AdminRequest::NodeList
@@ -314,6 +327,7 @@ impl RequestHandler {
             | AdminRequest::QueueRead { .. }
             | AdminRequest::QueueChange { .. }
             | AdminRequest::QueueSummary => self.handle_queue(request).await,
+            AdminRequest::Trace(request) => Box::pin(self.handle_trace(request)).await,
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
                 let note = self.host.renew_certificates(name, new_key).await?;
@@ -343,6 +357,15 @@ impl RequestHandler {
             AdminRequest::Stop => {
                 self.host.stop();
                 Ok(DONE)
+            }
+            AdminRequest::Quota(request) => Box::pin(self.handle_quota(request)).await,
+            AdminRequest::Journal(request) => Box::pin(self.handle_journal(request)).await,
+            AdminRequest::Message(request) => Box::pin(self.handle_message(request)).await,
+            account @ (AdminRequest::AccountAdd { .. }
+            | AdminRequest::AccountShow { .. }
+            | AdminRequest::AccountQuota { .. }) => {
+                let reply = self.handle_account(account).await?;
+                self.with_effective_quota(reply).await
             }
             account => self.handle_account(account).await,
         }
@@ -395,6 +418,7 @@ impl RequestHandler {
                 })
             }
             AdminRequest::AccountRemove { address } => {
+                self.check_receives_no_journal(&address).await?;
                 let known = self
                     .directory
                     .query(MetaQuery::Account(address.clone()))
@@ -411,7 +435,10 @@ impl RequestHandler {
                 }
                 Ok(removed)
             }
-            AdminRequest::AccountRename { from, to } => self.rename_account(from, to).await,
+            AdminRequest::AccountRename { from, to } => {
+                let command = |from, to| MetaCommand::RenameAccount { from, to };
+                self.rename_account(from, to, command).await
+            }
             AdminRequest::AccountEnable { address, enabled } => {
                 self.change(MetaCommand::SetEnabled { address, enabled })
                     .await
@@ -575,6 +602,8 @@ impl RequestHandler {
             domain: record.domain,
             catch_all: record.catch_all,
             backend: record.backend,
+            alias_of: record.alias_of,
+            renaming_from: record.renaming_from,
             created: record.created.rfc3339(),
         };
         match self
@@ -593,6 +622,7 @@ impl RequestHandler {
         let info = |record: AliasRecord| AliasInfo {
             alias: record.address,
             targets: record.targets,
+            senders: None,
         };
         match self
             .directory
@@ -604,7 +634,9 @@ impl RequestHandler {
             .await?
         {
             MetaAnswer::Aliases(list) => Ok(AdminReply::Aliases {
-                aliases: list.into_iter().map(info).collect(),
+                aliases: self
+                    .with_alias_senders(list.into_iter().map(info).collect())
+                    .await?,
             }),
             other => Err(unexpected_answer(&other)),
         }
@@ -661,8 +693,9 @@ pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {
         id: record.id.to_string(),
         shard: record.shard.0,
         enabled: record.enabled,
-        quota_bytes: record.quota_storage_bytes,
-        quota_messages: record.quota_messages,
+        quota_bytes: finite(record.quota_storage_bytes),
+        quota_messages: finite(record.quota_messages),
+        effective_quota: None,
         passwords: record.credentials.len(),
         home: super::backends::home_info(&record.home),
         imported_password: super::account_import::foreign_password(record),

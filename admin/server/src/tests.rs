@@ -3,8 +3,12 @@
 mod app_passwords;
 mod auto_rebalance;
 mod backends;
+mod delegation;
 mod dkim;
+mod dkim_rotation;
+mod lifecycle;
 mod lockout;
+mod messages;
 
 use std::{os::unix::fs::PermissionsExt, sync::Arc, time::Duration};
 
@@ -27,7 +31,10 @@ use super::{
 };
 
 mod queue;
+mod quota;
 mod restore;
+mod rules;
+mod sending;
 
 struct StillHost;
 

@@ -11,10 +11,12 @@
 //! each other.
 
 mod counter;
+mod exemption;
 mod session;
 mod verdict;
 
 pub use counter::{add, count};
+pub use exemption::{SpamExemption, SpamExemptions};
 pub use session::{
     EarlyTalk, FilterResult, FilterSession, HelloInfo, ReceivedMessage, RecipientInfo,
     SmtpConnectionInfo, SmtpFilter,

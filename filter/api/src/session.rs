@@ -9,7 +9,7 @@ use mailrook_smtp_proto::{HelloName, MailCommand, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
-use crate::MessageVerdict;
+use crate::{MessageVerdict, SpamExemptions};
 
 /// Filter for connections and their mail.
 pub trait SmtpFilter: Send + Sync + 'static {
@@ -40,6 +40,10 @@ pub type FilterResult = Result<(), SmtpReply>;
 
 /// Filter callbacks for the stages of one SMTP connection.
 pub trait FilterSession: Send {
+    /// Called first if the client's mail may be exempt from the spam verdict. A block list must then
+    /// reject the message instead of the connection.
+    fn expect_exemptions(&mut self) {}
+
     /// Called before the greeting, which is delayed until this returns. The delay exposes early
     /// talkers.
     fn on_connect(&mut self) -> BoxFuture<'_, FilterResult> {
@@ -133,4 +137,6 @@ pub struct ReceivedMessage<'a> {
     pub octets: Bytes,
     /// Time at which the message was fully received.
     pub received: Timestamp,
+    /// Exemptions from the spam verdict, if there may be any.
+    pub exemptions: Option<&'a dyn SpamExemptions>,
 }

@@ -42,9 +42,30 @@ impl SieveStore {
         if_in_state: Option<u64>,
     ) -> Result<SieveChanged, SieveError> {
         let stored = self.list(account).await?.forwarding.targets;
+        let targets = self.check_forwarding(account, forwarding.targets, &stored);
+        let change = SieveChange::SetForwarding(Forwarding {
+            targets: targets.await?,
+            keep_copy: forwarding.keep_copy,
+        });
+        self.change(account, change, if_in_state).await
+    }
+
+    /// Checks a vacation as [`SieveStore::set_vacation`] does, without storing it.
+    pub fn check_vacation(&self, vacation: &Vacation) -> Result<(), SieveError> {
+        check_vacation(vacation)
+    }
+
+    /// Checks the targets that are not in `stored` as [`SieveStore::set_forwarding`] does, and
+    /// returns all without repetitions.
+    pub async fn check_forwarding(
+        &self,
+        account: AccountId,
+        wanted: Vec<Address>,
+        stored: &[Address],
+    ) -> Result<Vec<Address>, SieveError> {
         let mut has_new = false;
         let mut targets: Vec<Address> = Vec::new();
-        for target in forwarding.targets {
+        for target in wanted {
             let folded = target.to_lowercase();
             if targets.iter().any(|known| known.to_lowercase() == folded) {
                 continue;
@@ -62,11 +83,7 @@ impl SieveStore {
                 return Err(invalid("targets", reason));
             }
         }
-        let change = SieveChange::SetForwarding(Forwarding {
-            targets,
-            keep_copy: forwarding.keep_copy,
-        });
-        self.change(account, change, if_in_state).await
+        Ok(targets)
     }
 }
 

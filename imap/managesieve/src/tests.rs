@@ -90,6 +90,7 @@ impl Server {
                 tokens: None,
                 default_domain: None,
                 app_password_uses: Arc::default(),
+                history: Arc::default(),
                 foreign_passwords: Arc::default(),
                 masters: Vec::new(),
             },

@@ -95,6 +95,9 @@ pub enum Command {
     Import(mailrook_migrate_files::ImportArguments),
     /// Export an account to a Maildir, to mbox files or to an IMAP server
     Export(mailrook_migrate_files::ExportArguments),
+    /// Search, remove and export messages across accounts
+    #[command(subcommand)]
+    Message(mailrook_migrate_files::MessageCommand),
     /// Send a message from standard input (Sendmail-compatible interface)
     #[command(
         disable_help_flag = true,
@@ -152,6 +155,7 @@ pub fn run(cli: Cli) -> ExitCode {
         }
         Command::Import(arguments) => mailrook_migrate_files::run_import(&arguments, &context),
         Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),
+        Command::Message(command) => mailrook_migrate_files::run_message(&command, &context),
         // Sendmail has its own exit codes.
         Command::Sendmail { .. } => Ok(()),
         Command::Completion(arguments) => completion::run(&arguments, &context.output),

@@ -8,10 +8,11 @@ use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind};
 use super::{Cli, Output};
 
 /// Command names familiar from other programs, accepted as hidden aliases.
-const HABITS: [(&str, &[&str]); 13] = [
+const HABITS: [(&str, &[&str]); 14] = [
     ("account", &["accounts", "user", "users"]),
     ("domain", &["domains"]),
     ("alias", &["aliases"]),
+    ("rule", &["rules"]),
     ("mailbox", &["mailboxes"]),
     ("session", &["sessions"]),
     ("node", &["nodes"]),

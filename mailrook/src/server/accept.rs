@@ -351,6 +351,7 @@ fn mail_sessions(
         filter: _,
         outgoing: _,
         sieve: _,
+        tracer: _,
     } = services.clone();
     let trainer = JunkTrainer::start(Arc::clone(bayes), Arc::clone(&mailstore));
     let sieve = ManageSieveContext {

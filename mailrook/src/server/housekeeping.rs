@@ -2,7 +2,10 @@
 
 use std::{convert::Infallible, fmt::Display, sync::Arc, time::Duration};
 
-use mailrook_admin_server::{AUTO_REBALANCE_TICK, AutoRebalancer, RequestHandler};
+use mailrook_admin_server::{
+    AUTO_REBALANCE_TICK, AutoRebalancer, QUOTA_SWEEP_TICK, QuotaSweeper, RequestHandler,
+};
+use mailrook_admin_server::{DKIM_ROTATION_TICK, REPORT_COLLECTION_TICK};
 use mailrook_cluster::RaftRole;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_net::ShutdownSignal;
@@ -22,6 +25,9 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Interval between checks for interrupted undo-send requests of JMAP submissions. A check reads
 /// each shard once.
 const UNDO_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Interval at which expired rules are deleted. They stop matching without that.
+const RULE_EXPIRY_TICK: Duration = Duration::from_secs(10 * 60);
 
 /// Time after which a task that keeps failing is logged as an error, which `status` reports.
 const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
@@ -63,6 +69,10 @@ pub(super) async fn run(
         _ = sweep(&running, &client) => {}
         _ = complete_undos(&running, &client) => {}
         _ = rebalance(&running, &admin) => {}
+        _ = repeat_on_leader(&running, "removing expired rules", RULE_EXPIRY_TICK, || Box::pin(admin.remove_expired_rules())) => {}
+        _ = repeat_on_leader(&running, "reading received reports", REPORT_COLLECTION_TICK, || Box::pin(admin.collect_reports())) => {}
+        _ = repeat_on_leader(&running, "DKIM key rotation", DKIM_ROTATION_TICK, || Box::pin(admin.rotate_dkim_keys())) => {}
+        _ = sweep_quotas(&running, &admin) => {}
     }
 }
 
@@ -77,6 +87,37 @@ async fn rebalance(running: &RunningServer, admin: &RequestHandler) -> Infallibl
             failures.record("automatic rebalancing", rebalancer.tick(admin).await);
         } else {
             (rebalancer, failures) = Default::default();
+        }
+    }
+}
+
+/// Checks quotas and expires mail while this node leads the meta group.
+async fn sweep_quotas(running: &RunningServer, admin: &RequestHandler) -> Infallible {
+    let (mut sweeper, mut failures) = (QuotaSweeper::default(), Failures::default());
+    loop {
+        sleep(QUOTA_SWEEP_TICK).await;
+        if !leads_meta_group(running) {
+            (sweeper, failures) = Default::default();
+        } else if let Some(result) = sweeper.tick(admin, mailrook_types::Timestamp::now()).await {
+            failures.record("checking quotas and expiring mail", result);
+        }
+    }
+}
+
+/// Runs `job` at an interval while this node leads the meta group.
+async fn repeat_on_leader<E: Display, F: Future<Output = Result<(), E>>>(
+    running: &RunningServer,
+    task: &str,
+    interval: Duration,
+    job: impl Fn() -> F,
+) -> Infallible {
+    let mut failures = Failures::default();
+    loop {
+        sleep(interval).await;
+        if leads_meta_group(running) {
+            failures.record(task, job().await);
+        } else {
+            failures = Failures::default();
         }
     }
 }

@@ -67,6 +67,7 @@ use mailrook_store_api::{
     meta::{FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply},
 };
 use mailrook_store_client::StoreClient;
+use mailrook_trace::{Recorder, Tracer};
 use mailrook_types::NodeRole;
 use mailrook_web::HealthSource;
 use murder_proxy::{
@@ -115,6 +116,8 @@ pub struct Server {
     admin: RequestHandler,
     /// Outbound mail; `None` on nodes that accept no mail.
     outgoing: Option<OutgoingMail>,
+    /// Writer of the trace and the audit log.
+    recorder: Recorder,
     tasks: JoinSet<()>,
     stop_asked: ShutdownSignal,
 }
@@ -155,10 +158,14 @@ impl Server {
         let opening = async {
             let store = StoreServices::open(&config, plant, levels, &starting).await?;
             let logins = logins(&config, &store.client, &backends).await?;
-            let outgoing = outgoing(&config, &store.client, dns.as_ref()).await?;
-            Ok::<_, String>((Arc::new(store), logins, outgoing))
+            let (tables, directory) = (store.client.clone(), store.client.cached_directory());
+            let recorder =
+                Recorder::start(&config.cluster.name, Arc::new(tables), Arc::new(directory));
+            let outgoing =
+                outgoing(&config, &store.client, recorder.tracer(), dns.as_ref()).await?;
+            Ok::<_, String>((Arc::new(store), logins, recorder, outgoing))
         };
-        let (store, logins, outgoing) = tokio::select! {
+        let (store, logins, recorder, outgoing) = tokio::select! {
             opened = opening => opened?,
             never = accept::turn_away(&ports.mail) => match never {},
             () = stop_asked.wait_for_request() => {
@@ -201,6 +208,7 @@ impl Server {
                 outgoing: entrance.map(|outgoing| outgoing.entrance(&config, &client)),
                 filter: filter.as_ref().map(|filter| Arc::clone(filter) as _),
                 sieve: entrance.map(OutgoingMail::sieve),
+                tracer: recorder.tracer(),
             },
             &bayes,
             &shared,
@@ -246,6 +254,8 @@ impl Server {
             store: RwLock::new(Some(store)),
             acceptors,
             throttle: Arc::clone(&logins.throttle),
+            tracer: recorder.tracer(),
+            audit_log: recorder.audit_log(),
             filter,
             backend_transport: outgoing.as_ref().map(OutgoingMail::backends),
             sieve_delivery: outgoing.as_ref().map(OutgoingMail::sieve),
@@ -305,6 +315,7 @@ impl Server {
         let uses = Arc::clone(&logins.app_password_uses);
         let tables = Arc::clone(&shared);
         tasks.spawn(browser_logins::record_uses(uses, tables, shutdown.clone()));
+        tasks.spawn(Arc::clone(&logins.history).run(Arc::clone(&shared), shutdown.clone()));
         tasks.spawn(failed_logins::exchange(throttle, shared, shutdown.clone()));
         if running.config.read().has_role(NodeRole::Front) {
             let server = Arc::clone(&running);
@@ -348,6 +359,7 @@ impl Server {
             acme: acme::port_router(&running.config.read(), orders),
         };
         accept::serve_mail(&running, &routers, ports.mail, &shutdown, &mut tasks);
+        desk.audit_to(recorder.audit_log());
         // In this order, so that a node that is ready also accepts admin commands.
         desk.open(admin.clone());
         probed.runs(&running);
@@ -355,6 +367,7 @@ impl Server {
             running,
             admin,
             outgoing,
+            recorder,
             tasks,
             stop_asked,
         })
@@ -386,6 +399,7 @@ impl Server {
             running,
             admin,
             outgoing,
+            recorder,
             tasks,
             ..
         } = self;
@@ -407,6 +421,7 @@ impl Server {
             }
         };
         tokio::join!(ended(tasks), sent);
+        recorder.stop().await;
         running.backups.flush_archive().await;
         drop(admin);
         running.store.write().take();
@@ -516,12 +531,13 @@ fn resolver(config: &Config) -> Result<Option<Arc<dyn Resolve>>, String> {
 async fn outgoing(
     config: &Config,
     client: &StoreClient,
+    tracer: Tracer,
     dns: Option<&Arc<dyn Resolve>>,
 ) -> Result<Option<OutgoingMail>, String> {
     let Some(dns) = dns else {
         return Ok(None);
     };
-    OutgoingMail::start(config, client, Arc::clone(dns))
+    OutgoingMail::start(config, client, tracer, Arc::clone(dns))
         .await
         .map(Some)
 }
@@ -552,6 +568,7 @@ async fn logins(
         tokens: tokens(config)?,
         default_domain: config.login.default_domain.clone(),
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords,
         masters: config.login.masters.clone(),
     })

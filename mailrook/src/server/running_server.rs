@@ -69,6 +69,8 @@ pub struct RunningServer {
     pub(super) acceptors: SessionAcceptors,
     /// Delays logins after failed attempts.
     pub(super) throttle: Arc<LoginThrottle>,
+    pub(super) tracer: mailrook_trace::Tracer,
+    pub(super) audit_log: mailrook_trace::AuditLog,
     /// Filter for incoming mail; `None` on nodes that accept none.
     pub(super) filter: Option<Arc<SpamFilter>>,
     /// Delivery through Sieve scripts; `None` on nodes that accept no mail.
@@ -179,6 +181,7 @@ impl RunningServer {
             page.one(MetricKind::Counter, &name, &help, total);
         }
         failed_logins::add_figures(page, &self.throttle);
+        mailrook_health::add_trace_metrics(page, &self.tracer, &self.audit_log);
         if let Some(filter) = &self.filter {
             filter::add_figures(page, filter);
         }
@@ -461,6 +464,10 @@ impl ServerHost for RunningServer {
             };
             covers_domain && rule.of.contains(&RewriteScope::Recipients)
         })
+    }
+
+    fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
+        super::settings::smtp_server(&self.config.read()).sending_limits
     }
 
     fn has_route_for(&self, domain: &Domain) -> bool {

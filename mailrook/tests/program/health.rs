@@ -405,6 +405,25 @@ fn each_failure_of_a_node_shows_everywhere() {
 }
 
 #[test]
+fn an_automatic_hold_shows_everywhere() {
+    Cluster::start(|_| String::new()).break_each(&[Failure {
+        subsystem: "sending",
+        says: "Outbound mail of a@example.test is on hold",
+        cause: |cluster| {
+            let limits = ["sending", "limits", "site", "--hold-recipients", "1"];
+            cluster.patient().done(&limits);
+            for recipient in ["b@one.test", "b@two.test", "b@three.test"] {
+                cluster.submit(recipient);
+            }
+        },
+        repair: |cluster| {
+            let release = ["sending", "release", USER, "--delete", "--yes"];
+            cluster.patient().done(&release);
+        },
+    }]);
+}
+
+#[test]
 fn each_failure_of_mail_intake_shows_everywhere() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {

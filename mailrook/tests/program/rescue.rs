@@ -44,6 +44,10 @@ fn content(imap: &mut Session, mailbox: &str) -> BTreeSet<String> {
         "d",
         "UID FETCH 1:* (UID FLAGS BODY.PEEK[HEADER.FIELDS (SUBJECT)])",
     );
+    // An account over its quota may be warned at any moment.
+    let fetched: String = (fetched.split_inclusive("\r\n)\r\n"))
+        .filter(|message| !message.contains("Subject: Your mailbox is full"))
+        .collect();
     let mut lines: BTreeSet<String> = (fetched.lines())
         .filter(|line| line.contains("UID") || line.starts_with("Subject"))
         .filter(|line| !line.starts_with("d "))
@@ -354,6 +358,7 @@ fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
 
     // The account is above its quota when all of the domain is removed.
     node.done(&["account", "quota", USER, "none", "--messages", "2"]);
+    node.done(&["quota", "default", "--messages", "1"]);
     let had = content(&mut imap, "INBOX");
     assert_eq!(had.len(), before.len());
     put_script(node, "example.test", "after", "keep;");

@@ -32,7 +32,7 @@ fn scripts_vacation_and_forwarding_are_managed_without_false_success() {
     done("account forward set ann@a.test bob@a.test --keep-copy");
     let away = "account vacation set ann@a.test --subject Away --text Later --until";
     done(&format!("{away} 2999-01-06T12:00:00+01:00"));
-    done("account rename ann@a.test anna@a.test");
+    done("account rename ann@a.test anna@a.test --drop-old-address");
     let shown = node.json(&["account", "vacation", "show", "anna@a.test", "--json"]);
     assert_eq!(
         shown.unwrap()["vacation"],
@@ -109,7 +109,7 @@ fn broken_includes_and_forwarding_targets_are_reported() {
     assert!(said.contains("to bob@a.test, x@c.test"), "{said}");
 
     done("account forward set ann@a.test bob@a.test");
-    done("account rename bob@a.test rob@a.test");
+    done("account rename bob@a.test rob@a.test --drop-old-address");
     for show in ["account forward show", "account show"] {
         let shown = done(&format!("{show} ann@a.test"));
         let expected = "bob@a.test does not exist, so the account keeps the mail";

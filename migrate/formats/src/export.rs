@@ -47,12 +47,7 @@ impl Export {
     /// Fails unless `root` is missing or empty, so that nothing is overwritten, and no link in it
     /// leads elsewhere.
     pub fn create(format: Format, root: &Path) -> io::Result<Export> {
-        files::create_directory(root)?;
-        if fs::read_dir(root)?.next().is_some() {
-            return Err(io::Error::other(
-                "the directory is not empty; export to a new one",
-            ));
-        }
+        create_empty_directory(root)?;
         files::create(&root.join(Manifest::INCOMPLETE_MARKER))?;
         Ok(Export {
             format,
@@ -106,6 +101,20 @@ impl Export {
         let mut file = files::create(&self.root.join(Manifest::FILE))?;
         file.write_all(&serde_json::to_vec_pretty(&manifest)?)?;
         fs::remove_file(self.root.join(Manifest::INCOMPLETE_MARKER))
+    }
+}
+
+/// Creates a directory for its owner only, unless it exists.
+///
+/// # Errors
+/// Fails if it is not empty.
+pub fn create_empty_directory(path: &Path) -> io::Result<()> {
+    files::create_directory(path)?;
+    match fs::read_dir(path)?.next() {
+        Some(_) => Err(io::Error::other(
+            "the directory is not empty; export to a new one",
+        )),
+        None => Ok(()),
     }
 }
 

@@ -25,7 +25,7 @@ mod spill_map;
 mod tests;
 
 pub use compression::read_decompressed;
-pub use export::{Export, FolderWriter, Format};
+pub use export::{Export, FolderWriter, Format, create_empty_directory};
 pub use message::{AclEntry, Entry, Folder, Label, Levels, Message, Problem};
 pub use source::{FolderReader, Source, SourceFolder};
 pub use spill_map::SpillMap;

@@ -23,6 +23,7 @@ mod folder_names;
 mod local;
 mod message;
 mod request;
+mod request_summary;
 #[cfg(test)]
 mod tests;
 
@@ -39,3 +40,4 @@ pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,
 };
 pub use message::{AddOutcome, AddedMessages, ForeignMessage, StoredMessage};
+pub use request_summary::{response_error, summarize_request};

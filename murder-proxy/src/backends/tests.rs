@@ -68,6 +68,7 @@ impl Site {
             tokens: None,
             default_domain: None,
             app_password_uses: Arc::default(),
+            history: Arc::default(),
             foreign_passwords: Arc::default(),
             masters: Vec::new(),
         };

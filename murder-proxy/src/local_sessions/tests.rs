@@ -67,6 +67,7 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };

@@ -19,11 +19,13 @@
 
 mod copies;
 mod decision;
-mod deduplication_key;
+pub(crate) mod deduplication_key;
+mod held;
 mod homes;
 pub(crate) mod outgoing;
 mod preparation;
 mod replies;
+mod rules;
 mod sieve;
 
 use std::mem;
@@ -49,7 +51,7 @@ use self::{
 use crate::{
     direct_submission::DirectDelivery,
     guarded_filter::GuardedFilterSession,
-    outgoing::Enqueued,
+    journal::{self, JournalEntry},
     relay_permission::RelayPermission,
     report_delivery::{ReportConfirmations, send_report},
     server::SmtpServerState,
@@ -157,11 +159,17 @@ async fn try_deliver(
 ) -> Result<DeliveryReplies, SmtpReply> {
     let DeliveryContext { shared, trace, .. } = context;
     let named = transaction.recipients.len();
+    let entry = JournalEntry::capture(&transaction)?;
     let Some(mut judged) = judge(context, filter, transaction).await? else {
+        mailrook_trace::note("discarded", "the message is accepted, but not delivered");
         let replies = vec![stored_reply(trace.id); named];
-        return Ok(DeliveryReplies::replies_only(replies));
+        return Ok(DeliveryReplies {
+            acknowledged_queued: journal::write(context, entry, &[], b"").await?,
+            ..DeliveryReplies::replies_only(replies)
+        });
     };
     let looping = mem::take(&mut judged.looping);
+    let held = mem::take(&mut judged.held);
     let mut prepared = prepare(context, judged).await?;
 
     if let Some(direct) = context.direct {
@@ -171,6 +179,8 @@ async fn try_deliver(
         .closing_sessions
         .wait_until_decided(&prepared.key)
         .await;
+    let journaled = journal::write(context, entry, &prepared.rcpts, &prepared.added_fields).await?;
+    let mut enqueued = Box::pin(held::enqueue_held(context, &mut prepared, &held)).await?;
     let reverse_path = &prepared.mail.reverse_path;
     let mut plan = DeliveryPlan::new(&prepared.rcpts, reverse_path, trace, &prepared.added_fields);
     let mailstore = &*shared.dependencies.mailstore;
@@ -178,11 +188,10 @@ async fn try_deliver(
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
     let conditions = context.conditions();
     let queues_first = conditions.is_mail_program && context.release_at().is_none();
-    let mut enqueued = Enqueued::default();
     if queues_first {
         let remote = remote_parts(&prepared.rcpts);
         let queued = outgoing::enqueue(context, &prepared, &plan, &remote).await;
-        enqueued = queued.map_err(|error| reply_to_error(&error))?;
+        enqueued = enqueued.merge(queued.map_err(|error| reply_to_error(&error))?);
     }
     let took_along = !confirmed.is_empty() && !plan.recipients.is_empty();
     let key = prepared.key;
@@ -237,6 +246,10 @@ async fn try_deliver(
     // The client expects no replies for recipients that a filter added. LMTP, which has
     // per-recipient replies, runs no filter.
     replies.truncate(named);
+    // After a deferral, the reports stay unconfirmed, so that the retry adds none.
+    if !replies.iter().any(|reply| reply.code.is_temporary()) {
+        acknowledged_queued.extend(journaled);
+    }
     Ok(DeliveryReplies {
         replies,
         retried,

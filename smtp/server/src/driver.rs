@@ -8,6 +8,7 @@ mod connection;
 mod login;
 mod message;
 mod recipients;
+mod session_trace;
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 
@@ -217,12 +218,14 @@ impl SessionDriver {
         }
         let observer = StallObserver::new(self.registration.stall_recorder());
         let overdue = self.leave.clone().wait_until_overdue();
+        let tracer = self.shared.dependencies.tracer.clone();
         let end = tokio::select! {
             biased;
-            end = with_stall_observer(observer, self.run_session()) => end,
+            end = with_stall_observer(observer, tracer.collect_notes(self.run_session())) => end,
             () = overdue => SmtpSessionEnd::Overdue,
         };
         debug!(%end, messages = self.messages, "session ended");
+        self.trace_interruption(&end);
         if let SmtpSessionEnd::Overdue = end {
             // Boxed, as it holds a second copy of the driver.
             return Box::pin(self.drop_overdue()).await;
@@ -314,7 +317,10 @@ impl SessionDriver {
                 self.offer_mechanisms();
                 self.session.accept();
             }
-            Err(reply) => self.session.reject(reply),
+            Err(reply) => {
+                self.log().refused_client(&reply);
+                self.session.reject(reply);
+            }
         }
     }
 
@@ -380,6 +386,7 @@ impl SessionDriver {
     fn forget_transaction(&mut self) {
         if self.transaction.take().is_some() {
             self.filter.on_reset();
+            mailrook_trace::take_notes();
         }
     }
 

@@ -16,6 +16,7 @@
 //! *Architecture Invariant:* this crate accesses the store only through the traits of `mailrook_store_api`, and decides
 //! nothing about syntax or order of commands, which is the job of `mailrook_smtp_proto`.
 
+mod access_rules;
 mod acknowledgements;
 mod auth;
 mod client_usage_sync;
@@ -26,11 +27,13 @@ mod envelope_changes;
 mod guarded_filter;
 mod header_addresses;
 mod input_buffer;
+mod journal;
 mod junk_mailbox;
 mod mail_log;
 mod memory_budget;
 mod message_buffer;
 mod message_preparation;
+mod message_trace;
 mod metrics;
 mod outgoing;
 mod policy;
@@ -47,8 +50,10 @@ mod transaction;
 #[cfg(test)]
 mod tests;
 
+pub use access_rules::header_authors;
 pub use client_usage_sync::ClientUsageSync;
 pub use direct_submission::{DirectSubmission, SubmissionFence, SubmissionRefusal};
+pub use journal::{Journal, JournalDestination};
 pub use metrics::SmtpServerMetrics;
 pub use outgoing::{
     DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,

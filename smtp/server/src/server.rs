@@ -16,9 +16,11 @@ use mailrook_types::{ReversePath, StoreClientId};
 use crate::{
     ClientUsageSync, OutgoingMailDependencies, RelayPermission, SmtpServerMetrics,
     SmtpServerSettings,
+    access_rules::AccessRules,
     acknowledgements::ClosingSessions,
     direct_submission::DirectDelivery,
     driver::SessionDriver,
+    journal::{JournalCache, JournalIndex},
     memory_budget::MemoryBudget,
     outgoing::OutgoingQueue,
     policy::{
@@ -50,6 +52,8 @@ pub struct SmtpServerDependencies {
     pub outgoing: Option<OutgoingMailDependencies>,
     /// Runs Sieve scripts. If `None`, mail for an account that has any is deferred.
     pub sieve: Option<Arc<SieveDelivery>>,
+    /// Recorder of the events for `mailrook trace`.
+    pub tracer: mailrook_trace::Tracer,
 }
 
 /// Settings of one port or socket.
@@ -79,9 +83,11 @@ pub(crate) struct SmtpServerState {
     pub(crate) metrics: Arc<SmtpServerMetrics>,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) rate: Arc<RateLimiter>,
+    pub(crate) rules: Arc<AccessRules>,
     pub(crate) outgoing: Option<Arc<OutgoingQueue>>,
     pub(crate) closing_sessions: Arc<ClosingSessions>,
     pub(crate) log_budget: Arc<LogLineLimiter>,
+    pub(crate) journals: Arc<JournalCache>,
 }
 
 impl SmtpServerState {
@@ -114,6 +120,7 @@ impl SmtpServer {
         let gate =
             gate.map(|outgoing| Arc::new(OutgoingQueue::new(outgoing, Arc::clone(directory))));
         SmtpServer(Arc::new(SmtpServerState {
+            rules: AccessRules::new(services.outgoing.as_ref()),
             settings,
             dependencies: services,
             metrics: Arc::default(),
@@ -122,6 +129,7 @@ impl SmtpServer {
             outgoing: gate,
             closing_sessions: Arc::default(),
             log_budget: Arc::default(),
+            journals: Arc::new(JournalCache::new(JournalIndex::new)),
         }))
     }
 
@@ -137,8 +145,10 @@ impl SmtpServer {
             memory,
             rate,
             outgoing,
+            rules,
             closing_sessions: ending,
             log_budget,
+            journals,
         } = &*self.0;
         let settings = SmtpServerSettings {
             memory_max: first.memory_max,
@@ -151,9 +161,11 @@ impl SmtpServer {
             metrics: Arc::clone(metrics),
             memory: Arc::clone(memory),
             rate: Arc::clone(rate),
+            rules: Arc::clone(rules),
             outgoing: outgoing.clone(),
             closing_sessions: Arc::clone(ending),
             log_budget: Arc::clone(log_budget),
+            journals: Arc::clone(journals),
         }))
     }
 

@@ -1,12 +1,17 @@
 //! Mail transaction of a session: sender, recipients, and the received part of the message.
 
+use std::sync::Arc;
+
 use mailrook_filter_api::RecipientInfo;
 use mailrook_smtp_proto::{
     EnhancedCode, MailCommand, NotifyParameter, OriginalRecipient, ReplyCode, SmtpReply,
 };
 use mailrook_store_api::TransmissionBegin;
+use mailrook_types::Address;
 
 use crate::{
+    access_rules::TransactionRules,
+    journal::JournalIndex,
     message_buffer::MessageBuffer,
     policy::recipient::{RecipientRoute, RemoteDelivery},
 };
@@ -28,6 +33,10 @@ pub(crate) struct MailTransaction {
     pub(crate) earliest_begin: Option<TransmissionBegin>,
     /// Revision of the accounts' homes before the first recipient was resolved, if known.
     pub(crate) homes_revision: Option<u64>,
+    /// Journals as of the first recipient. The directory may be unavailable at the end of data.
+    pub(crate) journals: Option<Arc<JournalIndex>>,
+    /// Access rules as they were at the first recipient.
+    pub(crate) rules: TransactionRules,
     /// Text received so far.
     pub(crate) body: Option<MessageBuffer>,
 }
@@ -50,6 +59,24 @@ impl AcceptedRecipient {
         self.resolved.remote = RemoteDelivery::NoRemote;
         self.resolved.external.clear();
         self.disable_reports();
+    }
+
+    /// Moves the destinations that `takes` selects to a new recipient; `None` if there are none.
+    pub(crate) fn split_off(
+        &mut self,
+        takes: impl Fn(&Address) -> bool,
+    ) -> Option<AcceptedRecipient> {
+        let mut taken = AcceptedRecipient {
+            resolved: self.resolved.clone(),
+            notify: self.notify,
+            original: self.original.clone(),
+        };
+        taken.resolved.retain(&takes);
+        self.resolved.retain(|address| !takes(address));
+        if self.resolved.delivery_count() == 0 {
+            self.exclude();
+        }
+        (taken.resolved.delivery_count() > 0).then_some(taken)
     }
 
     /// Disables all DSNs (`NOTIFY=NEVER`).
@@ -111,6 +138,8 @@ impl MailTransaction {
             begun: TransmissionBegin::now(),
             earliest_begin: Some(last_reply),
             homes_revision: None,
+            rules: TransactionRules::default(),
+            journals: None,
             body: None,
         }
     }

@@ -435,6 +435,7 @@ fn contexts(cluster: MemoryCluster) -> (Arc<MailAccessContext>, Arc<ManageSieveC
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };

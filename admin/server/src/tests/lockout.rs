@@ -31,6 +31,7 @@ fn site(server: &Server) -> Arc<BrowserLogins> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };

@@ -127,6 +127,7 @@ impl Rig {
             tokens,
             default_domain: None,
             app_password_uses: Arc::default(),
+            history: Arc::default(),
             foreign_passwords: Arc::default(),
             masters: Vec::new(),
         };

@@ -64,6 +64,10 @@ impl RunningServer {
         problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
         problems.extend(self.local_node().iter().flat_map(link_problems));
         problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));
+        problems.extend(mailrook_health::unwritten_audit_entries(
+            host,
+            &self.audit_log,
+        ));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;

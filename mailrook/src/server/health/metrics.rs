@@ -31,6 +31,17 @@ pub struct HealthMetrics {
 impl HealthMetrics {
     /// Adds the problems by subsystem, and the state of the cluster.
     pub async fn add(&self, page: &mut MetricsPage, running: &RunningServer) {
+        if let Some(store) = running.local_node()
+            && let Some(quotas) = mailrook_admin_server::quota_summary(&store.looking).await
+        {
+            let states = [("full", quotas.full), ("nearly_full", quotas.nearly_full)];
+            page.add(
+                MetricKind::Gauge,
+                "quota_accounts",
+                "Accounts of the cluster that use 99% of their quota (full), or else 95% (nearly_full).",
+                states.map(|(state, count)| (vec![("state", state.to_owned())], count)),
+            );
+        }
         let mut last = self.last.lock().await;
         let entry = match last.take().filter(|(at, _)| at.elapsed() < CACHED_FOR) {
             Some(cached) => cached,

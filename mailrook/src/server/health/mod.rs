@@ -43,19 +43,25 @@ impl RunningServer {
             configured => configured,
         };
         let own = HealthReport::of(&status, &self.config.read());
-        let (queue, cluster, backup, restores, migrations, reports) = futures::join!(
+        let (queue, cluster, backup, restores, holds, migrations, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
                     return Some(recent);
                 }
-                let overview = queue_status(&store.as_ref()?.looking, late_after).await;
+                let client = &store.as_ref()?.looking;
+                let (mut overview, journal) = futures::join!(
+                    queue_status(client, late_after),
+                    mailrook_admin_server::journal_backlog(client, client),
+                );
+                overview.journal = journal;
                 cache.update(&overview);
                 Some(overview)
             },
             async { Some(self.cluster()?.status().await) },
             self.backups.status(freshness == Freshness::Cached),
             async { Some(unfinished_restores(&store.as_ref()?.looking).await) },
+            async { Some(mailrook_admin_server::sending_problems(&store.as_ref()?.looking).await) },
             async {
                 // An unreachable store is reported separately.
                 let client = &store.as_ref()?.looking;
@@ -77,6 +83,7 @@ impl RunningServer {
         status.catch_ups.extend(catch_ups.cloned());
         (status.reported_problems).extend(merge_reports(&name, &own, &reports));
         (status.reported_problems).extend(restores.into_iter().flatten());
+        (status.reported_problems).extend(holds.into_iter().flatten());
         status
     }
 }

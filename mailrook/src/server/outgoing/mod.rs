@@ -45,6 +45,7 @@ impl OutgoingMail {
     pub async fn start(
         config: &Config,
         client: &StoreClient,
+        tracer: mailrook_trace::Tracer,
         resolver: Arc<dyn Resolve>,
     ) -> Result<OutgoingMail, String> {
         let store = Arc::new(client.clone());
@@ -79,6 +80,12 @@ impl OutgoingMail {
             info!("mail for remote recipients stays in the queue: outgoing.send = false");
         }
         let mut settings = settings::sender(config)?;
+        settings.tracer = tracer;
+        settings.sender_policies = Some(mailrook_sender::SenderPolicies::new(
+            Arc::clone(&directory) as _,
+            Arc::clone(&store) as _,
+            Arc::clone(&store) as _,
+        ));
         let signers = DomainSigners::new(directory, config.hostname.clone());
         settings.dsn_signer = Some(Arc::new(signers));
         Ok(OutgoingMail {

@@ -76,7 +76,11 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     (
         "plugin/quota_rule*",
-        "set each account's quota with `mailrook account quota`",
+        "set the quota with `mailrook quota default`",
+    ),
+    (
+        "*/autoexpunge",
+        "set the age for Trash and Junk with `mailrook autoexpunge set`",
     ),
     (
         "plugin/sieve_before* plugin/sieve_after* plugin/sieve_default",

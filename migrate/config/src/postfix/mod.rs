@@ -29,7 +29,7 @@ const ADVICE: &[(&str, &str)] = &[
         "bring the mail over with `mailrook migrate start` or `mailrook import`",
     ),
     (
-        "content_filter *_header_checks header_checks body_checks *_bcc_maps always_bcc",
+        "content_filter *_header_checks header_checks body_checks",
         "no equivalent; use a milter or rspamd as a [[hook]]",
     ),
     (
@@ -51,6 +51,10 @@ const ADVICE: &[(&str, &str)] = &[
     (
         "relay_recipient_maps",
         "not read: the back end is asked whether a recipient exists",
+    ),
+    (
+        "*_bcc_maps always_bcc",
+        "archive mail with `mailrook journal add`",
     ),
     ("*_backoff_time", "see outgoing.retry"),
     ("postscreen_*", "see [filter] and [[filter.list]]"),

@@ -18,6 +18,8 @@ impl LocalAccount {
         for AclEntry { grantee, rights } in self.stored_acl(id).await? {
             match grantee {
                 AclGrantee::Anyone => named.push((Grantee::Anyone, rights)),
+                // Groups have no counterpart in other servers and file formats.
+                AclGrantee::Group(_) => {}
                 AclGrantee::Account(user) => {
                     // A removed account has no rights.
                     let user = self.stores.directory.account_by_id(user).await?;

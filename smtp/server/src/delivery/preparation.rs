@@ -17,7 +17,10 @@ use super::{
     DeliveryContext,
     decision::has_remote_recipients,
     deduplication_key::{has_message_id, random_key},
-    homes, outgoing, sieve,
+    held::HeldDestinations,
+    homes, outgoing,
+    rules::{AllowRules, MessageRules},
+    sieve,
 };
 use crate::{
     envelope_changes::apply_envelope_changes,
@@ -39,8 +42,10 @@ pub(super) struct JudgedMessage {
     rcpts: Vec<AcceptedRecipient>,
     octets: Bytes,
     memory: Option<MemoryReservation>,
-    /// Recipients that were excluded because of a loop, with their replies.
+    /// Recipients that were excluded because of a loop or a rule, with their replies.
     pub(super) looping: Vec<(usize, SmtpReply)>,
+    /// Destinations that rules hold.
+    pub(super) held: HeldDestinations,
     instructions: DeliveryInstructions,
 }
 
@@ -59,6 +64,8 @@ pub(super) struct PreparedDelivery {
     pub(super) is_junk_for_all: bool,
     pub(super) authentication: SenderAuthentication,
     pub(super) provenance: MessageProvenance,
+    /// True to queue the message on hold.
+    pub(super) on_hold: bool,
     /// Header to return in a success DSN. Empty if none is requested.
     pub(super) report_header: Vec<u8>,
     pub(super) memory: Option<MemoryReservation>,
@@ -78,11 +85,18 @@ pub(super) async fn judge(
         begun: _,
         earliest_begin: _,
         homes_revision,
+        rules,
+        journals: _,
         body,
     } = transaction;
     let (octets, memory) = take_body(context.shared, body)?;
     homes::follow_changes(context, homes_revision, &mut rcpts).await;
-    let looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
+    let mut looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
+    let rules = MessageRules::new(context, &rules, &mail.reverse_path, &octets);
+    let allow_rules = rules.as_ref().map(|rules| AllowRules {
+        rules,
+        rcpts: &rcpts,
+    });
     let recipients = rcpts.iter().map(AcceptedRecipient::to_recipient_info);
     let received = ReceivedMessage {
         id: trace.id,
@@ -90,6 +104,7 @@ pub(super) async fn judge(
         recipients: recipients.collect(),
         octets: octets.clone(),
         received: trace.at,
+        exemptions: allow_rules.as_ref().map(|rules| rules as _),
     };
     let mut instructions = match Box::pin(filter.judge_message(received)).await {
         MessageVerdict::Deliver(instructions) => instructions,
@@ -100,12 +115,17 @@ pub(super) async fn judge(
         instructions.authentication = SenderAuthentication::Trusted;
         instructions.forwarding_refusal = None;
     }
+    let held = match &rules {
+        Some(rules) => rules.apply(context, &mut rcpts, &mut instructions, &mut looping)?,
+        None => HeldDestinations::new(),
+    };
     Ok(Some(JudgedMessage {
         mail,
         rcpts,
         octets,
         memory,
         looping,
+        held,
         instructions,
     }))
 }
@@ -122,6 +142,7 @@ pub(super) async fn prepare(
         octets,
         memory,
         looping: _,
+        held: _,
         mut instructions,
     } = judged;
     // A retry carries the original sender, regardless of what a filter changed.
@@ -173,6 +194,7 @@ pub(super) async fn prepare(
     Ok(PreparedDelivery {
         key,
         provenance,
+        on_hold: false,
         authentication: instructions.authentication,
         mail,
         rcpts,

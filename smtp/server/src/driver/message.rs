@@ -10,7 +10,7 @@ use mailrook_types::{ReversePath, Timestamp};
 use super::{SessionDriver, SmtpSessionEnd};
 use crate::{
     delivery::{self, DeliveryContext},
-    mail_log::{MailLog, MessageLogEntry},
+    mail_log::MailLog,
     memory_budget::BudgetOwner,
     message_buffer::MessageBuffer,
     metrics::count,
@@ -23,6 +23,9 @@ use crate::{
 impl SessionDriver {
     pub(super) async fn on_mail(&mut self, mail: MailCommand) -> Result<(), SmtpSessionEnd> {
         self.refresh_user().await?;
+        if let (Some(outgoing), Some(_)) = (&self.shared.outgoing, &self.user) {
+            outgoing.account_limits.refresh().await;
+        }
         self.begin_transaction(mail).await;
         Ok(())
     }
@@ -92,8 +95,14 @@ impl SessionDriver {
         } = &*self.shared;
         outgoing.as_ref().map_or(Ok(()), |outgoing| {
             let permission = self.relay_permission.as_ref();
-            let limits =
-                permission.map_or(&settings.sending_limits, |permission| &permission.limits);
+            let limits = &permission.map_or_else(
+                || {
+                    outgoing
+                        .account_limits
+                        .of(&user.record, settings.sending_limits)
+                },
+                |permission| permission.limits,
+            );
             outgoing
                 .sending_counters
                 .check_message(user.record.id, limits)
@@ -135,10 +144,10 @@ impl SessionDriver {
         {
             transaction.begun = earliest;
         }
-        let entry = MessageLogEntry::new(&transaction, octets);
+        let entry = self.log().entry(&transaction, octets);
         if self.is_abandoned(transaction.begun).await {
             let why = "the transaction took minutes, and the client disconnected before the reply";
-            self.log().aborted(&entry, why);
+            self.log().aborted(entry, why);
             return Err(SmtpSessionEnd::Timeout);
         }
         let id = match &self.direct {
@@ -180,7 +189,7 @@ impl SessionDriver {
         }
         self.count_message(&verdict.replies);
         self.log()
-            .message(&id, &entry, &verdict.replies, &verdict.retried);
+            .message(&id, entry, &verdict.replies, &verdict.retried);
         // Bytes that have arrived by now were sent before the client could receive the reply.
         let is_all = match &mut self.stream {
             Some(stream) => self.input.read_ready(stream).await,
@@ -224,6 +233,7 @@ impl SessionDriver {
     pub(super) fn log(&self) -> MailLog<'_> {
         MailLog {
             budget: &self.shared.log_budget,
+            session: self,
             client: self.ip(),
             user: self.user.as_deref(),
         }
@@ -248,8 +258,7 @@ impl SessionDriver {
             MessageRefusal::BareNewline => "the message contains a bare CR or LF",
         };
         if let Some(transaction) = &self.transaction {
-            self.log()
-                .aborted(&MessageLogEntry::new(transaction, 0), why);
+            self.log().aborted(self.log().entry(transaction, 0), why);
         }
     }
 

@@ -7,6 +7,7 @@ use mailrook_types::{Address, LocalPart};
 
 use super::SessionDriver;
 use crate::{
+    access_rules::{self, RuleClient},
     metrics::count,
     policy::{
         self,
@@ -43,6 +44,32 @@ impl SessionDriver {
                 })
             }
             Err(reply) => Err(reply),
+        };
+        let route = match (route, &mut self.transaction) {
+            (Ok(recipient), Some(transaction)) => {
+                let loaded = crate::journal::load(&self.shared, transaction).await;
+                loaded.map(|()| recipient)
+            }
+            (other, _) => other,
+        };
+        let route = match (route, &mut self.transaction) {
+            (Ok(recipient), Some(transaction)) => {
+                let client = RuleClient {
+                    user: self.user.as_deref(),
+                    is_device: self.relay_permission.is_some(),
+                    ip: self.peer.ip(),
+                };
+                let (shared, route) = (&self.shared, &recipient.resolved);
+                let checked = Box::pin(access_rules::check_recipient(
+                    shared,
+                    client,
+                    transaction,
+                    route,
+                ))
+                .await;
+                checked.map(|()| recipient)
+            }
+            (other, _) => other,
         };
         // A message for a recipient that does not exist would bounce. That is no backscatter if the
         // sender is a user, or passes SPF.
@@ -109,8 +136,14 @@ impl SessionDriver {
         if let (Some(outgoing), Some(user)) = (outgoing, &self.user) {
             let others = transaction.recipients.len();
             let permission = self.relay_permission.as_ref();
-            let limits =
-                permission.map_or(&settings.sending_limits, |permission| &permission.limits);
+            let limits = &permission.map_or_else(
+                || {
+                    outgoing
+                        .account_limits
+                        .of(&user.record, settings.sending_limits)
+                },
+                |permission| permission.limits,
+            );
             outgoing
                 .sending_counters
                 .check_recipient(user.record.id, limits, others)?;

@@ -26,6 +26,8 @@ pub(crate) struct OutgoingMessageBuilder<'a> {
     pub(crate) lifetime: Duration,
     /// Time of the first attempt; `None` to send immediately.
     pub(crate) release_at: Option<Timestamp>,
+    /// True if the jobs start on hold.
+    pub(crate) on_hold: bool,
 }
 
 /// Recipients for whom the message has the same sender and added fields.
@@ -70,7 +72,11 @@ impl OutgoingMessageBuilder<'_> {
         };
         let mail = |mut jobs: Vec<NewDeliveryJob>| {
             for job in &mut jobs {
-                job.due = self.release_at;
+                job.due = if self.on_hold {
+                    Some(NewDeliveryJob::ON_HOLD)
+                } else {
+                    self.release_at
+                };
             }
             OutgoingMessage {
                 envelope: envelope.clone(),

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{DirectSubmission, SubmissionRefusal};
 
-async fn submission(rig: &Rig, to: &[&str]) -> DirectSubmission {
+pub(super) async fn submission(rig: &Rig, to: &[&str]) -> DirectSubmission {
     let address = |text: &str| Address::parse(text).unwrap();
     let account = rig.twin.login_account(USER).await.unwrap().unwrap();
     DirectSubmission {

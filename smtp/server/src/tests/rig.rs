@@ -195,6 +195,7 @@ impl Rig {
                 tokens: parts.tokens,
                 default_domain: None,
                 app_password_uses: Arc::default(),
+                history: Arc::default(),
                 foreign_passwords: Arc::default(),
                 masters: Vec::new(),
             },
@@ -202,6 +203,7 @@ impl Rig {
             sessions: Arc::clone(&sessions),
             filter: parts.filter,
             sieve: Some(super::sieve::sieve_delivery(&twin)),
+            tracer: Default::default(),
             outgoing,
         };
         let made = rcgen::generate_simple_self_signed(vec!["mx.example.test".to_owned()]).unwrap();

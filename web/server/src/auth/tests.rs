@@ -49,6 +49,7 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };

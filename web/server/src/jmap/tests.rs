@@ -197,6 +197,7 @@ fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
         tokens: None,
         default_domain: None,
         app_password_uses: Arc::default(),
+        history: Arc::default(),
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };
