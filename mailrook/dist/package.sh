@@ -31,7 +31,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 source=$work/mailrook
 mkdir -p "$source/completions" "$folder"
-cp -r debian prometheus/mailrook.rules.yml "$source/"
+cp -r debian fail2ban grafana prometheus/mailrook.rules.yml "$source/"
 cp -r "$root/docs" "$root/CHANGELOG.md" "$source/"
 cp "$program" "$source/mailrook"
 "$program" man "$source/man" >/dev/null
