@@ -301,3 +301,34 @@ pub async fn read_audit(
         unread_until: scan.unread_until(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_keep_their_format() {
+        let entry = AuditEntry {
+            at: Timestamp(5),
+            node: "one".to_owned(),
+            serial: 7,
+            actor: Actor::Unix {
+                user: "root".to_owned(),
+                login: Some("ann".to_owned()),
+                is_login_verified: false,
+            },
+            command: "stop".to_owned(),
+            subject: Some("S".to_owned()),
+            outcome: AuditOutcome::Refused("R".to_owned()),
+        };
+        assert_eq!(
+            encode(&Row::V1(entry)),
+            b"\x00\x0a\x03one\x07\x00\x04root\x01\x03ann\x00\x04stop\x01\x01S\x02\x01R"
+        );
+        let token = Actor::Token([192, 0, 2, 1].into());
+        assert_eq!(encode(&token), [1, 0, 192, 0, 2, 1]);
+        let failed = AuditOutcome::Failed(String::new());
+        let outcomes = (AuditOutcome::Started, AuditOutcome::Done, failed);
+        assert_eq!(encode(&outcomes), [0, 1, 3, 0]);
+    }
+}

@@ -169,3 +169,91 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 pub(crate) fn decode<T: DeserializeOwned>(stored: &[u8]) -> Option<T> {
     postcard::from_bytes(stored).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Client, TraceSettings, TraceStep};
+
+    const SEGMENT: SegmentId = SegmentId {
+        at: Timestamp(0x21),
+        node: NodeHash(*b"nodehash"),
+    };
+
+    #[test]
+    fn segments_keep_their_format() {
+        let some = |text: &str| Some(text.to_owned());
+        let event = TraceEvent {
+            at: Timestamp(5),
+            id: "s.1".to_owned(),
+            queue_id: some("Q"),
+            client: Some(Client {
+                service: "smtp".into(),
+                ip: Some([192, 0, 2, 1].into()),
+                helo: some("H"),
+                tls: Some("T".into()),
+                user: some("U"),
+            }),
+            sender: some("S"),
+            author: some("W"),
+            message_id: some("M"),
+            subject: some("J"),
+            size: Some(300),
+            steps: vec![TraceStep::for_address("rule", "R", "X")],
+        };
+        let golden = b"\x00\x03one\x01\x0a\x03s.1\x01\x01Q\
+            \x01\x04smtp\x01\x00\xc0\x00\x02\x01\x01\x01H\x01\x01T\x01\x01U\
+            \x01\x01S\x01\x01W\x01\x01M\x01\x01J\x01\xac\x02\x01\x04rule\x01\x01R\x01X";
+        let (node, events) = ("one".to_owned(), vec![event.clone()]);
+        let stored = Segment::V1 { node, events }.compress();
+        assert_eq!(
+            lz4_flex::decompress_size_prepended(&stored).unwrap(),
+            golden
+        );
+        let Segment::V1 { events, .. } = Segment::decompress(&stored).unwrap();
+        assert_eq!(events, [event]);
+    }
+
+    #[test]
+    fn index_entries_keep_their_format() {
+        let term = TermHash(*b"term");
+        let pending = Pending::V1 {
+            segment: SEGMENT,
+            expires: Timestamp(5),
+            terms: vec![term],
+        };
+        assert_eq!(encode(&pending), b"\x00\x42nodehash\x0a\x01term");
+        let postings = Postings::V1 {
+            node: SEGMENT.node,
+            postings: vec![(term, Timestamp(5))],
+        };
+        assert_eq!(encode(&postings), b"\x00nodehash\x01term\x0a");
+    }
+
+    #[test]
+    fn keys_keep_their_format() {
+        // The BLAKE3 digest of the empty string.
+        let digest = b"\xaf\x13\x49\xb9\xf5\xf9\xa1\xa6";
+        assert_eq!(NodeHash::of("").bytes(), digest);
+        assert_eq!(TermHash::of("").0, digest[..4]);
+        assert_eq!(TermHash::of("").bucket(), 0x1af);
+        assert_eq!(SEGMENT.key(), b"nodehash\0\0\0\0\0\0\0\x21");
+        assert_eq!(SEGMENT.pending_key(), b"\0\0nodehash\0\0\0\0\0\0\0\x21");
+        assert_eq!(
+            SEGMENT.postings_key(0x1af, 3),
+            b"\x01\x01\xaf\0\0\0\0\0\0\0\0\0\x02\x01nodehash3"
+        );
+        assert_eq!(
+            drops_key(1, Timestamp(2 * HOUR_MS)),
+            b"\0\x01\x01\0\0\0\0\0\0\0\x02"
+        );
+    }
+
+    #[test]
+    fn the_setting_keeps_its_format() {
+        let change =
+            mailrook_store_api::policies::put(TraceSettings::key(), &TraceSettings::default());
+        assert_eq!(change.key.kind.0, 13);
+        assert_eq!(change.value.unwrap(), br#"{"retention_days":7}"#);
+    }
+}

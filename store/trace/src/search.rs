@@ -103,9 +103,11 @@ pub async fn search(
     let since = query.since.unwrap_or(search.oldest).max(search.oldest);
     let until = query.until.unwrap_or(search.newest);
     search.read_recent(since, until).await?;
-    let terms: BTreeSet<String> = query.terms.iter().map(|term| term.to_lowercase()).collect();
-    let terms = terms.iter().map(|term| original_id(term).to_owned());
-    let ids = search.find_ids(terms.collect(), since, until, query.limit);
+    // A Message-ID or a domain may look like the log id of a bounce, so the term itself stays.
+    let spellings = |term: String| [original_id(&term).to_owned(), term];
+    let terms = query.terms.iter().map(|term| term.to_lowercase());
+    let terms = terms.flat_map(spellings).collect();
+    let ids = search.find_ids(terms, since, until, query.limit);
     let ids = ids.await?;
     search.gather(&ids).await?;
     Ok(search.result)

@@ -137,6 +137,23 @@ async fn every_term_finds_the_whole_path_after_the_nodes_died() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn terms_that_resemble_the_log_id_of_a_bounce_are_found() {
+    let tables = tables();
+    let recorder = start("one", &tables);
+    // `git send-email` makes such ids.
+    let message_id = "20261227120000.4711-1-ann@example.test";
+    let event = TraceEvent {
+        message_id: Some(message_id.to_owned()),
+        ..received("s.1", "room.2-a@mail.1-2-3.test")
+    };
+    recorder.tracer().record(EventClass::Mail, event);
+    recorder.stop().await;
+    for term in [message_id, "room.2-a@mail.1-2-3.test", "mail.1-2-3.test"] {
+        assert_eq!(ids(&tables, term).await, ["s.1"], "{term}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn writes_are_few_and_search_reads_do_not_grow_with_the_trace() {
     let tables = tables();
     let recorder = start("one", &tables);
