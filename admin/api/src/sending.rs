@@ -73,7 +73,13 @@ pub enum SendingReply {
     /// Holds, oldest first.
     HoldList { holds: Vec<HoldInfo>, omitted: u64 },
     /// A relay host that was set or removed.
-    Relay { relay: RelayInfo, changed: bool },
+    Relay {
+        relay: RelayInfo,
+        changed: bool,
+        /// Reason to doubt that the sender is spelled correctly.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        warning: Option<String>,
+    },
     /// Relay hosts.
     RelayList {
         relays: Vec<RelayInfo>,
@@ -273,9 +279,15 @@ impl FromStr for LimitChange {
         match lower.strip_suffix("/h").unwrap_or(&lower) {
             "inherit" | "default" => Ok(LimitChange::Inherit),
             "none" | "unlimited" | "off" => Ok(LimitChange::PerHour(0)),
-            number => (number.replace([',', '_'], "").parse())
-                .map(LimitChange::PerHour)
-                .map_err(|_| "expected a number per hour, `none` or `inherit`".to_owned()),
+            number => match number.replace([',', '_'], "").parse() {
+                Ok(0) => Err(
+                    "0 is ambiguous: use `none` for no limit, or `mailrook sending hold` \
+                              to stop an account's mail"
+                        .to_owned(),
+                ),
+                Ok(limit) => Ok(LimitChange::PerHour(limit)),
+                Err(_) => Err("expected a number per hour, `none` or `inherit`".to_owned()),
+            },
         }
     }
 }

@@ -26,6 +26,8 @@ pub struct SpamExemption {
     pub is_for_any: bool,
     /// True if all of them are.
     pub is_for_all: bool,
-    /// True if a remote address gets the message without being exempt.
+    /// True if a remote address or a user at a back end gets the message without being exempt.
     pub has_other_forwards: bool,
+    /// True if nobody is exempt, but a DNS failure may have prevented the proof that a rule needs.
+    pub awaits_proof: bool,
 }

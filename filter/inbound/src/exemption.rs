@@ -1,6 +1,7 @@
 //! Effect of the site's allow rules on the spam verdict.
 
-use mailrook_filter_api::SpamExemption;
+use mailrook_filter_api::{MessageVerdict, SpamExemption};
+use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 
 use crate::assessment::MessageAssessment;
 
@@ -11,6 +12,18 @@ pub(crate) struct Findings {
     pub(crate) is_refused: bool,
     /// True if a DMARC failure sends the message to Junk. No exemption covers a forged author.
     pub(crate) is_disowned: bool,
+}
+
+/// Rejects spam with `reply`, or defers it if a retry could prove an allowed sender.
+pub(crate) fn refusal(exemption: &SpamExemption, reply: SmtpReply) -> MessageVerdict {
+    MessageVerdict::Refuse(match exemption.awaits_proof {
+        true => SmtpReply::new(
+            ReplyCode::LocalError451,
+            EnhancedCode::NOT_AUTHORISED,
+            "the sender cannot be verified now, try again later",
+        ),
+        false => reply,
+    })
 }
 
 /// Lifts the spam verdict for the exempt recipients. SMTP has one reply for all recipients, so the
@@ -26,12 +39,48 @@ pub(crate) fn apply(
     let instructions = &mut assessment.instructions;
     if findings.is_refused {
         instructions.junk_accounts.clone_from(&assessment.accounts);
+        instructions.is_junk_for_all = true;
         assessment.forbid_forwarding = true;
     }
     if !findings.is_disowned {
         let junk = &mut instructions.junk_accounts;
         junk.retain(|account| exemption.accounts.binary_search(account).is_err());
-        instructions.is_junk_for_all = false;
+        // Users at back ends have only this verdict, which they share.
+        instructions.is_junk_for_all &= exemption.has_other_forwards;
         assessment.forbid_forwarding &= exemption.has_other_forwards;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::AccountId;
+
+    use super::*;
+
+    #[test]
+    fn spam_stays_spam_for_a_back_end_user_who_is_not_exempt() {
+        for has_other_forwards in [false, true] {
+            let mut assessment = MessageAssessment {
+                report: Default::default(),
+                instructions: Default::default(),
+                accounts: vec![AccountId(1)],
+                is_forwarded: has_other_forwards,
+                forbid_forwarding: false,
+                reputation_subjects: Vec::new(),
+            };
+            let exemption = SpamExemption {
+                accounts: vec![AccountId(1)],
+                is_for_any: true,
+                has_other_forwards,
+                ..SpamExemption::default()
+            };
+            let findings = Findings {
+                is_refused: true,
+                is_disowned: false,
+            };
+            apply(&exemption, findings, &mut assessment);
+            assert_eq!(assessment.instructions.is_junk_for_all, has_other_forwards);
+            assert!(assessment.instructions.junk_accounts.is_empty());
+        }
     }
 }

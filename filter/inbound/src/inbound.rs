@@ -204,7 +204,7 @@ impl InboundConnection {
             && let Some(refused) =
                 lookup.and_then(|lookup| refused_by_list(state, self.address, lookup))
         {
-            return Err(assessment.reject(MessageVerdict::Refuse(refused), "listed"));
+            return Err(assessment.reject(exemption::refusal(&exempt, refused), "listed"));
         }
         let consequence =
             self.apply_rules(state, hello, &evidence, message, &mut assessment.report);
@@ -246,9 +246,11 @@ impl InboundConnection {
         } else if is_refused {
             record_dmarc_result();
             count(&state.metrics.refused_by_score);
-            let subjects = assessment.reputation_subjects.clone();
-            state.reputation.record_message(subjects, true);
-            let refusal = MessageVerdict::Refuse(junk_refusal());
+            if !exempt.awaits_proof {
+                let subjects = assessment.reputation_subjects.clone();
+                state.reputation.record_message(subjects, true);
+            }
+            let refusal = exemption::refusal(&exempt, junk_refusal());
             return Err(assessment.reject(refusal, "score too high"));
         }
         let report = &mut assessment.report;

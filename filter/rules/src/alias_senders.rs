@@ -109,10 +109,19 @@ impl Restriction {
             AliasSender::Remote(ReversePath::Address(address)) => (None, address),
             AliasSender::User(account, address) => (Some(account), address),
         };
-        let patterns = MailboxPattern::matching(address);
-        if account.is_some_and(|id| self.senders.local || self.accounts.contains(&id))
-            || (self.senders.patterns.iter()).any(|one| patterns.contains(one))
-        {
+        if account.is_some_and(|id| self.senders.local || self.accounts.contains(&id)) {
+            return Ok(true);
+        }
+        let mut patterns = MailboxPattern::matching(address);
+        // An entry may name a user's domain by an alias domain, such as its name before a rename.
+        if account.is_some() && !self.senders.patterns.is_empty() {
+            let record = directory.domain_record(&address.domain).await?;
+            for domain in record.into_iter().flat_map(|record| record.alias_domains) {
+                let local = address.local.clone();
+                patterns.extend(MailboxPattern::matching(&Address { local, domain }));
+            }
+        }
+        if (self.senders.patterns.iter()).any(|one| patterns.contains(one)) {
             return Ok(true);
         }
         for group in &self.groups {

@@ -136,8 +136,16 @@ fn a_spike_is_held_and_released_and_senders_have_limits_and_relay_hosts() {
 
     assert!(done("sending hold ann@a.test").contains("is on hold"));
     submit(&mut smtp, &["spam@x.test"]);
+    done("account forward set ann@a.test fwd@x.test");
+    submit(&mut smtp, &[USER]);
+    done("account forward off ann@a.test");
     let said = done("sending release ann@a.test --delete --yes");
     assert!(said.contains("Deleted 1 queued job."), "{said}");
+    assert!(said.contains("Kept 1 queued job on hold"), "{said}");
+    expect_json(node, "queue summary", "/senders/top/0/held", json!(1));
+    done("queue release --user ann@a.test");
+    sent.push("fwd@x.test");
+    default.expect(&sent);
 
     done("sending hold ann@a.test");
     submit(&mut smtp, &["f@x.test", "g@partner.test"]);
@@ -146,6 +154,16 @@ fn a_spike_is_held_and_released_and_senders_have_limits_and_relay_hosts() {
     own.expect(&["f@x.test"]);
     sent.push("g@partner.test");
     default.expect(&sent);
+
+    let (_, _, warned) = node.run(&["sending", "relay", "set", "typo@a.test", "127.0.0.1"]);
+    assert!(
+        warned.contains("neither an account nor an alias"),
+        "{warned}"
+    );
+    assert_eq!(
+        node.run(&["sending", "limits", USER, "--messages", "0"]).0,
+        2
+    );
 
     done("sending limits ann@a.test --recipients 1");
     assert!(smtp.ask("MAIL FROM:<ann@a.test>").starts_with("250"));
@@ -157,5 +175,5 @@ fn a_spike_is_held_and_released_and_senders_have_limits_and_relay_hosts() {
     // The count starts again if the hour ends during the test.
     let shown = node.json(&["sending", "limits", USER, "--json"]).unwrap();
     let count = shown["limits"]["messages"]["count"].as_u64();
-    assert!(count.is_some_and(|count| count <= 5), "{shown}");
+    assert!(count.is_some_and(|count| count <= 6), "{shown}");
 }

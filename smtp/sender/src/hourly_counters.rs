@@ -2,7 +2,8 @@
 //!
 //! Counting needs no round trip: counts are kept in memory and added to the cluster's counters once
 //! a second, and the response returns the total. If the counters are unreachable, each front end
-//! continues with its local state.
+//! continues with its local state. A front end that has not counted for an account lately reads the
+//! total first.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -13,10 +14,16 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Interval at which local counts are added to the cluster's counters.
 pub(crate) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Age up to which a known total is used. Above the interval, so that a busy sender causes no reads.
+const TOTAL_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// Maximum delay of a submission for reading a total.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -75,6 +82,8 @@ struct HourlyCount {
     in_cluster: u64,
     /// Local count since the last sync.
     not_synced: u64,
+    /// Time of the last sync, or of the last attempt to read the total.
+    synced_at: Option<Instant>,
 }
 
 impl CounterName {
@@ -121,6 +130,28 @@ impl HourlyCounters {
         let state = self.state.lock();
         let count = state.counts.get(&CounterKey::current(name));
         count.map_or(0, |count| count.in_cluster + count.not_synced)
+    }
+
+    /// Reads the cluster's total, unless it is known or about to be learned.
+    pub async fn refresh(&self, name: CounterName) {
+        let key = CounterKey::current(name);
+        let known = self.state.lock().counts.get(&key).copied();
+        let known = known.unwrap_or_default();
+        let is_recent = (known.synced_at).is_some_and(|at| at.elapsed() < TOTAL_AGE_MAX);
+        if is_recent || known.not_synced > 0 {
+            return;
+        }
+        let total = timeout(READ_TIMEOUT, name.fetch(&*self.tables)).await;
+        let mut state = self.state.lock();
+        let count = state.counts.entry(key).or_default();
+        count.synced_at = Some(Instant::now());
+        // Otherwise the total may include local counts, or belong to the next hour.
+        if let Ok(Ok(total)) = total
+            && count.not_synced == 0
+            && key.hour == current_hour()
+        {
+            count.in_cluster = total.max(count.in_cluster);
+        }
     }
 
     /// Adds the local counts to the cluster's counters, and learns their totals.
@@ -174,6 +205,7 @@ impl HourlyCounters {
                 // The clock may have been set back, and the count restarted.
                 count.not_synced = count.not_synced.saturating_sub(*added);
                 count.in_cluster = u64::try_from(*total).unwrap_or_default();
+                count.synced_at = Some(Instant::now());
             }
         }
     }

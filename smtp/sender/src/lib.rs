@@ -78,6 +78,7 @@ pub use schedule::RetrySchedule;
 pub use sender_policies::{
     HoldCause, HoldRecord, LimitIndex, LimitOverrides, RelayCredentials, RelayTls, RelayedSender,
     SenderPolicies, SenderRelay, SendingHold, SendingHolds, SendingLimit, retain_outbound,
+    retain_redirected,
 };
 pub use settings::QueueRunnerSettings;
 pub use smtp_connection::{ByteStream, SmtpConnection, TlsHandshake};

@@ -45,7 +45,7 @@ pub(crate) use self::{
 use self::{
     copies::{count_copies, deliver_locally, hold},
     decision::{DeliveryConditions, DeliveryDecision, is_delivered, remote_parts},
-    preparation::{judge, prepare},
+    preparation::{judge, prepare, take_body},
     replies::stored_reply,
 };
 use crate::{
@@ -116,13 +116,14 @@ impl<'a> DeliveryContext<'a> {
         self.direct.and_then(|direct| direct.release_at)
     }
 
-    fn conditions(&self) -> DeliveryConditions<'_> {
+    fn conditions(&self, has_held_copies: bool) -> DeliveryConditions<'_> {
         let service = self.trace.service;
         DeliveryConditions {
             id: self.trace.id,
             service,
             has_queue: self.shared.outgoing.is_some(),
             is_mail_program: self.permission.is_some() || service == SmtpServiceKind::Submission,
+            has_held_copies,
         }
     }
 }
@@ -154,13 +155,14 @@ async fn try_deliver(
     context: &DeliveryContext<'_>,
     filter: &mut GuardedFilterSession,
     sequence: &mut Option<OperationTracker>,
-    transaction: MailTransaction,
+    mut transaction: MailTransaction,
     confirmed: Vec<DeliveryAckConfirmation>,
 ) -> Result<DeliveryReplies, SmtpReply> {
     let DeliveryContext { shared, trace, .. } = context;
     let named = transaction.recipients.len();
-    let entry = JournalEntry::capture(&transaction)?;
-    let Some(mut judged) = judge(context, filter, transaction).await? else {
+    let (octets, memory) = take_body(shared, transaction.body.take())?;
+    let entry = JournalEntry::capture(&transaction, &octets)?;
+    let Some(mut judged) = judge(context, filter, transaction, octets, memory).await? else {
         mailrook_trace::note("discarded", "the message is accepted, but not delivered");
         let replies = vec![stored_reply(trace.id); named];
         return Ok(DeliveryReplies {
@@ -186,7 +188,7 @@ async fn try_deliver(
     let mailstore = &*shared.dependencies.mailstore;
     mailstore.resolve_subaddresses(&mut plan.recipients).await;
     plan.redirect_to_junk(shared, &prepared.junk_accounts).await;
-    let conditions = context.conditions();
+    let conditions = context.conditions(prepared.has_held_copies);
     let queues_first = conditions.is_mail_program && context.release_at().is_none();
     if queues_first {
         let remote = remote_parts(&prepared.rcpts);

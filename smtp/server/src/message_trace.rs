@@ -123,8 +123,16 @@ pub(crate) fn record_refusal(
 }
 
 /// Notes the recipients for which the message was queued.
-pub(crate) fn note_queued(recipients: &[OutgoingRecipient<'_>], release_at: Option<Timestamp>) {
-    let until = release_at.map_or_else(String::new, |at| format!(", held until {}", at.rfc3339()));
+pub(crate) fn note_queued(
+    recipients: &[OutgoingRecipient<'_>],
+    release_at: Option<Timestamp>,
+    on_hold: bool,
+) {
+    let until = match release_at {
+        _ if on_hold => ", on hold".to_owned(),
+        Some(at) => format!(", held until {}", at.rfc3339()),
+        None => String::new(),
+    };
     for recipient in recipients {
         let route = &recipient.rcpt.resolved;
         let named = &route.address;

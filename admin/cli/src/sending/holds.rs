@@ -52,27 +52,43 @@ pub(super) fn release(
 ) -> Result<(), CliError> {
     let before = ask_for_hold(context, SendingRequest::HoldShow { address })?;
     let user = &before.user;
-    let held = QueueFilter {
-        state: Some(DeliveryState::Held),
-        ..all_of(user)
-    };
-    let mut deleted_jobs = 0;
-    if delete {
+    let held = |redirected: bool| {
+        let held = QueueFilter {
+            state: Some(DeliveryState::Held),
+            ..all_of(user)
+        };
         // Under a hold, outbound jobs that are not marked yet count as held too.
-        let mut filters = vec![held];
-        filters.extend(before.hold.as_ref().map(|_| outbound_of(user)));
-        let deleted = change_matching(&filters, QueueAction::Delete, yes, context)?;
+        let unmarked = before.hold.as_ref().map(|_| outbound_of(user));
+        let filters = [held].into_iter().chain(unmarked);
+        let redirected = Some(redirected);
+        Vec::from_iter(filters.map(|filter| QueueFilter {
+            redirected,
+            ..filter
+        }))
+    };
+    let (mut deleted_jobs, mut kept_jobs) = (0, 0);
+    if delete {
+        let deleted = change_matching(&held(false), QueueAction::Delete, yes, context)?;
         // The hold stays, or the mail in an unreachable shard would be sent.
         deleted.require_all_shards()?;
-        deleted_jobs = deleted.changed_jobs;
+        // Forwarded mail may be the only copy of somebody else's message, and an intruder may have
+        // set up the forwarding. So it is neither deleted nor sent.
+        let kept = change_matching(&held(true), QueueAction::Hold, true, context)?;
+        kept.require_all_shards()?;
+        (deleted_jobs, kept_jobs) = (deleted.changed_jobs, kept.chosen);
     }
     let address = user.clone();
     let ended = ask_for_hold(context, SendingRequest::Release { address })?;
     // A job that a queue runner is holding right now is still listed as being sent.
-    let released = change_matching(&[all_of(user)], QueueAction::Release, true, context)?;
+    let rest = QueueFilter {
+        redirected: (kept_jobs > 0).then_some(false),
+        ..all_of(user)
+    };
+    let released = change_matching(&[rest], QueueAction::Release, true, context)?;
     let released_jobs = released.changed_jobs;
     let value = json!({"user": user, "hold": ended.hold, "changed": ended.changed,
-                       "deleted_jobs": deleted_jobs, "released_jobs": released_jobs});
+                       "deleted_jobs": deleted_jobs, "released_jobs": released_jobs,
+                       "kept_jobs": kept_jobs});
     context.output.print(&value, || {
         let mut text = match ended.changed {
             true => format!("Ended the hold on {user}."),
@@ -83,6 +99,14 @@ pub(super) fn release(
         }
         if !delete || released_jobs > 0 {
             text += &format!(" Released {}.", queued_jobs(released_jobs));
+        }
+        if kept_jobs > 0 {
+            text += &format!(
+                "\nKept {} on hold: mail that the account received and forwarded, perhaps without a \
+                 copy. Review it with `mailrook queue list --user {user}`, then use `mailrook queue \
+                 release` or `mailrook queue delete`.",
+                queued_jobs(kept_jobs)
+            );
         }
         text
     });

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, ScriptOwner, SendingReply, SendingRequest};
 use mailrook_types::Address;
 
-use crate::{CliError, Context, unexpected_reply};
+use crate::{CliError, Context, names::bare, unexpected_reply};
 
 pub(crate) use holds::check_queue_release;
 
@@ -51,7 +51,7 @@ pub enum Command {
         /// Address of the account
         #[arg(value_parser = parse_account)]
         address: Address,
-        /// Delete the held mail without notifying the sender
+        /// Delete the held mail without notifying the sender; forwarded mail stays held
         #[arg(long)]
         delete: bool,
         /// Do not ask for confirmation
@@ -101,8 +101,7 @@ fn warn_of_omitted(omitted: u64, context: &Context) {
 
 /// Parses an address, a domain or `site`, also in the forms `<a@b>`, `@b` and `b.`.
 fn parse_owner(text: &str) -> Result<ScriptOwner, String> {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || "\u{feff}<>".contains(c));
-    match text.trim_start_matches('@').trim_end_matches('.') {
+    match bare(text).trim_start_matches('@') {
         site if site.eq_ignore_ascii_case("site") => Ok(ScriptOwner::Site),
         other => other.parse(),
     }

@@ -104,6 +104,13 @@ pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
         }
         _ => return Err(unexpected(reply)),
     };
+    if let SendingReply::Relay {
+        warning: Some(warning),
+        ..
+    } = &reply
+    {
+        context.output.warn(warning);
+    }
     context.output.print(&reply, || text);
     Ok(())
 }

@@ -36,6 +36,8 @@ impl RequestHandler {
                 if !directory.has_domain(&domain).await? {
                     return Err(MetaRefusal::NoSuchDomain(domain).into());
                 }
+                let domain = directory.canonical_domain(&domain).await?;
+                owner = ScriptOwner::Domain(domain.clone());
                 (PolicySubject::Domain(domain.clone()), None, Some(domain))
             }
             ScriptOwner::Account(address) => {

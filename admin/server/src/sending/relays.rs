@@ -2,7 +2,10 @@
 
 use mailrook_admin_api::{RelayInfo, RelayLogin, RelaySender, RelayTlsPolicy, SendingReply};
 use mailrook_sender::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
-use mailrook_store_api::{meta::MetaRefusal, policies};
+use mailrook_store_api::{
+    meta::{MetaRefusal, RecipientResolution},
+    policies,
+};
 use mailrook_types::Domain;
 
 use super::{LISTED_MAX, owner_addresses, truncate};
@@ -66,6 +69,7 @@ impl RequestHandler {
     ) -> Result<SendingReply, AdminError> {
         let directory = &*self.directory;
         let stored = self.relayed_sender(&sender).await?;
+        let warning = self.unknown_sender_warning(&sender).await?;
         // The domain may have become local since the record was first set.
         let mut changes = vec![policies::put(stored.local_key(), &relay)];
         changes.extend(stored.foreign_key().map(policies::delete));
@@ -79,6 +83,7 @@ impl RequestHandler {
         Ok(SendingReply::Relay {
             relay: relay_info(sender, relay),
             changed: changed.contains(&true),
+            warning,
         })
     }
 
@@ -95,6 +100,7 @@ impl RequestHandler {
                 return Ok(SendingReply::Relay {
                     relay: relay_info(sender, record.value),
                     changed: changed.contains(&true),
+                    warning: None,
                 });
             }
         }
@@ -117,6 +123,26 @@ impl RequestHandler {
         });
         let relays = relays.collect();
         Ok(SendingReply::RelayList { relays, omitted })
+    }
+
+    /// Devices and programs may use any sender, so an unknown one is not refused.
+    async fn unknown_sender_warning(
+        &self,
+        sender: &RelaySender,
+    ) -> Result<Option<String>, AdminError> {
+        let problem = match sender {
+            RelaySender::Account(_) => return Ok(None),
+            RelaySender::Domain(domain) => match self.directory.has_domain(domain).await? {
+                true => return Ok(None),
+                false => "is not local",
+            },
+            RelaySender::Address(address) => match self.directory.resolve(address).await? {
+                RecipientResolution::NotLocal => "is not in a local domain",
+                RecipientResolution::NoSuchUser => "is neither an account nor an alias",
+                _ => return Ok(None),
+            },
+        };
+        Ok(Some(format!("the {sender} {problem}: check its spelling")))
     }
 
     async fn relayed_sender(&self, sender: &RelaySender) -> Result<RelayedSender, AdminError> {

@@ -97,6 +97,24 @@ async fn a_dns_failure_does_not_turn_an_exception_into_a_rejection() {
 }
 
 #[tokio::test]
+async fn a_dns_failure_defers_an_allowed_sender_on_a_block_list() {
+    let rig = Rig::new().await;
+    add(&rig, Action::Allow, "a@good.test").await;
+    (rig.dns).add("7.2.0.192.bl.test", RecordData::A([127, 0, 0, 2].into()));
+    (rig.dns).fail("good.test", QueryType::Txt, LookupError::Timeout);
+    let front = rig.front_with(|settings| {
+        with_list(settings);
+    });
+    for (from, expected) in [
+        ("a@good.test", "451 4.7.1 the sender cannot"),
+        ("b@good.test", "554"),
+    ] {
+        let reply = front.send(GOOD, from, &message(from)).await;
+        assert!(reply.starts_with(expected), "{from}: {reply}");
+    }
+}
+
+#[tokio::test]
 async fn a_remote_member_needs_a_proof() {
     let rig = Rig::new().await;
     let (list, member) = ("list@example.test", "a@good.test");

@@ -13,13 +13,20 @@ use mailrook_store_api::{
     AccountDirectory, MailQueue, StoreError,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject},
     policies::{self, Policy, PolicyCache, Stored},
-    shard::{DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, limits::JOBS_LISTED_MAX},
+    shard::{
+        DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueuedMessageOrigin,
+        limits::JOBS_LISTED_MAX,
+    },
 };
 use mailrook_types::{AccountId, Domain, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of concurrent directory lookups for one page of jobs.
+/// Maximum number of concurrent lookups for one page of jobs.
 const CONCURRENT_LOOKUPS_MAX: usize = 64;
+
+/// Start of the fields that are added to mail when it is passed on after its delivery. Mail that a
+/// user sends to a forwarding alias starts with `Received` instead.
+const REDIRECT_MARK: &[u8] = b"Delivered-To:";
 
 /// Hold state of an account. The record outlives a release, because it names the counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,5 +193,34 @@ pub async fn retain_outbound(
         }
     }
     jobs.retain(|job| !local.contains(&job.destination));
+    Ok(())
+}
+
+/// Keeps the jobs of mail that an account has received and redirected, or with `wanted` false all
+/// others. The queue may have the only copy of such mail.
+pub async fn retain_redirected(
+    queue: &dyn MailQueue,
+    shard: ShardId,
+    jobs: &mut Vec<DeliveryJobInfo>,
+    wanted: bool,
+) -> Result<(), StoreError> {
+    let distinct: BTreeSet<_> = jobs.iter().map(|job| job.id.message).collect();
+    let distinct = Vec::from_iter(distinct);
+    let mut kept = BTreeSet::new();
+    for ids in distinct.chunks(CONCURRENT_LOOKUPS_MAX) {
+        let lookups: Vec<_> = ids
+            .iter()
+            .map(|id| queue.queued_message(shard, *id))
+            .collect();
+        for (id, message) in ids.iter().zip(try_join_all(lookups).await?) {
+            let Some(message) = message else { continue };
+            let is_redirected = message.envelope.origin == QueuedMessageOrigin::Forward
+                && message.envelope.prefix.starts_with(REDIRECT_MARK);
+            if is_redirected == wanted {
+                kept.insert(*id);
+            }
+        }
+    }
+    jobs.retain(|job| kept.contains(&job.id.message));
     Ok(())
 }

@@ -25,7 +25,9 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
 
-pub use holds::{HoldCause, HoldRecord, SendingHold, SendingHolds, retain_outbound};
+pub use holds::{
+    HoldCause, HoldRecord, SendingHold, SendingHolds, retain_outbound, retain_redirected,
+};
 pub use limits::{LimitIndex, LimitOverrides, SendingLimit};
 use relays::RelayIndex;
 pub use relays::{RelayCredentials, RelayTls, RelayedSender, SenderRelay};
@@ -86,7 +88,7 @@ impl SenderPolicies {
             _ => {
                 let relays = self.relays.get(&*self.directory).await?;
                 self.has_relays.store(!relays.is_empty(), Ordering::Relaxed);
-                let relay = relays.find(&job.envelope);
+                let relay = relays.find(&*self.directory, &job.envelope).await?;
                 Disposition::Send(relay.filter(|_| transport.allows_sender_relay(&job.destination)))
             }
         };

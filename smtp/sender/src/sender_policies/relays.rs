@@ -6,6 +6,7 @@ use mailrook_dns::DnsName;
 use mailrook_routing::route::{MailRoute, MailRouteTarget, MailRouteTls};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_store_api::{
+    AccountDirectory, StoreError,
     meta::{PolicyKey, PolicyKind, PolicySubject},
     policies::{Policy, Stored},
     shard::QueuedEnvelope,
@@ -177,28 +178,35 @@ impl RelayIndex {
     }
 
     /// Finds the relay host of the envelope sender, of that address without its `+detail`, of the
-    /// account, or of the envelope sender's domain, in this order.
-    pub(super) fn find(&self, envelope: &QueuedEnvelope) -> Option<Arc<SenderRelay>> {
+    /// account, or of the envelope sender's domain, in this order. A sender in an alias domain, such
+    /// as the old name of a renamed one, also has the relay hosts of the primary domain.
+    pub(super) async fn find(
+        &self,
+        directory: &dyn AccountDirectory,
+        envelope: &QueuedEnvelope,
+    ) -> Result<Option<Arc<SenderRelay>>, StoreError> {
         if self.is_empty() {
-            return None;
+            return Ok(None);
         }
-        let sender = match &envelope.reverse_path {
-            ReversePath::Address(sender) => Some(sender.to_lowercase()),
-            ReversePath::Null => None,
-        };
-        let without_detail = sender.as_ref().and_then(|sender| {
-            let (local, _) = sender.local.split_subaddress('+')?;
-            let domain = sender.domain.clone();
-            Some(Address { local, domain })
-        });
-        let domain = sender.as_ref().map(|sender| sender.domain.clone());
-        let candidates = [
-            sender.map(RelayedSender::Address),
-            without_detail.map(RelayedSender::Address),
-            envelope.account.map(RelayedSender::Account),
-            domain.map(RelayedSender::Domain),
-        ];
-        let mut candidates = candidates.iter().flatten();
-        candidates.find_map(|sender| self.0.get(sender)).cloned()
+        let (mut locals, mut domains) = (Vec::new(), Vec::new());
+        if let ReversePath::Address(sender) = &envelope.reverse_path {
+            let Address { local, domain } = sender.to_lowercase();
+            let user = local.split_subaddress('+').map(|(user, _)| user);
+            locals = [local].into_iter().chain(user).collect();
+            let primary = directory.canonical_domain(&domain).await?;
+            domains = vec![domain, primary];
+            domains.dedup();
+        }
+        let mut candidates = Vec::new();
+        for local in &locals {
+            for domain in &domains {
+                let (local, domain) = (local.clone(), domain.clone());
+                candidates.push(RelayedSender::Address(Address { local, domain }));
+            }
+        }
+        candidates.extend(envelope.account.map(RelayedSender::Account));
+        candidates.extend(domains.into_iter().map(RelayedSender::Domain));
+        let found = candidates.iter().find_map(|sender| self.0.get(sender));
+        Ok(found.cloned())
     }
 }

@@ -241,9 +241,15 @@ async fn queued_mail_takes_the_most_specific_relay_host_and_login() {
         (site.bob, "bob@example.test", "c@one.test"),
         (site.bob, "bob@other.test", "d@one.test"),
         (site.ann, "ann@example.test", "e@example.test"),
+        (site.bob, "shop@old.test", "f@one.test"),
+        (site.bob, "bob@old.test", "g@one.test"),
     ] {
         site.enqueue(site.mail(account, sender, &[to])).await;
     }
+    let (alias, primary) = (domain("old.test"), domain("example.test"));
+    let add_alias = MetaCommand::AddDomainAlias { alias, primary };
+    let added = AccountDirectory::command(&site.rig.store, add_alias);
+    added.await.unwrap();
     let shop = RelayedSender::Address(address("shop@example.test"));
     site.set_relay(shop, "shop").await;
     site.set_relay(RelayedSender::Account(site.ann), "ann")
@@ -258,6 +264,8 @@ async fn queued_mail_takes_the_most_specific_relay_host_and_login() {
         "c@one.test as all",
         "d@one.test",
         "e@example.test",
+        "f@one.test as shop",
+        "g@one.test as all",
     ];
     assert_eq!(site.delivered(), expected);
 }

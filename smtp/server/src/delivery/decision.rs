@@ -28,6 +28,8 @@ pub(crate) struct DeliveryConditions<'a> {
     pub(crate) has_queue: bool,
     /// True for a client without its own queue: a mail client, or a device with a relay permission.
     pub(crate) is_mail_program: bool,
+    /// True if the queue has copies on hold, which a failure reply would disown.
+    pub(crate) has_held_copies: bool,
 }
 
 /// Replies for a message, and the recipients that are left to the queue.
@@ -212,7 +214,8 @@ fn deferred_copies(
         _ => false,
     };
     deferred.extend((0..outcomes.len()).filter(has_left));
-    if !deferred.is_empty() || has_remote_recipients(rcpts) || outcomes.iter().any(is_delivered) {
+    let is_queued = conditions.has_held_copies || !deferred.is_empty();
+    if is_queued || has_remote_recipients(rcpts) || outcomes.iter().any(is_delivered) {
         deferred.extend(full_copies(conditions, outcomes));
     }
     deferred

@@ -16,6 +16,9 @@ pub(super) type HeldDestinations = HashSet<(usize, Address)>;
 
 /// Moves the held destinations out of the recipients, and queues the message for them on hold. This
 /// comes before any other delivery, so that a failure defers the message for all recipients.
+///
+/// A destination that another recipient reaches without a hold is not held. It would get a second
+/// copy on release; or, if its own copy is queued too, the queue would take that for a retry.
 pub(super) async fn enqueue_held(
     context: &DeliveryContext<'_>,
     prepared: &mut PreparedDelivery,
@@ -24,11 +27,18 @@ pub(super) async fn enqueue_held(
     if held.is_empty() {
         return Ok(Enqueued::default());
     }
+    let is_held = |at: usize, address: &Address| held.contains(&(at, address.clone()));
+    let mut passing: HashSet<Address> = HashSet::new();
+    for (at, rcpt) in prepared.rcpts.iter().enumerate() {
+        let addresses = rcpt.resolved.destinations().map(|(address, _)| address);
+        passing.extend(addresses.filter(|address| !is_held(at, address)).cloned());
+    }
     let split = |(at, rcpt): (usize, &mut AcceptedRecipient)| {
-        rcpt.split_off(|address| held.contains(&(at, address.clone())))
+        rcpt.split_off(|address| is_held(at, address) && !passing.contains(address))
     };
     let rcpts = prepared.rcpts.iter_mut().enumerate();
     let rcpts: Vec<AcceptedRecipient> = rcpts.filter_map(split).collect();
+    prepared.has_held_copies = !rcpts.is_empty();
     let (sender, fields) = (&prepared.mail.reverse_path, &prepared.added_fields);
     let mut plan = DeliveryPlan::new(&rcpts, sender, &context.trace, fields);
     let shared = context.shared;

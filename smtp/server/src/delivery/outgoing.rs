@@ -188,7 +188,7 @@ pub(super) async fn enqueue(
         begun: context.begun,
     };
     let enqueued = enqueuer.enqueue(&recipients, transmission).await?;
-    crate::message_trace::note_queued(&recipients, context.release_at());
+    crate::message_trace::note_queued(&recipients, context.release_at(), prepared.on_hold);
     Ok(enqueued)
 }
 

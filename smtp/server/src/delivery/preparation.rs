@@ -66,6 +66,8 @@ pub(super) struct PreparedDelivery {
     pub(super) provenance: MessageProvenance,
     /// True to queue the message on hold.
     pub(super) on_hold: bool,
+    /// True if copies have been moved out of `rcpts` and queued on hold.
+    pub(super) has_held_copies: bool,
     /// Header to return in a success DSN. Empty if none is requested.
     pub(super) report_header: Vec<u8>,
     pub(super) memory: Option<MemoryReservation>,
@@ -77,6 +79,8 @@ pub(super) async fn judge(
     context: &DeliveryContext<'_>,
     filter: &mut GuardedFilterSession,
     transaction: MailTransaction,
+    octets: Bytes,
+    memory: Option<MemoryReservation>,
 ) -> Result<Option<JudgedMessage>, SmtpReply> {
     let trace = &context.trace;
     let MailTransaction {
@@ -87,9 +91,8 @@ pub(super) async fn judge(
         homes_revision,
         rules,
         journals: _,
-        body,
+        body: _,
     } = transaction;
-    let (octets, memory) = take_body(context.shared, body)?;
     homes::follow_changes(context, homes_revision, &mut rcpts).await;
     let mut looping = outgoing::exclude_looping(&octets, &mut rcpts, trace.service)?;
     let rules = MessageRules::new(context, &rules, &mail.reverse_path, &octets);
@@ -195,6 +198,7 @@ pub(super) async fn prepare(
         key,
         provenance,
         on_hold: false,
+        has_held_copies: false,
         authentication: instructions.authentication,
         mail,
         rcpts,
@@ -209,7 +213,7 @@ pub(super) async fn prepare(
 }
 
 /// Takes the message data out of the transaction and checks it.
-fn take_body(
+pub(super) fn take_body(
     shared: &SmtpServerState,
     body: Option<MessageBuffer>,
 ) -> Result<(Bytes, Option<MemoryReservation>), SmtpReply> {

@@ -166,11 +166,7 @@ impl<'a> MessageRules<'a> {
     ) -> (SenderProof, bool) {
         match authentication {
             SenderAuthentication::Checked(results) => {
-                let mut signatures = results.dkim.iter();
-                let is_inconclusive = results.spf.result == SpfResult::TempError
-                    || results.dmarc.result == DmarcResult::TempError
-                    || signatures.any(|one| one.result() == DkimResult::TempError);
-                (self.proven_by(results), is_inconclusive)
+                (self.proven_by(results), has_dns_failure(results))
             }
             SenderAuthentication::Unavailable => (SenderProof::default(), true),
             // MAIL has checked a user's sender. A trusted gateway passes on forged ones too.
@@ -218,9 +214,12 @@ impl<'a> MessageRules<'a> {
 impl SpamExemptions for AllowRules<'_> {
     fn exemption(&self, authentication: &AuthenticationResults) -> SpamExemption {
         let proof = self.rules.proven_by(authentication);
-        let verdicts = (self.rcpts.iter()).flat_map(|rcpt| self.rules.verdicts(rcpt, proof));
+        let verdicts = |proof: SenderProof| {
+            (self.rcpts.iter()).flat_map(move |rcpt| self.rules.verdicts(rcpt, proof))
+        };
+        let is_allowed = |one: &Verdict<'_>| one.action() == Some(Action::Allow);
         let (allowed, others): (Vec<Verdict<'_>>, Vec<Verdict<'_>>) =
-            verdicts.partition(|one| one.action() == Some(Action::Allow));
+            verdicts(proof).partition(is_allowed);
         let mut accounts: Vec<AccountId> = allowed.iter().filter_map(|one| one.mailbox).collect();
         accounts.sort_unstable();
         SpamExemption {
@@ -228,6 +227,9 @@ impl SpamExemptions for AllowRules<'_> {
             is_for_any: !allowed.is_empty(),
             is_for_all: !allowed.is_empty() && others.is_empty(),
             has_other_forwards: others.iter().any(|one| one.mailbox.is_none()),
+            awaits_proof: allowed.is_empty()
+                && has_dns_failure(authentication)
+                && verdicts(SenderProof::ALL).any(|one| is_allowed(&one)),
         }
     }
 }
@@ -273,7 +275,10 @@ impl RulePlan {
             match verdict.action() {
                 None | Some(Action::Allow) => self.delivered.extend(verdict.mailbox),
                 Some(Action::Junk) => self.junk.extend(verdict.mailbox),
-                Some(Action::Discard) => discarded.extend([address]),
+                Some(Action::Discard) => {
+                    mailrook_trace::note_for("discarded", address, "by a rule");
+                    discarded.insert(address);
+                }
                 Some(Action::Hold) => self.held.extend([(at, address.clone())]),
                 Some(Action::Reject) if is_by_rule && verdict.mailbox.is_some() => {
                     note_accepted_for_others(address, "goes to Junk");
@@ -289,6 +294,14 @@ impl RulePlan {
             rcpt.split_off(|address| discarded.contains(address));
         }
     }
+}
+
+/// True if a retry could prove more senders.
+fn has_dns_failure(results: &AuthenticationResults) -> bool {
+    let mut signatures = results.dkim.iter();
+    results.spf.result == SpfResult::TempError
+        || results.dmarc.result == DmarcResult::TempError
+        || signatures.any(|one| one.result() == DkimResult::TempError)
 }
 
 /// Returns the rejection if there is one, and none of these destinations is to get the message.

@@ -70,6 +70,7 @@ pub(super) fn incoming_recipients<'a>(
     let mut recipients: Vec<IncomingRecipient<'a>> = Vec::with_capacity(plan.recipients.len());
     for (rcpt, copies) in prepared.rcpts.iter().zip(&plan.copies_of_rcpt) {
         let may_reject = match service {
+            _ if prepared.has_held_copies => false,
             SmtpServiceKind::Lmtp => copies.len() == 1 && is_local(rcpt),
             _ => is_only_copy,
         };

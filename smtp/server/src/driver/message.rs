@@ -23,8 +23,9 @@ use crate::{
 impl SessionDriver {
     pub(super) async fn on_mail(&mut self, mail: MailCommand) -> Result<(), SmtpSessionEnd> {
         self.refresh_user().await?;
-        if let (Some(outgoing), Some(_)) = (&self.shared.outgoing, &self.user) {
+        if let (Some(outgoing), Some(user)) = (&self.shared.outgoing, &self.user) {
             outgoing.account_limits.refresh().await;
+            Box::pin(outgoing.sending_counters.refresh(user.record.id)).await;
         }
         self.begin_transaction(mail).await;
         Ok(())

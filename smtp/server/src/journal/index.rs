@@ -71,6 +71,15 @@ pub(crate) type JournalCache = PolicyCache<Journal, JournalIndex>;
 /// Destinations of all journals, by scope.
 pub(crate) struct JournalIndex(HashMap<PolicySubject, Vec<JournalDestination>>);
 
+/// Part of a message's envelope that a destination may see.
+#[derive(Default)]
+pub(super) struct JournalView {
+    /// True for a journal of the site or of the sender.
+    pub(super) is_complete: bool,
+    /// Indices of the recipients that are in scope.
+    pub(super) recipients: BTreeSet<usize>,
+}
+
 impl JournalIndex {
     pub(crate) fn new(records: Vec<Stored<Journal>>) -> JournalIndex {
         let mut index: HashMap<_, Vec<_>> = HashMap::new();
@@ -85,22 +94,27 @@ impl JournalIndex {
         self.0.is_empty()
     }
 
-    /// Finds the destinations for a message, each with the indices of the recipients that it may
+    /// Finds the destinations for a message, each with the recipients that it may
     /// see: all of them if the sender is in its scope, and otherwise those in its scope. One
     /// domain's archive thus does not learn who in another domain got a stranger's message.
     pub(super) fn select(
         &self,
         senders: &[PolicySubject],
         recipients: &[Vec<PolicySubject>],
-    ) -> BTreeMap<&JournalDestination, BTreeSet<usize>> {
-        let mut selected: BTreeMap<_, BTreeSet<usize>> = BTreeMap::new();
+    ) -> BTreeMap<&JournalDestination, JournalView> {
+        let mut selected: BTreeMap<_, JournalView> = BTreeMap::new();
         let of = |subject: &PolicySubject| self.0.get(subject).into_iter().flatten();
         for destination in senders.iter().chain([&PolicySubject::Site]).flat_map(of) {
-            selected.insert(destination, (0..recipients.len()).collect());
+            let view = JournalView {
+                is_complete: true,
+                recipients: (0..recipients.len()).collect(),
+            };
+            selected.insert(destination, view);
         }
         for (at, subjects) in recipients.iter().enumerate() {
             for destination in subjects.iter().flat_map(of) {
-                selected.entry(destination).or_default().insert(at);
+                let view = selected.entry(destination).or_default();
+                view.recipients.insert(at);
             }
         }
         selected

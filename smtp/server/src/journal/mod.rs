@@ -9,11 +9,7 @@ mod envelope;
 mod index;
 mod report;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -30,13 +26,13 @@ use mailrook_types::{Address, BlobHash, ReversePath};
 
 pub use self::index::{Journal, JournalDestination};
 pub(crate) use self::index::{JournalCache, JournalIndex};
-use self::{envelope::JournalEnvelope, report::JournalReport};
+use self::{envelope::JournalEnvelope, index::JournalView, report::JournalReport};
 use crate::{
     delivery::{
         DeliveryContext,
         deduplication_key::{has_message_id, random_key},
     },
-    outgoing::OutgoingQueue,
+    outgoing::{OutgoingQueue, without_private_fields},
     policy,
     server::SmtpServerState,
     transaction::{AcceptedRecipient, MailTransaction},
@@ -62,8 +58,7 @@ pub(crate) struct JournalEntry {
 struct DueReport {
     to: Address,
     is_remote: bool,
-    /// Indices of the envelope's recipients that are in scope.
-    recipients: BTreeSet<usize>,
+    view: JournalView,
 }
 
 /// Parameters that all reports of a message share.
@@ -77,20 +72,20 @@ struct ReportWriter<'a> {
 }
 
 impl JournalEntry {
-    /// Copies a complete transaction; `None` if the site has no journal.
+    /// Keeps the envelope and the message of a transaction; `None` if the site has no journal.
     ///
     /// An archive address may forward back to this site, and a report hides the `Received` fields
     /// that would reveal the loop. Such mail is rejected, not exempted: anyone can write the field
     /// that counts the rounds.
     pub(crate) fn capture(
         transaction: &MailTransaction,
+        octets: &Bytes,
     ) -> Result<Option<Box<JournalEntry>>, SmtpReply> {
         let index = transaction.journals.as_ref();
-        let index = index.filter(|index| !index.is_empty());
-        let (Some(index), Some(body)) = (index, &transaction.body) else {
+        let Some(index) = index.filter(|index| !index.is_empty()) else {
             return Ok(None);
         };
-        if report::depth(body.octets()) >= DEPTH_MAX {
+        if report::depth(octets) >= DEPTH_MAX {
             return Err(SmtpReply::new(
                 ReplyCode::TransactionFailed554,
                 EnhancedCode::ROUTING_LOOP,
@@ -100,7 +95,7 @@ impl JournalEntry {
         Ok(Some(Box::new(JournalEntry {
             index: Arc::clone(index),
             envelope: JournalEnvelope::new(transaction),
-            original: Bytes::copy_from_slice(body.octets()),
+            original: octets.clone(),
         })))
     }
 
@@ -146,16 +141,17 @@ impl JournalEntry {
         let senders = self.envelope.sender_subjects(context).await?;
         let recipients = self.envelope.recipient_subjects(directory).await?;
         let mut due: BTreeMap<Address, DueReport> = BTreeMap::new();
-        for (destination, recipients) in self.index.select(&senders, &recipients) {
+        for (destination, view) in self.index.select(&senders, &recipients) {
             let Some(to) = destination.address(directory).await? else {
                 continue;
             };
             let report = due.entry(to.to_lowercase()).or_insert(DueReport {
                 to,
                 is_remote: matches!(destination, JournalDestination::Remote(_)),
-                recipients: BTreeSet::new(),
+                view: JournalView::default(),
             });
-            report.recipients.extend(recipients);
+            report.view.is_complete |= view.is_complete;
+            report.view.recipients.extend(view.recipients);
         }
         Ok(due.into_values().collect())
     }
@@ -270,7 +266,11 @@ impl ReportWriter<'_> {
             Some(signers) if due.is_remote => signers.signer_for(trace.hostname).await?,
             _ => None,
         };
-        let recipients = due.recipients.iter().map(|at| &envelope.recipients[*at]);
+        let recipients = due
+            .view
+            .recipients
+            .iter()
+            .map(|at| &envelope.recipients[*at]);
         let report = JournalReport {
             to: &due.to,
             trace,
@@ -282,7 +282,13 @@ impl ReportWriter<'_> {
             hash: self.hash,
         };
         let (opening, original) = (report.opening(), original.clone());
+        // The Bcc fields of a user's message name recipients outside the journal's scope.
+        let hides_bcc = self.context.user.is_some() && !due.view.is_complete;
         offload(original.len(), move || {
+            let original = match hides_bcc {
+                true => without_private_fields(original, true),
+                false => original,
+            };
             let octets = opening.attach(&original);
             let signatures = signer.map(|signer| signer.dkim_signature(b"", &octets));
             let message = PreparedMessage::new(&octets)?;

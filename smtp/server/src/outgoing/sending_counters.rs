@@ -1,7 +1,7 @@
 //! Limits on the messages and recipients that each user sends in an hour.
 //!
 //! The counts are those of [`HourlyCounters`], so a user can exceed a limit by what all front ends
-//! accept in one second. If the store is unreachable, each front end continues with its own counts
+//! accept in a few seconds. If the store is unreachable, each front end continues with its own counts
 //! and the limits that it last read: they exist to contain stolen passwords, not to stop mail.
 
 use std::{sync::Arc, time::Duration};
@@ -96,6 +96,15 @@ impl SendingCounters {
         Arc::new(SendingCounters(HourlyCounters::new(tables)))
     }
 
+    /// Learns what the user has sent through other front ends, before a transaction.
+    pub(crate) async fn refresh(&self, account: AccountId) {
+        let refresh = |unit| self.0.refresh(CounterName::new(account, unit));
+        futures::join!(
+            refresh(CountedUnit::Messages),
+            refresh(CountedUnit::Recipients)
+        );
+    }
+
     /// Checks if the user may send another message.
     pub(crate) fn check_message(
         &self,
@@ -156,6 +165,21 @@ mod tests {
     use super::*;
 
     const USER: AccountId = AccountId(7);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_front_end_learns_the_count_before_its_first_message() {
+        let limits = SendingLimits::per_hour(3, 10);
+        let twin = MemoryCluster::new();
+        let here = SendingCounters::new(Arc::new(twin.clone()));
+        let there = SendingCounters::new(Arc::new(twin.connect_process()));
+        for sent in 1..=3 {
+            here.count_message(USER, 1);
+            sleep(Duration::from_secs(5)).await;
+            there.refresh(USER).await;
+            assert_eq!(there.check_message(USER, &limits).is_ok(), sent < 3);
+        }
+        assert!(there.check_recipient(USER, &limits, 7).is_err());
+    }
 
     #[tokio::test]
     async fn front_ends_count_together_and_on_their_own() {

@@ -154,6 +154,20 @@ async fn a_journal_sees_only_the_recipients_in_its_scope() {
 }
 
 #[tokio::test]
+async fn a_recipients_journal_does_not_learn_the_blind_copies() {
+    let rig = Rig::open().await;
+    add_journal(&rig, domain("other.test"), ARCHIVE).await;
+    let text = "From: user1@example.test\r\nBcc: secret@one.test\r\nC:\ntext";
+    let mut client = user(&rig).await;
+    send(&mut client, &["any@other.test", "secret@one.test"], text).await;
+    client.talk("S: 250").await;
+    let report = reports(&rig).await.remove(0).body;
+    assert!(!report.contains("secret"), "{report}");
+    let [_, original] = parts(&report);
+    assert_eq!(original, "From: user1@example.test\r\n\r\ntext\r\n");
+}
+
+#[tokio::test]
 async fn a_retry_adds_no_report_but_a_new_transmission_does() {
     for service in [Mx, Lmtp] {
         let (rig, text) = (journaled_site().await, identified("the same"));

@@ -269,3 +269,54 @@ async fn a_redirect_reaches_a_restricted_alias_only_for_a_member() {
         assert_eq!(rig.jobs().await, jobs, "{owner}");
     }
 }
+
+#[tokio::test]
+async fn a_hold_on_an_alias_spares_a_member_who_is_also_named() {
+    let rig = Rig::open().await;
+    let to_alias = Conditions {
+        recipient: Some(MailboxPattern::parse(AWAY).unwrap()),
+        origin: Origin::Any,
+        ..Conditions::default()
+    };
+    add(&rig, None, Action::Hold, to_alias).await;
+    let to = [AWAY, "x@elsewhere.test", USER1];
+    offer(&mut user(&rig).await, USER1, &to, "250").await;
+    assert_eq!((rig.jobs().await, held(&rig).await), (1, 0));
+    assert_eq!(rig.count(USER1).await, 1);
+}
+
+#[tokio::test]
+async fn a_message_with_a_held_copy_is_not_refused_for_another() {
+    let rig = Rig::open().await;
+    add(&rig, Some(USER1), Action::Hold, subject()).await;
+    script(&rig, USER2, "reject \"no\";").await;
+    let mut mx = client(&rig, SmtpServiceKind::Mx).await;
+    let line = "x".repeat(900);
+    let text = format!("Subject: An offer\nC:\n{line}\n{line}");
+    // The other member of `staff` has no room for the message, and waits in the queue.
+    mx.message("staff@example.test", &text, "250").await;
+    assert_eq!((rig.jobs().await, held(&rig).await), (2, 1));
+    mx.message(BOTH, &text, "250").await;
+    assert_eq!(held(&rig).await, 2);
+}
+
+#[tokio::test]
+async fn a_permitted_domain_may_be_named_by_an_alias_domain() {
+    let rig = Rig::open().await;
+    let senders = AliasSenders {
+        patterns: vec![MailboxPattern::parse("@old.test").unwrap()],
+        ..AliasSenders::default()
+    };
+    let key = PolicyKey::of(
+        PolicyKind::ALIAS_SENDERS,
+        PolicySubject::Alias(address(BOTH)),
+    );
+    let changed = policies::change(&rig.twin, vec![policies::put(key, &senders)]).await;
+    changed.unwrap().unwrap();
+    let mut own = user(&rig).await;
+    rcpt(&mut own, USER1, BOTH, "550 5.7.1").await;
+    let [alias, primary] = ["old.test", "example.test"].map(|name| Domain::parse(name).unwrap());
+    let add_alias = MetaCommand::AddDomainAlias { alias, primary };
+    rig.twin.command(add_alias).await.unwrap();
+    rcpt(&mut own, USER1, BOTH, "250").await;
+}

@@ -11,6 +11,7 @@ const USER: DeliveryConditions<'_> = DeliveryConditions {
     service: SmtpServiceKind::Submission,
     has_queue: true,
     is_mail_program: true,
+    has_held_copies: false,
 };
 
 const OTHER_SYSTEM: DeliveryConditions<'_> = DeliveryConditions {
