@@ -81,4 +81,10 @@ pub enum DomainAliasRefusal {
         /// New name.
         to: Domain,
     },
+    /// The domain has policy records, which would have no effect in an alias domain.
+    #[error(
+        "{0} has rules, limits, journals or other settings of its own, which an alias domain \
+         cannot have: remove them first"
+    )]
+    HasPolicies(Domain),
 }

@@ -5,8 +5,8 @@ use mailrook_types::Domain;
 
 use super::{CommandHandler, HandlerError, HandlerResult, limit};
 use crate::{
-    DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRecord, MetaRefusal, MetaReply, SETTING_ABUSE,
-    SETTING_POSTMASTER,
+    DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRecord, MetaRefusal, MetaReply, PolicyKind,
+    PolicySelection, PolicySubject, SETTING_ABUSE, SETTING_POSTMASTER,
     resolve::setting_address,
     tables::{DomainRow, ReferrerKind},
 };
@@ -28,6 +28,7 @@ impl CommandHandler<'_, '_> {
         }
         let mut row = self.unused_domain(&alias)?;
         refuse_alias_domains(&row.record)?;
+        self.refuse_policies_of(&alias)?;
         check_alias_count(primary.record.alias_domains.len() + 1)?;
 
         row.record.alias_of = Some(primary.record.domain.clone());
@@ -94,6 +95,17 @@ impl CommandHandler<'_, '_> {
             self.put_domain(&primary);
         }
         Ok(())
+    }
+
+    /// Refuses a domain with policy records, other than the rotation of its own DKIM keys.
+    fn refuse_policies_of(&self, domain: &Domain) -> Result<(), HandlerError> {
+        let selection = PolicySelection::Referring(PolicySubject::Domain(domain.clone()));
+        let records = self.tables().policies(&selection, None)?;
+        let mut kinds = records.iter().map(|record| record.key.kind);
+        match kinds.all(|kind| kind == PolicyKind::DKIM_ROTATION) {
+            true => Ok(()),
+            false => Err(DomainAliasRefusal::HasPolicies(domain.clone()).into()),
+        }
     }
 
     /// Refuses a domain that an alias, a catch-all or a setting points into. The texts are stored.

@@ -4,8 +4,9 @@
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
 use mailrook_meta::{
-    Credential, CredentialScope, IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery,
-    MetaRefusal, MetaReply, NewAccount,
+    Credential, CredentialScope, DomainAliasRefusal, DomainRecord, DomainRenameStep,
+    IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply, NewAccount,
+    PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
 };
 use mailrook_types::{
     AccountId, Address, Domain, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
@@ -175,4 +176,125 @@ fn shared_scripts_keep_their_format() {
     assert_eq!(hex(&put.encode()[1..]), "300106612e74657374016101016b");
     assert_eq!(MetaQuery::SharedScripts(None).encode()[1], 25);
     assert_eq!(MetaAnswer::SharedScripts(Vec::new()).encode()[1], 23);
+}
+
+fn policy_key() -> PolicyKey {
+    PolicyKey {
+        kind: PolicyKind::SEND_AS,
+        owner: PolicySubject::Account(AccountId(7)),
+        target: Some(PolicySubject::Alias(address("v@a.test"))),
+        name: "n".to_owned(),
+    }
+}
+
+#[test]
+fn policy_records_keep_their_format() {
+    let key = "0402070103087640612e74657374016e";
+    let record = PolicyRecord {
+        key: policy_key(),
+        value: b"{}".to_vec(),
+        version: 3,
+        modified: Timestamp(5),
+    };
+    let answer = MetaAnswer::Policies(vec![record]);
+    assert_eq!(hex(&answer.encode()), format!("001c01{key}027b7d030a"));
+    let command = MetaCommand::ChangePolicies(vec![PolicyChange {
+        key: policy_key(),
+        version_before: Some(3),
+        value: Some(b"{}".to_vec()),
+    }]);
+    assert_eq!(hex(&command.encode()), format!("003701{key}010301027b7d"));
+    let reply = MetaReply::PoliciesChanged(vec![true, false]);
+    assert_eq!(hex(&reply.encode()), "000b020100");
+    let (kind, site) = (PolicyKind::RULE, PolicySubject::Site);
+    let domain = PolicySubject::Domain(Domain::parse("a.test").unwrap());
+    for (selection, golden) in [
+        (PolicySelection::Key(policy_key()), &*format!("00{key}")),
+        (PolicySelection::Kind(kind), "0101"),
+        (PolicySelection::Owned(kind, site.clone()), "020100"),
+        (PolicySelection::Referring(domain), "030106612e74657374"),
+        (PolicySelection::GrantedTo(kind, site), "040100"),
+    ] {
+        let after = None;
+        let query = MetaQuery::Policies { selection, after };
+        assert_eq!(hex(&query.encode()), format!("001d{golden}00"));
+    }
+}
+
+#[test]
+fn policy_kinds_keep_their_numbers() {
+    let kinds = [
+        PolicyKind::RULE,
+        PolicyKind::ALIAS_SENDERS,
+        PolicyKind::SENDER_RELAY,
+        PolicyKind::SEND_AS,
+        PolicyKind::ACCOUNT_SHARE,
+        PolicyKind::DEFAULT_QUOTA,
+        PolicyKind::AUTOEXPUNGE,
+        PolicyKind::SENDING_LIMITS,
+        PolicyKind::SENDING_HOLD,
+        PolicyKind::JOURNAL,
+        PolicyKind::DKIM_ROTATION,
+        PolicyKind::REPORT_MAILBOX,
+        PolicyKind::TRACE_SETTINGS,
+    ];
+    assert_eq!(kinds.to_vec(), Vec::from_iter((1..=13).map(PolicyKind)));
+}
+
+#[test]
+fn alias_domains_and_renames_keep_their_format() {
+    let [a, b] = ["a.test", "b.test"].map(|name| move || Domain::parse(name).unwrap());
+    for (command, golden) in [
+        (
+            MetaCommand::AddDomainAlias {
+                alias: a(),
+                primary: b(),
+            },
+            "003806612e7465737406622e74657374",
+        ),
+        (
+            MetaCommand::RenameDomain { from: a(), to: b() },
+            "003906612e7465737406622e74657374",
+        ),
+        (
+            MetaCommand::RenameAccountWithAlias {
+                from: address("u@a.test"),
+                to: address("v@a.test"),
+                keep_old_address: true,
+            },
+            "003a087540612e74657374087640612e7465737401",
+        ),
+    ] {
+        assert_eq!(hex(&command.encode()), golden, "{command:?}");
+        assert_eq!(MetaCommand::decode(&bytes(golden)), Ok(command));
+    }
+    let record = DomainRecord {
+        domain: a(),
+        catch_all: Some(address("u@a.test")),
+        created: Timestamp(5),
+        backend: None,
+        alias_of: None,
+        alias_domains: vec![b(), a()],
+        renaming_from: Some(b()),
+    };
+    let golden = "06612e746573740301087540612e746573740000\
+                  0206622e7465737406612e746573740106622e746573740a";
+    assert_eq!(hex(&mailrook_kv::encode(&record)), golden);
+    assert_eq!(mailrook_kv::decode(&bytes(golden)), Ok(record));
+    let step = DomainRenameStep {
+        accounts: 2,
+        aliases: 3,
+        targets: 4,
+        scripts: 5,
+        policies: 6,
+        is_complete: true,
+    };
+    let reply = MetaReply::DomainRenamed(step);
+    assert_eq!(hex(&reply.encode()), "000c020304050601");
+    let refusal = MetaRefusal::DomainAlias(DomainAliasRefusal::HasPolicies(a()));
+    let reply = MetaReply::Refused(refusal);
+    assert_eq!(hex(&reply.encode()), "0004230606612e74657374");
+    let passed = MetaQuery::TraversedAliases(address("u@a.test"));
+    assert_eq!(passed.encode()[1], 32);
+    assert_eq!(MetaAnswer::Addresses(Vec::new()).encode()[1], 30);
 }

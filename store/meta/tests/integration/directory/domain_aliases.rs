@@ -183,6 +183,21 @@ fn alias_domain_has_no_records_chains_or_loops() {
 }
 
 #[test]
+fn domain_with_policy_records_does_not_become_an_alias() {
+    let mut directory = Directory::new();
+    for (name, kind) in [
+        ("keys.test", PolicyKind::DKIM_ROTATION),
+        ("rules.test", PolicyKind::RULE),
+    ] {
+        directory.done(MetaCommand::AddDomain(domain(name)));
+        directory.done(put_policy(kind, PolicySubject::Domain(domain(name))));
+    }
+    directory.done(add_domain_alias("keys.test", "example.test"));
+    let refusal = directory.refused(add_domain_alias("rules.test", "example.test"));
+    assert!(refusal.starts_with("rules.test has rules"), "{refusal}");
+}
+
+#[test]
 fn primary_domain_outlives_its_limited_aliases() {
     let mut directory = Directory::new();
     let name = |n| format!("alias{n}.test");

@@ -1,5 +1,6 @@
 //! Policy records, and the references that they hold.
 
+use mailrook_kv::KeySpace;
 use mailrook_meta::{
     LIST_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
 };
@@ -142,4 +143,34 @@ fn long_lists_are_paged_without_gaps() {
     assert_eq!(directory.policy_names(), names);
     let referring = directory.all_policies(PolicySelection::Referring(owner));
     assert_eq!(referring.len(), names.len());
+}
+
+#[test]
+fn records_keep_their_keys_and_values() {
+    let mut directory = Directory::new();
+    let ann = PolicySubject::Account(directory.account("ann@example.test"));
+    directory.alias("Team@example.test", &["ann@example.test"]);
+    let team = PolicySubject::Alias(address("Team@example.test"));
+    let example = PolicySubject::Domain(domain("example.test"));
+    for (of, stored_key) in [
+        (
+            key(&PolicySubject::Site, None, "n"),
+            &b"\x1a\x01\x01\0n"[..],
+        ),
+        (key(&example, None, ""), b"\x1a\x01\x02example.test\0\0"),
+        (
+            key(&ann, Some(&team), "n"),
+            b"\x1a\x01\x03\0\0\0\0\0\0\0\x01\x04example.test\0team\0n",
+        ),
+    ] {
+        directory.change_policies(vec![change(&of, None, Some("1"))]);
+        let records = directory.all_policies(PolicySelection::Key(of));
+        let snapshot = directory.store.snapshot();
+        let stored = snapshot.get(KeySpace::Index, stored_key).unwrap().unwrap();
+        assert_eq!(stored[..], mailrook_kv::encode(&(0_u8, &records[0]))[..]);
+    }
+    let reference = b"\x1b\x01\x1a\x01\x01\0n";
+    let snapshot = directory.store.snapshot();
+    assert!(snapshot.get(KeySpace::Index, reference).unwrap().is_some());
+    assert_eq!(KIND.version_setting(), "policy-version-1");
 }
