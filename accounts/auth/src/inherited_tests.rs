@@ -4,8 +4,8 @@ use std::{net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
 use mailrook_net::{
-    ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, SessionRegistry,
-    ShutdownSignal, Stream,
+    ClientConnection, ConnectionLimiter, ConnectionLimits, LoginAttemptFacts, LoginNameHash,
+    LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal, Stream,
 };
 use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
@@ -352,6 +352,41 @@ async fn submission_adds_an_account_for_a_user_of_the_domains_back_end() {
     assert_eq!(site.ann().await.home, at_old());
     assert_eq!(site.log_in(Smtp, "first").await, Ok(()));
     assert_eq!(site.checks(), 3);
+}
+
+#[tokio::test]
+async fn guesses_under_an_alias_domain_count_for_the_user() {
+    let mut site = Site::new().await;
+    site.services.throttle = crate::tests::logins().throttle;
+    let [alias, primary] = ["b.test", "a.test"].map(|name| Domain::parse(name).unwrap());
+    let (domain, backend) = (primary.clone(), Some("old".to_owned()));
+    change(
+        &site.cluster,
+        MetaCommand::SetDomainBackend { domain, backend },
+    )
+    .await;
+    change(
+        &site.cluster,
+        MetaCommand::AddDomainAlias { alias, primary },
+    )
+    .await;
+    let free = LoginThrottleSettings::default().account_failures_without_delay;
+    // `u` has an account; `ann` is known only to the back end.
+    for (net, user) in [(1, "u"), (2, "ann")] {
+        let own = LoginNameHash::from_name(&format!("{user}@a.test"));
+        let next = LoginAttemptFacts::at(IpAddr::from([192, 0, 2, 7])).with_account(own);
+        assert!(site.services.throttle.delay(next).is_zero(), "{user}");
+        let name = format!("{user}@b.test");
+        for n in 0..=free {
+            let context = LoginContext {
+                ip: Some(IpAddr::from([10, net, n as u8, 1])),
+                ..site.context(Smtp)
+            };
+            let step = LoginDriver::with_password(name.as_bytes(), b"guess", context).await;
+            assert_eq!(outcome(step).map(drop), Err(Credentials));
+        }
+        assert!(!site.services.throttle.delay(next).is_zero(), "{user}");
+    }
 }
 
 #[tokio::test]

@@ -317,16 +317,8 @@ impl LoginDriver {
                     self.update_attempt(|attempt| attempt.with_account(login_name_hash(&name)));
                     (self.user, self.is_looked_up) = (Some(name.as_str().into()), true);
                     self.wait_for_throttle(logins).await;
-                    match self.look_up(&name, directory).await {
+                    match self.look_up(&name, logins, directory).await {
                         Ok(account) => {
-                            // Guesses under the account's names in alias domains count together.
-                            if let Some(account) = &account
-                                && let own = login_name_hash(&account.record.address.to_string())
-                                && own != login_name_hash(&name)
-                            {
-                                self.update_attempt(|attempt| attempt.with_account(own));
-                                self.wait_for_throttle(logins).await;
-                            }
                             let found = account.as_deref().and_then(|account| {
                                 passwords_for_scope(&account.record, self.scope)
                             });
@@ -382,9 +374,21 @@ impl LoginDriver {
     async fn look_up(
         &mut self,
         name: &str,
+        logins: &LoginServices,
         directory: &dyn AccountDirectory,
     ) -> Result<Option<Box<LoginAccount>>, LoginFailure> {
         let target = settled_target(directory, name, self.scope).await?;
+        let own = match &target {
+            LoginTarget::Account(account) => Some(&account.record.address),
+            LoginTarget::Backend { address, .. } => Some(address),
+            LoginTarget::Unknown => None,
+        };
+        // Guesses under the user's names in alias domains count together.
+        let own = own.map(|address| login_name_hash(&address.to_string()));
+        if let Some(own) = own.filter(|own| *own != login_name_hash(name)) {
+            self.update_attempt(|attempt| attempt.with_account(own));
+            self.wait_for_throttle(logins).await;
+        }
         if self.scope != CredentialScope::Smtp && self.acts_as.is_none() {
             self.forward = ForwardedLogin::prepare(&target, self.protocol, directory).await?;
         }

@@ -312,6 +312,19 @@ mod tests {
         Some(IpAddr::from([192, 0, 2, number]))
     }
 
+    #[test]
+    fn rows_keep_their_format() {
+        let record = LoginRecord {
+            at: Timestamp(5),
+            count: 3,
+            ..LoginRecord::new("imap", client(1), "token".to_owned())
+        };
+        let golden = b"\x00\x01\x0a\x04imap\x01\x00\xc0\x00\x02\x01\x05token\x03";
+        assert_eq!(encode(vec![record.clone()]), golden);
+        assert_eq!(decode(Some(golden)), [record]);
+        assert_eq!(row_key(ACCOUNT, "imap"), b"\0\0\0\0\0\0\0\x07imap");
+    }
+
     #[tokio::test]
     async fn failures_of_all_nodes_are_merged_and_bounded() {
         let tables = MemoryCluster::new();
