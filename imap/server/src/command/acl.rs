@@ -274,6 +274,7 @@ async fn resolve_identifier(
     };
     let directory = Arc::clone(&session.context.directory);
     let address = address.map_err(|_| no_such_user())?.to_lowercase();
+    let address = directory.canonical_address(&address).await?;
     let account = directory.account_by_address(&address).await?;
     let account = account.map(|account| account.id);
     if account == Some(target.owner) {

@@ -168,3 +168,23 @@ async fn a_group_in_an_acl_ends_with_its_alias() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn an_identifier_may_be_in_an_alias_domain() {
+    let rig = Rig::new().await;
+    let (alias, primary) = (address("x@alias.test").domain, address(BOB).domain);
+    let reply = rig
+        .twin
+        .command(MetaCommand::AddDomainAlias { alias, primary });
+    assert_eq!(reply.await.unwrap(), MetaReply::Done);
+    let mut owner = rig.logged_in().await;
+    owner
+        .play(
+            r#"C: a1 SETACL INBOX user2@alias.test lr
+               S: a1 OK ...
+               C: a2 GETACL INBOX
+               S: * ACL INBOX user1@example.test lrswipkxteacd user2@example.test lr
+               S: a2 OK ..."#,
+        )
+        .await;
+}
