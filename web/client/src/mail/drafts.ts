@@ -81,11 +81,15 @@ export function signatureHtml(identity: Identity | undefined): string {
   return html && `<div><br></div><div data-signature>${html}</div>`;
 }
 
-/** The identity that a message was sent to, or else the first. */
-export function identityFor(email: Email, identities: Identity[]): Identity | undefined {
-  const recipients = [...(email.to ?? []), ...(email.cc ?? []), ...(email.bcc ?? []), ...(email.from ?? [])];
-  const received = identities.find((identity) => recipients.some((recipient) => isSameAddress(recipient, identity)));
-  return received ?? identities[0];
+/**
+ * The identity that sent a message in the Sent mailbox, or that a message was sent to, or else the first. Elsewhere
+ * the author may be a colleague whose address was granted to the user.
+ */
+export function identityFor(email: Email, identities: Identity[], isInSent: boolean): Identity | undefined {
+  const among = (addresses: EmailAddress[]) =>
+    identities.find((identity) => addresses.some((address) => isSameAddress(address, identity)));
+  const author = isInSent ? among(email.from ?? []) : undefined;
+  return author ?? among([...(email.to ?? []), ...(email.cc ?? []), ...(email.bcc ?? [])]) ?? identities[0];
 }
 
 /** Subject with a single prefix, however many the conversation has accumulated. */
@@ -111,7 +115,7 @@ export function replyTo(
   quotation: Quotation,
   isInSent = false,
 ): Draft {
-  const identity = identityFor(email, identities);
+  const identity = identityFor(email, identities, isInSent);
   const draft = emptyDraft(identity);
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
   // A reply to one's own message goes to its original recipients. Only the first identity is the user's alone: others
@@ -120,7 +124,8 @@ export function replyTo(
   const isOwn = sender.some((address) => authors.some((own) => isSameAddress(own, address)));
   const to = isOwn ? (email.to ?? []) : sender;
   const others = isOwn ? (email.cc ?? []) : [...(email.to ?? []), ...(email.cc ?? [])];
-  const withoutOwn = others.filter((address) => !identities.some((own) => isSameAddress(own, address)));
+  const writers = identities.filter((own, index) => index === 0 || own === identity);
+  const withoutOwn = others.filter((address) => !writers.some((own) => isSameAddress(own, address)));
   return {
     ...draft,
     to: withoutDuplicates(to),
@@ -145,8 +150,8 @@ export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
   return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...(hasCharset && { charset }) };
 }
 
-export function forward(email: Email, identities: Identity[], quotation: Quotation): Draft {
-  const draft = emptyDraft(identityFor(email, identities));
+export function forward(email: Email, identities: Identity[], quotation: Quotation, isInSent = false): Draft {
+  const draft = emptyDraft(identityFor(email, identities, isInSent));
   return {
     ...draft,
     subject: prefixedSubject("Fwd", email.subject),

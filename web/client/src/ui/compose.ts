@@ -42,15 +42,15 @@ export async function answer(
 ): Promise<void> {
   const identities = app.identities.value;
   const content = await quotedContent(app.connection, email, kind === "forward" || kind === "continue", inlineStyles);
+  const sent = app.store.mailboxByRole("sent");
+  const isInSent = sent !== undefined && sent.id in email.mailboxIds;
   if (kind === "continue") {
     write(app, continued(email, content.html, content.attachments, identities), email.id);
   } else if (kind === "forward") {
-    write(app, forward(email, identities, { introduction: forwardedHead(email), ...content }));
+    write(app, forward(email, identities, { introduction: forwardedHead(email), ...content }, isInSent));
   } else {
     const name = email.from?.[0] ? displayName(email.from[0]) : t("noSender");
     const introduction = t("wrote", { date: mediumDate(email.sentAt ?? email.receivedAt), name });
-    const sent = app.store.mailboxByRole("sent");
-    const isInSent = sent !== undefined && sent.id in email.mailboxIds;
     write(app, replyTo(email, kind === "replyAll", identities, { introduction, ...content }, isInSent));
   }
 }

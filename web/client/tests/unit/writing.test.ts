@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { Email, EmailAddress, Identity, Mailbox } from "../../src/jmap/types.ts";
 import { formatAddress, parseAddresses, parseMailto, shortName } from "../../src/mail/addresses.ts";
 import { matchingAddresses, rankAddresses } from "../../src/mail/contacts.ts";
-import { emptyDraft, isAttachmentForgotten, prefixedSubject, replyTo } from "../../src/mail/drafts.ts";
+import { emptyDraft, forward, isAttachmentForgotten, prefixedSubject, replyTo } from "../../src/mail/drafts.ts";
 import { invitationReply, parseInvitation } from "../../src/mail/invitation.ts";
 import { textBlocks, textSpans } from "../../src/mail/plain-text.ts";
 import { parseSearch } from "../../src/mail/search.ts";
@@ -42,6 +42,19 @@ test("a reply to a colleague goes to the colleague, even if the user may send as
   const recipient = (isInSent: boolean) => replyTo(email, false, [ANNA, WORK], QUOTATION, isInSent).to[0]?.email;
   assert.equal(recipient(false), WORK.email);
   assert.equal(recipient(true), "staff@example.org");
+});
+
+test("a colleague's message is not answered or forwarded in the colleague's name", () => {
+  const email = received({ from: [WORK], to: [person("staff@example.org")] });
+  assert.equal(replyTo(email, false, [ANNA, WORK], QUOTATION).identityId, ANNA.id);
+  assert.equal(forward(email, [ANNA, WORK], QUOTATION).identityId, ANNA.id);
+  assert.equal(forward(email, [ANNA, WORK], QUOTATION, true).identityId, WORK.id);
+});
+
+test("a reply to all keeps a colleague whom the user may send as", () => {
+  const copied = (parts: Partial<Email>) => replyTo(received(parts), true, [ANNA, WORK], QUOTATION).cc;
+  assert.deepEqual(copied({ to: [ANNA], cc: [WORK] }), [WORK]);
+  assert.deepEqual(copied({ to: [WORK] }), []);
 });
 
 test("a forgotten attachment is noticed in the writer's words only", () => {
