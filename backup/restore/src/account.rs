@@ -75,7 +75,7 @@ pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Re
             if destination.is_none() {
                 subjects.extend(removed_aliases(&routes, restore.live));
             }
-            let policies = restore_policies(&restore, &record.address, &subjects)?;
+            let policies = restore_policies(&restore, &record.address, &subjects, |_| true)?;
             report.notes.extend(policies.notes);
             report.losses.extend(policies.losses);
         }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use clap::Args;
 use mailrook_admin_api::{AdminRequest, LifecycleRequest};
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicySubject};
+use mailrook_store_api::meta::{AccountRecord, DomainRecord, PolicyKey, PolicySubject};
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
@@ -159,11 +159,11 @@ fn restore_domain(
         routes.push(route);
     }
     restore_routes(restore, routes, domain, losses)?;
-    restore_domain_policies(restore, domain, &subjects, losses)?;
+    restore_domain_policies(restore, domain, &subjects, |_| true, losses)?;
     Ok(restored)
 }
 
-/// Restores a domain itself: its name, its alias domains and its Sieve scripts.
+/// Restores a domain itself: its name, its alias domains, its Sieve scripts and its own settings.
 fn restore_names(
     restore: &AccountRestore<'_>,
     names: &CurrentNames,
@@ -185,6 +185,11 @@ fn restore_names(
         };
         restore.context.ask(&add)?;
         warn_of_new_keys(domain, restore.context);
+        // The accounts may take hours. They receive mail meanwhile, and a repeated restore would
+        // take the missing settings of an existing domain for intended.
+        let own = [PolicySubject::Domain(domain.clone())];
+        let needs_no_account = |key: &PolicyKey| key.target.is_none();
+        restore_domain_policies(restore, domain, &own, needs_no_account, losses)?;
     }
     for record in &past {
         match record.alias_of {

@@ -11,7 +11,7 @@ use mailrook_admin_api::{
 };
 use mailrook_admin_cli::CliError;
 use mailrook_store_api::meta::{
-    MetaAnswer, MetaQuery, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    MetaAnswer, MetaQuery, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
@@ -51,12 +51,13 @@ struct PolicyTransfer<'a> {
     report: PolicyReport,
 }
 
-/// Restores the records that refer to `subjects`. Call it after these have been restored. `user`
-/// only names the restore in the audit log.
+/// Restores the wanted records that refer to `subjects`. Call it after these have been restored.
+/// `user` only names the restore in the audit log.
 pub(super) fn restore_policies(
     restore: &AccountRestore<'_>,
     user: &Address,
     subjects: &[PolicySubject],
+    is_wanted: fn(&PolicyKey) -> bool,
 ) -> Result<PolicyReport, CliError> {
     let mut records = Vec::new();
     let names = CurrentNames::load(restore.directory, restore.live)?;
@@ -66,6 +67,7 @@ pub(super) fn restore_policies(
     let mut seen = HashSet::new();
     // The state of a rotation names DKIM keys, which are not restored.
     records.retain(|of| of.key.kind != PolicyKind::DKIM_ROTATION && seen.insert(of.key.clone()));
+    records.retain(|of| is_wanted(&of.key));
     if records.is_empty() {
         return Ok(PolicyReport::default());
     }
@@ -88,13 +90,14 @@ pub(super) fn restore_domain_policies(
     restore: &AccountRestore<'_>,
     domain: &Domain,
     subjects: &[PolicySubject],
+    is_wanted: fn(&PolicyKey) -> bool,
     losses: &mut Losses,
 ) -> Result<(), CliError> {
     let postmaster = Address {
         local: LocalPart::parse("postmaster").expect("postmaster is a valid local part"),
         domain: domain.clone(),
     };
-    let report = restore_policies(restore, &postmaster, subjects)?;
+    let report = restore_policies(restore, &postmaster, subjects, is_wanted)?;
     losses.add_all(domain, &report.losses);
     if !report.notes.is_empty() {
         let value = serde_json::json!({ "domain": domain, "notes": &report.notes });
@@ -130,6 +133,10 @@ impl PolicyTransfer<'_> {
             let located = self.locate(subject)?;
             is_recreated |= located.was_absent && self.scope.contains(subject);
             parties.push(located);
+        }
+        // This record only names a group in the owner's ACLs, which a recreated account lacks.
+        if key.kind == PolicyKind::ACCOUNT_SHARE && !key.name.is_empty() && parties[0].was_absent {
+            return Ok(());
         }
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
         let what = describe(key.kind, &key.name, &names);

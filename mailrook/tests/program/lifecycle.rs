@@ -84,7 +84,7 @@ fn old_names_keep_working_and_a_leavers_mail_is_passed_on() {
     done(node, "account add eve@c.test --no-password");
     let said = done(
         node,
-        "account offboard rob@c.test --forward-to eve@c.test --auto-reply Gone --hand-over-to ann@c.test",
+        "account offboard rob@c.test --forward-to eve@c.test --auto-reply Gone --hand-over-to ann@c.test --yes",
     );
     assert!(said.contains("the alias bob@c.test"), "{said}");
     assert!(log_in(node, "rob@c.test").is_none());
@@ -98,28 +98,35 @@ fn old_names_keep_working_and_a_leavers_mail_is_passed_on() {
     assert!(listed.contains("rob@c.test/Sent"), "{listed}");
 }
 
+/// Creates a backup, and returns the arguments that select it.
+fn back_up(machines: &Machines) -> [String; 6] {
+    let [backup, key] = ["backup", "key"].map(|name| machines.data(name).display().to_string());
+    let node = &machines.nodes[0];
+    node.done(&["backup", "key", &key]);
+    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
+    let list = node.json(&["backup", "list", "--from", &backup, "--json"]);
+    let list = list.unwrap();
+    let snapshot = list["snapshots"][0]["id"].as_str().unwrap();
+    ["--from", &backup, "--key", &key, "--at", snapshot].map(str::to_owned)
+}
+
 #[test]
 fn restore_follows_a_renamed_domain() {
     let mut machines = Machines::new(1);
-    let [backup, key] = ["backup", "key"].map(|name| machines.data(name).display().to_string());
     start(&mut machines);
     let node = &machines.nodes[0];
     submit(node, "ann@a.test", "bob@a.test");
     await_messages(node, "bob@a.test", 1);
     done(node, "alias add info@a.test bob@b.test");
     done(node, "alias senders info@a.test local");
-    node.done(&["backup", "key", &key]);
-    node.done(&["backup", "create", "--to", &backup, "--recipient", &key]);
-    let list = node.json(&["backup", "list", "--from", &backup, "--json"]);
-    let list = list.unwrap();
-    let snapshot = list["snapshots"][0]["id"].as_str().unwrap();
-    let from = ["--from", &backup, "--key", &key, "--at", snapshot];
+    let from = back_up(&machines);
+    let from = from.each_ref().map(String::as_str);
 
     done(node, "domain rename a.test c.test");
     for what in [["account", "bob@c.test"], ["domain", "a.test"]] {
         done(node, "account remove bob@c.test --yes");
         if what[0] == "domain" {
-            done(node, "domain alias remove b.test");
+            done(node, "domain alias remove b.test --yes");
         }
         node.done(&[&["restore"][..], &what, &from].concat());
         await_messages(node, "bob@c.test", 1);
@@ -130,4 +137,37 @@ fn restore_follows_a_renamed_domain() {
         assert_eq!(aliases, expected, "{what:?}");
     }
     assert!(log_in(node, "bob@b.test").is_some());
+}
+
+#[test]
+fn restored_domain_has_its_rules_before_its_accounts() {
+    let mut machines = Machines::new(1);
+    start(&mut machines);
+    let node = &machines.nodes[0];
+    for line in [
+        "rule add --sender spam@far.test --action reject --domain a.test",
+        "account send-as add ann@a.test bob@a.test",
+        "alias add staff@a.test ann@a.test",
+        "mailbox share bob@a.test INBOX staff@a.test read",
+    ] {
+        done(node, line);
+    }
+    let from = back_up(&machines);
+    let from = from.each_ref().map(String::as_str);
+    for line in [
+        "account remove ann@a.test --yes",
+        "account remove bob@a.test --yes",
+        "domain alias remove b.test --yes",
+        "domain remove a.test --yes",
+    ] {
+        done(node, line);
+    }
+    let said = node.done(&[&["restore", "domain", "a.test"][..], &from].concat());
+    let (before, after) = said.split_once("Compared with the account").unwrap();
+    assert!(before.contains("Restored: rule"), "{said}");
+    assert!(!after.contains("rule"), "{said}");
+    let grant = "Restored: send-as grant of bob@a.test for ann@a.test.";
+    assert!(after.contains(grant), "{said}");
+    // Shares of single mailboxes are not restored.
+    assert!(!said.contains("Restored: share"), "{said}");
 }
