@@ -75,6 +75,8 @@ fn skip_to_root(reader: &mut Reader<&[u8]>) -> Option<()> {
 /// Reads up to `</feedback>`.
 fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportError> {
     let mut feedback = Feedback::default();
+    // A lone `<` hides the end of its element. That matters only if fields are then missing.
+    let mut stray = None;
     let (mut path, mut text) = (Vec::<String>::new(), String::new());
     loop {
         let event = reader.read_event().map_err(|error| {
@@ -89,6 +91,10 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
                 return Err(ReportError::TooLarge(DEPTH_MAX, "levels of XML elements"));
             }
             Event::Start(tag) => {
+                if stray.is_none() && tag.contains(&b'<') {
+                    let cause = format!("a lone \"<\" before byte {}", reader.buffer_position());
+                    stray = Some(ReportError::Malformed("XML", cause));
+                }
                 path.push(element_name(tag.local_name().as_ref()));
                 text.clear();
             }
@@ -100,7 +106,11 @@ fn read_feedback(reader: &mut Reader<&[u8]>) -> Result<ReceivedReport, ReportErr
                         feedback.close_element(&path, take(&mut text).trim())?;
                         path.pop();
                     }
-                    None if name == ROOT => return feedback.finish(&path),
+                    None if name == ROOT => {
+                        return feedback
+                            .finish(&path)
+                            .map_err(|error| stray.unwrap_or(error));
+                    }
                     None => {}
                 }
             }

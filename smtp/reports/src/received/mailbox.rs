@@ -24,6 +24,9 @@ use super::{
 
 /// Maximum size of a message with reports.
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
+/// Maximum number of reports in a message. Each rewrites a day's entry, and a stranger can pack a
+/// thousand into a few kilobytes.
+const REPORTS_PER_MESSAGE_MAX: usize = 50;
 /// Number of messages whose metadata is read at once.
 const PAGE: u32 = 200;
 
@@ -138,13 +141,19 @@ impl ReportMailboxReader {
         if resemblance == Resemblance::None {
             return Ok(());
         }
-        let reports = match self.read_body(account, detail).await? {
+        let mut reports = match self.read_body(account, detail).await? {
             Ok(raw) => tokio::task::spawn_blocking(move || read_reports(&raw))
                 .await
                 .unwrap_or_else(|error| vec![Err(unreadable_message(&error))]),
             Err(error) => vec![Err(error)],
         };
         let mut cause = None;
+        if reports.iter().flatten().count() > REPORTS_PER_MESSAGE_MAX {
+            cause = Some(format!(
+                "more than {REPORTS_PER_MESSAGE_MAX} reports in one message; use `mailrook report import`"
+            ));
+            reports.clear();
+        }
         for report in reports {
             match report {
                 Ok(report) => {

@@ -180,7 +180,8 @@ fn unreadable_reports_name_their_cause() {
     let packed = gzip(&xml);
     let deep = format!("<feedback>{}", "<a>".repeat(100));
     let bomb = gzip(vec![b' '; 1 << 20]).repeat(33);
-    let cases: [(Vec<u8>, &str); 11] = [
+    let cases: [(Vec<u8>, &str); 12] = [
+        (xml.replace("&amp;", "<").into(), "a lone \"<\""),
         (gzip("unused"), "no report found"),
         (b"<html></html>".to_vec(), "no report found"),
         (packed[..packed.len() / 2].to_vec(), "invalid gzip"),
@@ -399,9 +400,7 @@ async fn append(store: &dyn Mailstore, account: AccountId, mailbox: &str, raw: &
         .unwrap();
 }
 
-#[tokio::test]
-async fn reader_counts_report_mail_once_and_changes_nothing() {
-    let (cluster, archive) = archive().await;
+async fn add_postmaster(cluster: &MemoryCluster) -> AccountId {
     let new = NewAccount {
         address: Address::parse("postmaster@example.test").unwrap(),
         credential: None,
@@ -413,7 +412,32 @@ async fn reader_counts_report_mail_once_and_changes_nothing() {
         panic!("no account");
     };
     cluster.create_account(&record).unwrap();
-    let (account, now) = (record.id, Timestamp::now());
+    record.id
+}
+
+#[tokio::test]
+async fn message_with_a_flood_of_reports_is_rejected() {
+    let (cluster, archive) = archive().await;
+    let account = add_postmaster(&cluster).await;
+    let flood: String = (0..51).map(|id| recent(&id.to_string())).collect();
+    let raw = mail("DMARC", "application/gzip", &gzip(flood));
+    append(&cluster, account, "INBOX", &raw).await;
+    let reader = ReportMailboxReader {
+        mailstore: Arc::new(cluster),
+        archive: archive.clone(),
+    };
+    let deadline = Instant::now() + Duration::from_secs(600);
+    assert!(reader.read_new_mail(account, deadline).await.unwrap());
+    let now = Timestamp::now();
+    assert_eq!(archived(&archive, now).await, []);
+    let unreadable = archive.unreadable(now).await.unwrap().named;
+    assert!(unreadable[0].cause.contains("more than 50 reports"));
+}
+
+#[tokio::test]
+async fn reader_counts_report_mail_once_and_changes_nothing() {
+    let (cluster, archive) = archive().await;
+    let (account, now) = (add_postmaster(&cluster).await, Timestamp::now());
     let store: Arc<dyn Mailstore> = Arc::new(cluster.clone());
     let declared = "Report Domain: example.test";
     let report = |subject, id| mail(subject, "application/gzip", &gzip(recent(id)));
