@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::{AdminRequest, RestoreStep};
+use crate::{AdminReply, AdminRequest, LimitSetting, RestoreStep, RuleInfo, RuleReply};
 
 /// HTTP header in which a client on the Unix socket names its login UID. A sandboxed server cannot
 /// read it from the kernel.
@@ -101,14 +101,36 @@ impl AdminRequest {
                 quota_bytes,
                 quota_messages,
             } => {
-                let (bytes, messages) = (limit(quota_bytes), limit(quota_messages));
-                Some(format!("{address}: {bytes} bytes, {messages} messages"))
+                let [bytes, messages] =
+                    [*quota_bytes, *quota_messages].map(LimitSetting::from_stored);
+                Some(format!("{address}: bytes {bytes}, messages {messages}"))
             }
             AdminRequest::MoveRate { bytes_per_second }
             | AdminRequest::MigrationRate { bytes_per_second } => {
                 Some(format!("{} B/s", limit(bytes_per_second)))
             }
             _ => self.subject(),
+        }
+    }
+}
+
+impl AdminReply {
+    /// Describes for the audit log what the request could not name: the id of a new rule, and the
+    /// content of removed ones.
+    pub fn audit_detail(&self) -> Option<String> {
+        let AdminReply::Rule { rule_reply } = self else {
+            return None;
+        };
+        let describe = |rule: &RuleInfo| {
+            let (scope, action) = (rule.scope.name(), rule.action.name());
+            format!("{scope}: {action} {}", rule.description)
+        };
+        match &**rule_reply {
+            RuleReply::Added { rule, .. } => Some(format!("rule {}", rule.id)),
+            RuleReply::Removed { removed } => {
+                Some(Vec::from_iter(removed.iter().map(describe)).join("; "))
+            }
+            _ => None,
         }
     }
 }

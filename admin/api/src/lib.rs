@@ -84,8 +84,9 @@ pub use erasure::{ErasureGap, ErasureReport};
 pub use finding::{Finding, Severity, Subsystem};
 pub use journal::{JournalBacklog, JournalInfo, JournalReply, JournalRequest};
 pub use lifecycle::{
-    DomainAliasChange, DomainRecordCounts, DomainRenamePlan, DomainRenameProgress, LifecycleReply,
-    LifecycleRequest, Offboarding, OffboardingRequest, OffboardingStep, StepOutcome,
+    DependentSettings, DomainAliasChange, DomainRecordCounts, DomainRenamePlan,
+    DomainRenameProgress, LifecycleReply, LifecycleRequest, Offboarding, OffboardingRequest,
+    OffboardingStep, StepOutcome,
 };
 pub use lockout::AccountLockout;
 pub use message::{

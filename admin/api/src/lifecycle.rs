@@ -27,6 +27,15 @@ pub enum LifecycleRequest {
     },
     /// Locks a user out for good, and passes on their mail.
     AccountOffboard(OffboardingRequest),
+    /// Describes the settings that depend on these accounts and aliases.
+    AddressSettings {
+        addresses: Vec<Address>,
+        /// True to include forwardings, which takes a read of every account.
+        #[serde(default)]
+        forwardings: bool,
+    },
+    /// Describes the settings and forwardings that depend on this domain.
+    DomainSettings { domain: Domain },
 }
 
 /// State in which an offboarding leaves an account.
@@ -57,6 +66,8 @@ impl LifecycleRequest {
             LifecycleRequest::DomainRename { .. } => "domain-rename",
             LifecycleRequest::AccountRename { .. } => "account-rename",
             LifecycleRequest::AccountOffboard(_) => "account-offboard",
+            LifecycleRequest::AddressSettings { .. } => "address-settings",
+            LifecycleRequest::DomainSettings { .. } => "domain-settings",
         }
     }
 
@@ -65,6 +76,8 @@ impl LifecycleRequest {
         Some(match self {
             LifecycleRequest::DomainAliasAdd { alias, domain } => format!("{alias} for {domain}"),
             LifecycleRequest::DomainAliasRemove { alias } => alias.to_string(),
+            LifecycleRequest::AddressSettings { addresses, .. } => addresses.first()?.to_string(),
+            LifecycleRequest::DomainSettings { domain } => domain.to_string(),
             LifecycleRequest::DomainRenamePlan { from, to }
             | LifecycleRequest::DomainRename { from, to } => format!("{from} to {to}"),
             LifecycleRequest::AccountRename {
@@ -90,7 +103,9 @@ impl LifecycleRequest {
     /// True if the request changes anything.
     pub fn is_audited(&self) -> bool {
         match self {
-            LifecycleRequest::DomainRenamePlan { .. } => false,
+            LifecycleRequest::DomainRenamePlan { .. }
+            | LifecycleRequest::AddressSettings { .. }
+            | LifecycleRequest::DomainSettings { .. } => false,
             LifecycleRequest::AccountOffboard(request) => !request.dry_run,
             _ => true,
         }
@@ -105,6 +120,16 @@ pub enum LifecycleReply {
     DomainRenamePlan(DomainRenamePlan),
     DomainRename(DomainRenameProgress),
     Offboarding(Offboarding),
+    Settings(DependentSettings),
+}
+
+/// Descriptions of the settings that depend on an account, an alias or a domain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DependentSettings {
+    /// Grants and settings that are deleted with it, and follow it through a rename.
+    pub attached: Vec<String>,
+    /// Forwardings, rules and relay hosts that have its name as text, which stays as it is.
+    pub mentions: Vec<String>,
 }
 
 /// Result of adding or removing an alias domain.

@@ -13,7 +13,7 @@ use super::{
     account_list::{self, ListArguments},
     app_password,
     confirm::confirm,
-    dependents::Dependents,
+    dependents::{Dependents, address_settings, settings_removal},
     forward,
     lockout::{self, LockoutArguments},
     new_address,
@@ -255,7 +255,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 
 fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError> {
     let dependents = Dependents::fetch(&address, context)?;
-    let effects = dependents.account_removal();
+    let removed = [&address].into_iter().chain(&dependents.sole_target_of);
+    let settings = address_settings(removed.cloned().collect(), true, context)?;
+    let effects = dependents.account_removal()
+        + &settings_removal(&settings)
+        + &super::queue::leftover_mail(&address, context);
     if !yes {
         let separator = if effects.is_empty() { " " } else { "\n" };
         confirm(&format!(
@@ -263,7 +267,7 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
         ))?;
     }
     let (account, _) = one(context.ask(&AdminRequest::AccountRemove { address })?)?;
-    let result = json!({"account": &account, "dependents": dependents});
+    let result = json!({"account": &account, "dependents": dependents, "settings": settings});
     context
         .output
         .print(&result, || format!("Removed {}.{effects}", account.user));

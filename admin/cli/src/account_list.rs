@@ -8,7 +8,7 @@ use mailrook_types::Domain;
 
 use super::{
     CliError, Context,
-    account::passwords,
+    account::{all, passwords},
     output::{bound, counted, human_bytes, table},
     quota::{effective, for_each_account},
 };
@@ -32,7 +32,20 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
         after,
     };
     let mut accounts = Vec::new();
-    for_each_account(context, request, |listed| accounts.push(listed))?;
+    match for_each_account(context, request, |listed| accounts.push(listed)) {
+        // A server of an older release, which has not been restarted yet, lists no usage.
+        Err(CliError::Refused(why)) if accounts.is_empty() => {
+            let without_usage = |account| AccountWithUsage {
+                account,
+                usage: None,
+                used_percent: None,
+                usage_error: Some(why.clone()),
+            };
+            let plain = all(arguments.domain.clone(), context)?;
+            accounts.extend(plain.into_iter().map(without_usage));
+        }
+        result => result?,
+    }
     let mut errors = accounts.iter().filter_map(|of| of.usage_error.as_ref());
     if let Some(first) = errors.next() {
         let unknown = counted(errors.count() as u64 + 1, "account", "accounts");
@@ -42,6 +55,12 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
         accounts.sort_by_key(|of| Reverse((of.used_percent, of.usage.as_ref().map(|u| u.bytes))));
         accounts.truncate(count as usize);
     }
+    let empty = match &arguments.domain {
+        Some(domain) if accounts.is_empty() => why_empty(domain, context)?,
+        _ => {
+            "There are no accounts yet. Add one: mailrook account add alice@example.org".to_owned()
+        }
+    };
     context.output.print(&accounts, || {
         let mut heads = vec![
             "USER",
@@ -62,10 +81,25 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
                 row.push(home.map_or("here".to_owned(), ToString::to_string));
             }
         }
-        let empty = "There are no accounts yet. Add one: mailrook account add alice@example.org";
-        table(&heads, &rows, empty)
+        table(&heads, &rows, &empty)
     });
     Ok(())
+}
+
+fn why_empty(domain: &Domain, context: &Context) -> Result<String, CliError> {
+    let mut known = super::domain::all(context)?.into_iter();
+    Ok(
+        match known
+            .find(|info| info.domain == *domain)
+            .map(|info| info.alias_of)
+        {
+            None => format!("{domain} is not a local domain."),
+            Some(Some(primary)) => {
+                format!("{domain} is an alias of {primary}, which has the accounts.")
+            }
+            Some(None) => format!("There are no accounts in {domain} yet."),
+        },
+    )
 }
 
 fn row(listed: &AccountWithUsage) -> Vec<String> {
@@ -75,8 +109,17 @@ fn row(listed: &AccountWithUsage) -> Vec<String> {
         Some(_) => "unknown".to_owned(),
         None => bound(listed.usage.as_ref().map(|usage| usage.bytes), human_bytes),
     };
+    // Compares the used parts of both limits, without a division.
+    let is_count_tighter = |bytes: u64, count: u64| {
+        listed.usage.as_ref().is_some_and(|usage| {
+            u128::from(usage.messages) * u128::from(bytes)
+                > u128::from(usage.bytes) * u128::from(count)
+        })
+    };
     let (limit, source) = match (quota.bytes.limit, quota.messages.limit) {
-        (None, Some(count)) => (counted(count, "message", "messages"), quota.messages.source),
+        (bytes, Some(count)) if bytes.is_none_or(|bytes| is_count_tighter(bytes, count)) => {
+            (counted(count, "message", "messages"), quota.messages.source)
+        }
         (bytes, _) => (bound(bytes, human_bytes), quota.bytes.source),
     };
     let source = match source {

@@ -1,12 +1,16 @@
 //! `mailrook alias …`
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminReply, AdminRequest, AliasInfo};
+use mailrook_admin_api::{AdminReply, AdminRequest, AliasInfo, DependentSettings};
 use mailrook_types::{Address, Domain, LocalPart};
 use serde_json::json;
 
 use super::{
-    CliError, Context, dependents::Dependents, domain, new_address, output::table, unexpected_reply,
+    CliError, Context,
+    dependents::{Dependents, address_settings, settings_removal},
+    domain, new_address,
+    output::table,
+    unexpected_reply,
 };
 
 /// Subcommands of `mailrook alias`.
@@ -133,6 +137,11 @@ fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), 
 fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), CliError> {
     let before = targets_of(alias, context)?;
     let unknown = missing_from(&before, &targets);
+    let is_last = targets.is_empty() || missing_from(&targets, &before).is_empty();
+    let settings = match is_last {
+        true => address_settings(vec![alias.clone()], true, context)?,
+        false => DependentSettings::default(),
+    };
     context.ask(&AdminRequest::AliasRemove {
         address: alias.clone(),
         targets,
@@ -154,7 +163,7 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
     let (dependents, text) = match after.is_empty() {
         true => {
             let dependents = Dependents::fetch(alias, context)?;
-            let effects = dependents.alias_removal();
+            let effects = dependents.alias_removal() + &settings_removal(&settings);
             (
                 dependents,
                 format!(
@@ -172,8 +181,8 @@ fn remove(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(
             ),
         ),
     };
-    let result =
-        json!({"done": true, "removed": removed, "targets": after, "dependents": dependents});
+    let result = json!({"done": true, "removed": removed, "targets": after,
+        "dependents": dependents, "settings": settings});
     context.output.print(&result, || text);
     Ok(())
 }

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::{
     CliError, Context,
     confirm::confirm,
+    names::{parse_address, parse_domain},
     output::{counted, table},
     quota::{ask, parse_keyword, unexpected},
 };
@@ -33,10 +34,10 @@ pub enum Command {
 #[command(group(ArgGroup::new("age").required(true).multiple(true).args(["trash", "junk"])))]
 pub struct SetArguments {
     /// Domain to change, instead of the site
-    #[arg(long, value_parser = Domain::parse, conflicts_with = "account")]
+    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Account to change, instead of the site
-    #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     account: Option<Address>,
     /// Age for Trash, such as 30d or 2w; "never"; or "default" for the domain's or site's
     #[arg(long, value_name = "AGE", value_parser = parse_days)]

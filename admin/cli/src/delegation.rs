@@ -6,7 +6,9 @@ use mailrook_admin_api::{
 };
 use mailrook_types::Address;
 
-use super::{CliError, Context, new_address, output::table, unexpected_reply};
+use super::{
+    CliError, Context, names::parse_address, new_address, output::table, unexpected_reply,
+};
 
 /// Subcommands of `mailrook account` that manage grants.
 #[derive(Debug, Subcommand)]
@@ -137,15 +139,8 @@ pub enum Access {
     #[value(alias = "read-only")]
     Read,
     /// Also change and remove messages, and manage mailboxes
-    #[value(alias = "write", alias = "all")]
+    #[value(alias = "all")]
     Full,
-}
-
-/// Parses an existing address, ignoring surrounding blanks, angle brackets and a trailing dot.
-fn parse_address(text: &str) -> Result<Address, String> {
-    let text =
-        text.trim_matches(|c: char| matches!(c, '<' | '>' | '\u{feff}') || c.is_whitespace());
-    Address::parse(text.strip_suffix('.').unwrap_or(text)).map_err(|error| error.to_string())
 }
 
 /// Runs the command.
@@ -166,6 +161,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         ),
         _ => {
             context.output.print(&reply, || describe(&request, &reply));
+            if let DelegationRequest::TeamAdd { address, .. } = &request {
+                warn_of_passwords(address, context);
+            }
             return Ok(());
         }
     };
@@ -174,6 +172,35 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         table(&heads, &rows, none)
     });
     Ok(())
+}
+
+/// Lists the accounts and groups that may send as `address`; none if the server refuses to say.
+pub(super) fn senders_as(address: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
+    let request = DelegationRequest::SendAsList {
+        address: Some(address.clone()),
+    };
+    let mut grants = match context.ask(&AdminRequest::Delegation(request)) {
+        Ok(AdminReply::Delegation { delegation_reply }) => delegation_reply.grants,
+        Ok(other) => return Err(unexpected_reply(&other)),
+        Err(CliError::Refused(_)) => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    grants.retain(|grant| grant.address.to_lowercase() == address.to_lowercase());
+    Ok(grants.into_iter().map(|grant| grant.grantee).collect())
+}
+
+/// Warns if a former user's account has become a team mailbox with its passwords.
+fn warn_of_passwords(team: &Address, context: &Context) {
+    let address = team.clone();
+    if let Ok(AdminReply::Passwords { passwords }) =
+        context.ask(&AdminRequest::PasswordList { address })
+        && !passwords.is_empty()
+    {
+        context.output.warn(&format!(
+            "{team} still has a password, which works again after `mailrook account enable`; see \
+             `mailrook account password list {team}`"
+        ));
+    }
 }
 
 fn request(command: Command) -> DelegationRequest {

@@ -1,12 +1,14 @@
-//! Aliases and catch-alls that depend on an address, reported before and after its removal.
+//! Aliases, catch-alls and settings that depend on a name, reported before and after its removal.
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{AdminRequest, AliasInfo, DomainInfo};
+use mailrook_admin_api::{
+    AdminRequest, AliasInfo, DependentSettings, DomainInfo, LifecycleReply, LifecycleRequest,
+};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{CliError, Context, alias, domain};
+use super::{CliError, Context, alias, domain, domain_alias};
 
 /// Separator of `user+detail`.
 const SUBADDRESS_SEPARATOR: char = '+';
@@ -138,6 +140,49 @@ impl Dependents {
         ]
         .concat()
     }
+}
+
+/// Queries the server for the settings that depend on these accounts and aliases.
+pub fn address_settings(
+    addresses: Vec<Address>,
+    forwardings: bool,
+    context: &Context,
+) -> Result<DependentSettings, CliError> {
+    fetch_settings(
+        LifecycleRequest::AddressSettings {
+            addresses,
+            forwardings,
+        },
+        context,
+    )
+}
+
+/// Queries the server for the settings that depend on a domain.
+pub fn domain_settings(domain: Domain, context: &Context) -> Result<DependentSettings, CliError> {
+    fetch_settings(LifecycleRequest::DomainSettings { domain }, context)
+}
+
+fn fetch_settings(
+    request: LifecycleRequest,
+    context: &Context,
+) -> Result<DependentSettings, CliError> {
+    match domain_alias::ask(request, context) {
+        Ok(LifecycleReply::Settings(settings)) => Ok(settings),
+        Ok(other) => Err(domain_alias::unexpected(other)),
+        // The name is unknown, which the command reports, or the server is of an older release.
+        Err(CliError::Refused(_)) => Ok(DependentSettings::default()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Describes the effects of a removal on the settings, one per line.
+pub fn settings_removal(settings: &DependentSettings) -> String {
+    let block = |label: &str, items: &[String]| match items.is_empty() {
+        true => String::new(),
+        false => format!("\n{label}:\n  {}", items.join("\n  ")),
+    };
+    block("Grants and settings also removed", &settings.attached)
+        + &block("Settings that keep naming it", &settings.mentions)
 }
 
 /// Moves all targets from alias domains to their primary domains, and returns `address` likewise.

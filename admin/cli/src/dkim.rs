@@ -6,9 +6,9 @@ use mailrook_admin_api::{
     DkimRotationStep,
 };
 use mailrook_config::TimeSpan;
-use mailrook_types::{AddressError, Domain};
+use mailrook_types::Domain;
 
-use super::{CliError, Context, confirm, output::table, unexpected_reply};
+use super::{CliError, Context, confirm, names::parse_domain, output::table, unexpected_reply};
 
 /// Subcommands of `mailrook dkim`.
 #[derive(Debug, Subcommand)]
@@ -90,7 +90,7 @@ pub struct RotateArguments {
     #[arg(value_parser = parse_domain)]
     domain: Domain,
     /// Create a successor for each key that has signed for this long
-    #[arg(long, group = "change", value_name = "TIME", value_parser = TimeSpan::parse)]
+    #[arg(long, group = "change", value_name = "TIME", value_parser = crate::point_in_time::parse_span)]
     every: Option<TimeSpan>,
     /// Create successors for the active keys now
     #[arg(long, group = "change")]
@@ -195,12 +195,6 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             )
         }
     }
-}
-
-/// Parses a domain, also as a zone file spells it, with a final dot.
-pub(super) fn parse_domain(text: &str) -> Result<Domain, AddressError> {
-    let text = text.trim();
-    Domain::parse(text.strip_suffix('.').unwrap_or(text))
 }
 
 fn rotate(arguments: RotateArguments, context: &Context) -> Result<(), CliError> {

@@ -3,8 +3,15 @@
 use clap::Subcommand;
 use mailrook_admin_api::{AdminReply, AdminRequest, DomainInfo, zone_text};
 use mailrook_types::{Address, Domain};
+use serde_json::json;
 
-use super::{CliError, Context, confirm, domain_alias, output::table, unexpected_reply};
+use super::{
+    CliError, Context, confirm,
+    dependents::{domain_settings, settings_removal},
+    domain_alias,
+    output::table,
+    unexpected_reply,
+};
 
 /// Subcommands of `mailrook domain`.
 #[derive(Debug, Subcommand)]
@@ -86,30 +93,49 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 "Mail for {domain} is now accepted. DNS records to publish: mailrook domain dns {domain}"
             ),
         ),
-        Command::Remove { domain, yes } => {
-            if confirm::can_ask(yes) {
-                confirm::ask(&format!(
-                    "Stop accepting mail for {domain}, and permanently delete its DKIM keys and Sieve scripts? If \
-                     you add the domain again, its new keys will not match the published DNS \
-                     records."
-                ))?;
-            }
-            (
-                AdminRequest::DomainRemove {
-                    domain: domain.clone(),
-                },
-                format!(
-                    "Mail for {domain} is no longer accepted. Its DKIM keys were deleted: remove \
-                     their DNS records."
-                ),
-            )
-        }
+        Command::Remove { domain, yes } => return remove(&domain, yes, context),
         Command::CatchAll { domain, target, .. } => return set_catch_all(context, domain, target),
     };
     let reply = context.ask(&request)?;
     context.output.print(&reply, || match &reply {
         AdminReply::Noted { note, .. } => format!("{said}\n{note}"),
         _ => said,
+    });
+    Ok(())
+}
+
+fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError> {
+    if all(context)?
+        .iter()
+        .any(|known| known.domain == *domain && known.alias_of.is_some())
+    {
+        return domain_alias::remove(domain.clone(), yes, context);
+    }
+    let settings = domain_settings(domain.clone(), context)?;
+    let effects = settings_removal(&settings);
+    if confirm::can_ask(yes) {
+        let proceed = if effects.is_empty() { "" } else { "\nProceed?" };
+        confirm::ask(&format!(
+            "Stop accepting mail for {domain}, and permanently delete its DKIM keys and Sieve scripts? If \
+             you add the domain again, its new keys will not match the published DNS \
+             records.{effects}{proceed}"
+        ))?;
+    }
+    let request = AdminRequest::DomainRemove {
+        domain: domain.clone(),
+    };
+    let reply = context.ask(&request)?;
+    let mut result = json!(reply);
+    result["settings"] = json!(settings);
+    context.output.print(&result, || {
+        let note = match &reply {
+            AdminReply::Noted { note, .. } => format!("\n{note}"),
+            _ => String::new(),
+        };
+        format!(
+            "Mail for {domain} is no longer accepted. Its DKIM keys were deleted: remove their DNS \
+             records.{note}{effects}"
+        )
     });
     Ok(())
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context, confirm, domain,
+    names::parse_domain,
     output::{counted, table},
     unexpected_reply,
 };
@@ -34,7 +35,7 @@ pub enum Command {
     /// Remove an alias domain, and stop accepting mail for it
     #[command(
         after_help = "Example:\n  mailrook domain alias remove example.net\n\nThe alias domain's DKIM keys \
-         are deleted permanently. Asks for confirmation on a terminal."
+         are deleted permanently. Users' forwardings to it are moved to the primary domain."
     )]
     Remove {
         /// Name of the alias domain
@@ -64,12 +65,6 @@ pub struct RenameArguments {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-}
-
-/// Parses a domain as it is copied from a zone file or a Postfix table: `example.org.`, `@example.org`.
-fn parse_domain(text: &str) -> Result<Domain, String> {
-    let name = text.trim().trim_start_matches('@').trim_end_matches('.');
-    Domain::parse(name).map_err(|error| error.to_string())
 }
 
 /// Runs `mailrook domain alias`.
@@ -119,13 +114,16 @@ fn add(alias: Domain, domain: Domain, context: &Context) -> Result<(), CliError>
     Ok(())
 }
 
-fn remove(alias: Domain, yes: bool, context: &Context) -> Result<(), CliError> {
-    if confirm::can_ask(yes) {
-        confirm::ask(&format!(
-            "Stop accepting mail and logins for {alias}, and permanently delete its DKIM keys?"
+/// Removes an alias domain.
+pub(super) fn remove(alias: Domain, yes: bool, context: &Context) -> Result<(), CliError> {
+    if !yes {
+        confirm::confirm(&format!(
+            "Stop accepting mail and logins for {alias}, and permanently delete its DKIM keys? Mail \
+             that Sieve scripts redirect to it will leave the cluster."
         ))?;
     }
     let change = change(LifecycleRequest::DomainAliasRemove { alias }, context)?;
+    warn(&change.warnings, context);
     context.output.print(&change, || {
         format!(
             "Mail for {} is no longer accepted. Its DKIM keys were deleted: remove their DNS records.",

@@ -6,7 +6,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{
     CliError, Context,
-    dkim::parse_domain,
+    names::{parse_address, parse_domain},
     new_address,
     output::{counted, table},
     unexpected_reply,
@@ -45,7 +45,7 @@ pub struct JournalArguments {
     #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Cover only the mail of this account
-    #[arg(long, value_parser = Address::parse)]
+    #[arg(long, value_parser = parse_address)]
     account: Option<Address>,
 }
 

@@ -34,6 +34,7 @@ mod message_files;
 mod migrate;
 mod move_progress;
 mod moves;
+mod names;
 mod new_address;
 mod offboard;
 mod output;

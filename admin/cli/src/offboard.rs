@@ -9,8 +9,8 @@ use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
-    CliError, Context, account, confirm,
-    dependents::Dependents,
+    CliError, Context, account, confirm, delegation,
+    dependents::{Dependents, address_settings},
     domain_alias::{ask, unexpected},
     output::{counted, table},
     session::undone,
@@ -43,8 +43,9 @@ pub struct OffboardArguments {
 pub fn run(arguments: OffboardArguments, context: &Context) -> Result<(), CliError> {
     let dry_run = arguments.dry_run;
     let dependents = Dependents::fetch(&arguments.address, context)?;
-    if !dry_run && confirm::can_ask(arguments.yes) {
-        confirm::ask(&format!(
+    let forwards = !arguments.forward_to.is_empty();
+    if !dry_run && !arguments.yes {
+        confirm::confirm(&format!(
             "Disable {}, remove its passwords, and replace its forwarding, Sieve script and vacation reply?",
             arguments.address
         ))?;
@@ -64,7 +65,7 @@ pub fn run(arguments: OffboardArguments, context: &Context) -> Result<(), CliErr
         "sessions": done.sessions, "references": done.references, "dependents": dependents});
     context
         .output
-        .print(&result, || report(&done, &dependents, dry_run));
+        .print(&result, || report(&done, &dependents, dry_run, forwards));
     let failed = (done.steps.iter()).filter(|step| step.outcome == StepOutcome::Failed);
     let mut failures = Vec::from_iter(failed.map(|step| {
         let (name, cause) = (&step.step, &step.detail);
@@ -77,7 +78,7 @@ pub fn run(arguments: OffboardArguments, context: &Context) -> Result<(), CliErr
     }
 }
 
-fn report(done: &Offboarding, dependents: &Dependents, dry_run: bool) -> String {
+fn report(done: &Offboarding, dependents: &Dependents, dry_run: bool, forwards: bool) -> String {
     let row = |step: &OffboardingStep| {
         let outcome = match step.outcome {
             StepOutcome::Changed => "changed",
@@ -104,6 +105,13 @@ fn report(done: &Offboarding, dependents: &Dependents, dry_run: bool) -> String 
         lines.push(format!("These still refer to {}:", done.user));
         lines.extend(references.iter().map(|text| format!("  {text}")));
     }
+    if forwards && !dependents.aliases.is_empty() {
+        lines.push(format!(
+            "Mail for these aliases is forwarded too, so a member can get it twice. To stop that: \
+             mailrook alias remove ALIAS {}",
+            done.user
+        ));
+    }
     lines.join("\n")
 }
 
@@ -114,6 +122,8 @@ pub fn rename(
     keep_old_address: bool,
     context: &Context,
 ) -> Result<(), CliError> {
+    let settings = address_settings(vec![from.clone()], !keep_old_address, context)?;
+    let delegates = delegation::senders_as(from, context)?;
     let request = LifecycleRequest::AccountRename {
         from: from.clone(),
         to,
@@ -122,7 +132,8 @@ pub fn rename(
     let (account, _) = account::one(context.ask(&AdminRequest::Lifecycle(request))?)?;
     let is_other_address = from.to_lowercase() != account.user.to_lowercase();
     let kept = is_other_address && keep_old_address;
-    let result = json!({"account": &account, "old_address_kept": kept});
+    let result =
+        json!({"account": &account, "old_address_kept": kept, "mentions": settings.mentions});
     context.output.print(&result, || {
         let old = match (is_other_address, kept) {
             (false, _) => "",
@@ -131,5 +142,18 @@ pub fn rename(
         };
         format!("Renamed {from} to {}.{old}", account.user)
     });
+    if is_other_address && !settings.mentions.is_empty() {
+        context.output.warn(&format!(
+            "these name {from}, and do not follow the rename:\n  {}",
+            settings.mentions.join("\n  ")
+        ));
+    }
+    for delegate in delegates.iter().filter(|_| kept) {
+        context.output.warn(&format!(
+            "{delegate} may now send as {}; for the old address too, run `mailrook account send-as \
+             add {delegate} {from}`",
+            account.user
+        ));
+    }
     Ok(())
 }

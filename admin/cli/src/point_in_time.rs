@@ -11,6 +11,21 @@ use mailrook_types::{Timestamp, millis};
 const FORMS: &str = "use a format such as \"2026-12-22 14:00\", \"yesterday 14:00\", \"tuesday 9:30\", \"2 hours \
  ago\" or 2026-12-22T14:00:00+01:00";
 
+/// Parses a span as the configuration does, in any letter case, and also years of 365 days: `1y`.
+///
+/// # Errors
+/// Returns a message that shows the accepted formats.
+pub fn parse_span(text: &str) -> Result<TimeSpan, String> {
+    let text = text.trim().to_lowercase();
+    match text
+        .strip_suffix('y')
+        .and_then(|years| years.parse::<u32>().ok())
+    {
+        Some(years) => TimeSpan::parse(&format!("{}d", u64::from(years) * 365)),
+        None => TimeSpan::parse(&text),
+    }
+}
+
 /// Parses the value of `--since` or `--until`: a local time in the past, or a span such as `2d`
 /// before now.
 ///
@@ -18,7 +33,7 @@ const FORMS: &str = "use a format such as \"2026-12-22 14:00\", \"yesterday 14:0
 /// Returns a message that shows the accepted formats.
 pub fn parse_past(text: &str) -> Result<Timestamp, String> {
     let now = Local::now();
-    if let Ok(TimeSpan(span)) = TimeSpan::parse(&text.to_lowercase()) {
+    if let Ok(TimeSpan(span)) = parse_span(text) {
         return Ok(Timestamp(
             now.timestamp_millis().saturating_sub(millis(span)),
         ));

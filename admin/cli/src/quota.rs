@@ -12,6 +12,7 @@ use serde_json::json;
 use super::{
     CliError, Context,
     account::one,
+    names::parse_domain,
     output::{counted, human_bytes, table},
     unexpected_reply,
 };
@@ -28,7 +29,7 @@ pub enum Command {
     )]
     Default {
         /// Domain whose default is meant, instead of the site's
-        #[arg(long, value_parser = Domain::parse)]
+        #[arg(long, value_parser = parse_domain)]
         domain: Option<Domain>,
         /// Storage quota, such as 5GB; "none" for no limit; "default" for the site's; unchanged if
         /// omitted

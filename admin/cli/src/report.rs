@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::{
     CliError, Context,
+    names::{parse_address, parse_domain},
     output::{counted, table},
     report_import, unexpected_reply,
 };
@@ -60,14 +61,14 @@ pub enum MailboxCommand {
     #[command(after_help = "Example:\n  mailrook report mailbox add dmarc@example.org")]
     Add {
         /// Account, or an alias whose accounts to add
-        #[arg(value_parser = Address::parse)]
+        #[arg(value_parser = parse_address)]
         address: Address,
     },
     /// Stop reading reports from an added account
     #[command(after_help = "Example:\n  mailrook report mailbox remove dmarc@example.org")]
     Remove {
         /// Account, or an alias whose accounts to remove
-        #[arg(value_parser = Address::parse)]
+        #[arg(value_parser = parse_address)]
         address: Address,
     },
     /// List the accounts whose mail is searched for reports
@@ -79,7 +80,7 @@ pub enum MailboxCommand {
 #[derive(Debug, clap::Args)]
 pub struct SummaryArguments {
     /// Local domain; by default all
-    #[arg(value_parser = super::dkim::parse_domain)]
+    #[arg(value_parser = parse_domain)]
     domain: Option<Domain>,
     /// First day (UTC), as an age such as 7d or as a date
     #[arg(long, value_name = "AGE|DATE", default_value = "30d", value_parser = parse_since)]
@@ -138,7 +139,7 @@ impl From<SummaryArguments> for ReportSelection {
 
 fn parse_since(text: &str) -> Result<i64, String> {
     let now = Utc::now();
-    if let Ok(TimeSpan(age)) = TimeSpan::parse(&text.to_ascii_lowercase()) {
+    if let Ok(TimeSpan(age)) = crate::point_in_time::parse_span(text) {
         return Ok(now.timestamp().saturating_sub_unsigned(age.as_secs()));
     }
     match crate::vacation::parse_time(text, false, &now, now.date_naive()) {

@@ -10,7 +10,12 @@ use mailrook_admin_api::{
 use mailrook_config::TimeSpan;
 use mailrook_types::{Address, Domain};
 
-use super::{CliError, Context, output::table, unexpected_reply};
+use super::{
+    CliError, Context,
+    names::{bare, parse_address, parse_domain},
+    output::table,
+    unexpected_reply,
+};
 
 /// Subcommands of `mailrook rule`.
 #[derive(Debug, Subcommand)]
@@ -82,7 +87,7 @@ pub struct AddArguments {
     #[arg(long, value_enum, ignore_case = true, default_value = "inbound")]
     origin: RuleOrigin,
     /// Remove the rule after this time, such as 12h or 2w
-    #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME")]
+    #[arg(long, value_parser = crate::point_in_time::parse_span, value_name = "TIME")]
     expires: Option<TimeSpan>,
     /// Note for administrators
     #[arg(long, value_name = "TEXT")]
@@ -183,20 +188,6 @@ fn test_message(test: TestArguments) -> Result<RuleTestMessage, CliError> {
         proven: test.proven,
         login: test.login,
     })
-}
-
-/// Removes the blanks, angle brackets and trailing dot around a pasted name.
-fn bare(text: &str) -> &str {
-    let is_around = |c: char| c.is_whitespace() || matches!(c, '<' | '>' | '\u{feff}');
-    text.trim_matches(is_around).trim_end_matches('.')
-}
-
-fn parse_address(text: &str) -> Result<Address, String> {
-    Address::parse(bare(text)).map_err(|error| error.to_string())
-}
-
-fn parse_domain(text: &str) -> Result<Domain, String> {
-    Domain::parse(bare(text).trim_start_matches('@')).map_err(|error| error.to_string())
 }
 
 fn ask(request: RuleRequest, context: &Context) -> Result<RuleReply, CliError> {

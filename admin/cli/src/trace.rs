@@ -169,7 +169,10 @@ fn trace_text(result: &TraceResult) -> String {
     let mut parts: Vec<String> = result.messages.iter().map(message_text).collect();
     if parts.is_empty() {
         let retention = retention_text(result.retention_days);
-        parts.push(format!("No message matches. {retention}"));
+        parts.push(format!(
+            "No message matches. {retention}\nOnly whole addresses, domains, IDs and IP addresses \
+             are found: no user names or networks. For a renamed account, also try its old address."
+        ));
     } else if result.retention_days == 0 {
         parts.push(retention_text(0));
     }

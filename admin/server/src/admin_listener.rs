@@ -265,7 +265,10 @@ async fn answer(desk: Arc<AdminEntryPoint>, peer: Peer, request: AdminRequest) -
             .await
             .unwrap_or_else(|_| Err(AdminError::Unavailable("the request timed out".to_owned()))),
     };
-    if let Some(entry) = entry {
+    if let Some(mut entry) = entry {
+        if let Some(detail) = outcome.as_ref().ok().and_then(AdminReply::audit_detail) {
+            entry.add_detail(&detail);
+        }
         entry.finish(outcome.as_ref().err()).await;
     }
     reply(name, about, peer, outcome)

@@ -31,6 +31,9 @@ const SERIES_INTERVAL: Duration = Duration::from_secs(600);
 /// Timeout for looking up a user's name, which may ask a directory server.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Maximum length of the text that a reply adds to an entry.
+const DETAIL_BYTES_MAX: usize = 600;
+
 /// Other end of an admin connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Peer {
@@ -168,6 +171,13 @@ impl Auditor {
 }
 
 impl OpenEntry<'_> {
+    /// Adds text from the reply to the subject.
+    pub(super) fn add_detail(&mut self, detail: &str) {
+        let detail = &detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)];
+        let subject = self.entry.subject.get_or_insert_default();
+        subject.push_str(&format!(" ({detail})"));
+    }
+
     /// Records the outcome. A series begins only with a request that succeeds.
     pub(super) async fn finish(self, error: Option<&AdminError>) {
         let outcome = match error {

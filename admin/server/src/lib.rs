@@ -56,6 +56,7 @@ pub use backup::BackupHost;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
 pub use journal::journal_backlog;
+pub use lifecycle::unfinished_renames;
 pub use migration::MigrationHost;
 pub use node_name::find_node;
 pub use queue::{ShardQueueSummaries, queue_status};

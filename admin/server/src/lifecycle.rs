@@ -1,12 +1,16 @@
 //! Handlers for alias domains, and for the rename of an account that keeps its old address.
 
 mod domain_rename;
+mod forwardings;
 mod offboarding;
+mod references;
+mod unfinished_renames;
 
 use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, LifecycleRequest};
 use mailrook_store_api::meta::{DomainRecord, LEVEL_DOMAIN_ALIASES, MetaCommand, MetaRefusal};
 use mailrook_types::{Address, Domain};
 
+pub use self::unfinished_renames::unfinished_renames;
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
 impl RequestHandler {
@@ -31,6 +35,13 @@ impl RequestHandler {
             } => return self.rename_with_alias(from, to, keep_old_address).await,
             LifecycleRequest::AccountOffboard(request) => {
                 LifecycleReply::Offboarding(self.offboard(&request).await?)
+            }
+            LifecycleRequest::AddressSettings {
+                addresses,
+                forwardings,
+            } => LifecycleReply::Settings(self.address_settings(&addresses, forwardings).await?),
+            LifecycleRequest::DomainSettings { domain } => {
+                LifecycleReply::Settings(self.domain_settings(&domain).await?)
             }
         };
         let lifecycle_reply = Box::new(reply);
@@ -62,12 +73,13 @@ impl RequestHandler {
                 "{alias} is not an alias domain; see `mailrook domain alias list`"
             )));
         };
+        let warnings = self.retarget_forwardings(&alias).await?;
         self.remove_domain(alias.clone()).await?;
         Ok(DomainAliasChange {
             alias,
             domain,
             changed: true,
-            warnings: Vec::new(),
+            warnings,
         })
     }
 
@@ -98,6 +110,22 @@ impl RequestHandler {
             })?;
         }
         Ok(renamed)
+    }
+
+    /// Returns the address in its own domain, and in the primary and alias domains of that one.
+    pub(crate) async fn address_in_all_domains(
+        &self,
+        address: &Address,
+    ) -> Result<Vec<Address>, AdminError> {
+        let primary = self.directory.canonical_domain(&address.domain).await?;
+        let record = self.directory.domain_record(&primary).await?;
+        let aliases = record.into_iter().flat_map(|record| record.alias_domains);
+        let local = address.local.to_lowercase();
+        let in_domain = |domain| Address {
+            local: local.clone(),
+            domain,
+        };
+        Ok(aliases.chain([primary]).map(in_domain).collect())
     }
 
     /// Gives a local domain its first DKIM keys. Returns a warning if that fails.

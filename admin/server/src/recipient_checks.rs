@@ -32,12 +32,6 @@ impl RequestHandler {
                 finding.with_advice("Remove the route, or forward those addresses by aliases."),
             );
         }
-        let record = self.directory.domain_record(domain).await?;
-        if let Some(old) = record.and_then(|record| record.renaming_from) {
-            let found = format!("The rename of {old} to {domain} is incomplete.");
-            let finding = Finding::new(Severity::Warning, "domain", domain, found);
-            findings.push(finding.with_advice(format!("mailrook domain rename {old} {domain}")));
-        }
         let dangling = self.dangling_targets(domain).await?;
         for (alias, target) in dangling.iter().take(LISTED_MAX) {
             let found = format!("The alias {alias} points to {target}, which does not exist.");

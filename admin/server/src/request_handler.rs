@@ -94,6 +94,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn has_route_for(&self, _domain: &Domain) -> bool {
         false
     }
+    /// Returns the recorder of trace events.
+    fn tracer(&self) -> mailrook_trace::Tracer {
+        mailrook_trace::Tracer::default()
+    }
     /// Returns the sending limits of the configuration file.
     fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
         mailrook_smtp_server::SendingLimits::default()
@@ -200,7 +204,10 @@ impl RequestHandler {
             } => self.change(MetaCommand::AddDomain(domain)).await,
             AdminRequest::DomainAdd { domain, .. } => self.add_domain(domain).await,
             AdminRequest::DomainList { after } => self.domains(after).await,
-            AdminRequest::DomainRemove { domain } => self.remove_domain(domain).await,
+            AdminRequest::DomainRemove { domain } => {
+                Box::pin(self.retarget_forwardings(&domain)).await?;
+                self.remove_domain(domain).await
+            }
             AdminRequest::DomainCatchAll { domain, target } => {
                 self.change(MetaCommand::SetCatchAll { domain, target })
                     .await
@@ -663,8 +670,26 @@ impl RequestHandler {
         &self,
         address: &Address,
     ) -> Result<Box<AccountRecord>, AdminError> {
-        let record = self.directory.account_by_address(address).await?;
-        record.ok_or_else(|| MetaRefusal::NoSuchAccount(address.clone()).into())
+        match self.directory.account_by_address(address).await? {
+            Some(record) => Ok(record),
+            None => Err(self
+                .explain(MetaRefusal::NoSuchAccount(address.clone()))
+                .await),
+        }
+    }
+
+    /// Converts a refusal. If it is about an address in an alias domain, names the right address.
+    async fn explain(&self, refusal: MetaRefusal) -> AdminError {
+        if let MetaRefusal::NoSuchAccount(typed) | MetaRefusal::NoSuchAlias(typed) = &refusal
+            && let Ok(stored) = self.directory.canonical_address(typed).await
+            && stored.domain != typed.domain
+        {
+            let (alias, domain) = (&typed.domain, &stored.domain);
+            return AdminError::Refused(format!(
+                "{refusal}: the addresses of {alias} are managed under {domain}, so use {stored}"
+            ));
+        }
+        refusal.into()
     }
 
     pub(super) async fn change(&self, command: MetaCommand) -> AdminResult {
@@ -675,7 +700,7 @@ impl RequestHandler {
                 usage: None,
                 sieve: None,
             }),
-            MetaReply::Refused(refusal) => Err(refusal.into()),
+            MetaReply::Refused(refusal) => Err(self.explain(refusal).await),
             other => Err(unexpected_answer(&other)),
         }
     }

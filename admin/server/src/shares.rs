@@ -43,7 +43,12 @@ impl RequestHandler {
         let status = self.mailstore.status(record.id, MailboxRef::Name(name));
         let id = status.await?.ok_or_else(no_mailbox)?.id;
         let grantee = self.acl_grantee(&record, party.as_ref(), !rights.is_empty());
-        if let Some(grantee) = grantee.await? {
+        let grantee = grantee.await?;
+        if let Some(party) = party.as_ref().filter(|_| rights.is_empty()) {
+            self.require_group_entry(record.id, id, party, grantee)
+                .await?;
+        }
+        if let Some(grantee) = grantee {
             self.replace_acl_entry(record.id, id, grantee, rights)
                 .await?;
         }
@@ -103,6 +108,30 @@ impl RequestHandler {
             )));
         }
         Ok(Some(grantee))
+    }
+
+    /// Refuses a revocation from an alias that has no entry in the ACL. The administrator means an
+    /// account, such as the one that had this address before a rename, which would keep its rights.
+    async fn require_group_entry(
+        &self,
+        owner: AccountId,
+        mailbox: MailboxId,
+        party: &Party,
+        grantee: Option<AclGrantee>,
+    ) -> Result<(), AdminError> {
+        if !matches!(party.subject, PolicySubject::Alias(_)) {
+            return Ok(());
+        }
+        let acl = self.mailstore.access_list(owner, MailboxRef::Id(mailbox));
+        let acl = acl.await?.unwrap_or_default();
+        if acl.iter().any(|entry| Some(entry.grantee) == grantee) {
+            return Ok(());
+        }
+        Err(AdminError::Refused(format!(
+            "nothing changed: {} is an alias, and has no rights of its own to this mailbox; \
+             `mailrook mailbox shares` shows who has",
+            party.address
+        )))
     }
 
     async fn replace_acl_entry(

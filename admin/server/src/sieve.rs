@@ -68,7 +68,9 @@ impl RequestHandler {
                 targets,
                 keep_copy,
             } => {
-                let account = self.known_account(&address).await?.id;
+                let record = self.known_account(&address).await?;
+                self.check_may_forward(&record, &targets).await?;
+                let account = record.id;
                 let keep_copy = keep_copy && !targets.is_empty();
                 let was_off = self
                     .sieve

@@ -1,5 +1,7 @@
 //! Searches in the trace and the audit log, and the logins of an account.
 
+use std::time::Duration;
+
 use mailrook_admin_api::{
     AccountLoginsInfo, AdminReply, AdminRequest, AuditEntryInfo, FailedLoginInfo, LoginInfo,
     MessageTrace, QueueEntryName, TRACED_MESSAGES_MAX, TraceClientInfo, TraceEventInfo, TraceReply,
@@ -12,6 +14,7 @@ use mailrook_trace::{
     read_audit, search,
 };
 use mailrook_types::{Address, Domain, Timestamp};
+use tokio::time::timeout;
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
@@ -20,6 +23,9 @@ const QUERY_BYTES_MAX: usize = 400;
 
 /// Number of audit entries after which a page ends.
 const AUDIT_PAGE: usize = 100;
+
+/// Timeout for looking up alias domains. The audit log must be readable without the directory.
+const ALIASES_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RequestHandler {
     pub(super) async fn handle_trace(&self, request: TraceRequest) -> AdminResult {
@@ -53,7 +59,12 @@ impl RequestHandler {
             } => {
                 let text = text.unwrap_or_default().trim().to_lowercase();
                 let (since, until) = (since_ms.map(Timestamp), until_ms.map(Timestamp));
-                let select = |entry: &AuditEntry| contains(&audit_entry_info(entry), &text);
+                let mut texts = self.in_all_domains(&text).await;
+                texts.push(text);
+                let select = |entry: &AuditEntry| {
+                    let entry = audit_entry_info(entry);
+                    texts.iter().any(|text| contains(&entry, text))
+                };
                 let page = read_audit(&*self.tables, since, until, AUDIT_PAGE, select).await?;
                 TraceReply::Audit {
                     entries: page.entries.iter().map(audit_entry_info).collect(),
@@ -68,6 +79,8 @@ impl RequestHandler {
     /// Returns the terms that a query may mean.
     async fn search_terms(&self, query: &str) -> Result<Vec<String>, AdminError> {
         let mut terms = spellings(query)?;
+        let others = self.in_all_domains(&terms[terms.len() - 1]).await;
+        terms.extend(others);
         let id = match QueueEntryName::parse(&terms[0].to_lowercase()) {
             Ok(QueueEntryName::Message(message)) => message,
             Ok(QueueEntryName::Job(job)) => job.message(),
@@ -81,6 +94,18 @@ impl RequestHandler {
             Err(error) => return Err(error),
         }
         Ok(terms)
+    }
+
+    /// Spells an address in each name of its domain, such as the one from before a rename. Returns
+    /// nothing for other text.
+    async fn in_all_domains(&self, text: &str) -> Vec<String> {
+        let Ok(address) = Address::parse(text) else {
+            return Vec::new();
+        };
+        match timeout(ALIASES_TIMEOUT, self.address_in_all_domains(&address)).await {
+            Ok(Ok(all)) => all.iter().map(Address::to_string).collect(),
+            _ => Vec::new(),
+        }
     }
 
     async fn search_trace(&self, query: &TraceQuery) -> Result<TraceResult, AdminError> {

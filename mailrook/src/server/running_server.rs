@@ -466,6 +466,10 @@ impl ServerHost for RunningServer {
         })
     }
 
+    fn tracer(&self) -> mailrook_trace::Tracer {
+        self.tracer.clone()
+    }
+
     fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
         super::settings::smtp_server(&self.config.read()).sending_limits
     }

@@ -35,6 +35,7 @@ mod quotas;
 mod recipes;
 mod released;
 mod reload;
+mod removals;
 mod renumbering;
 mod rescue;
 mod rules;

@@ -178,7 +178,15 @@ fn fail2ban_filter_matches_the_client_and_no_forged_address() {
         let (file, guesses) = log_failed_logins(node);
         node.environment = vec![("JOURNAL_STREAM", stream)];
         let journal = from_journal(&log_failed_logins(node).0);
-        for (log_type, log) in [("file", &file), ("file", &journal), ("journal", &journal)] {
+        // Another supervisor may pass the lines to syslog with their timestamps.
+        let piped: String = file.lines().map(|line| format!("<6>{line}\n")).collect();
+        let piped = from_journal(&piped);
+        for (log_type, log) in [
+            ("file", &file),
+            ("file", &piped),
+            ("file", &journal),
+            ("journal", &journal),
+        ] {
             let matches = fail2ban_matches(&configuration, log_type, log);
             assert_eq!(matches, vec!["127.0.0.1"; guesses], "{log}");
         }

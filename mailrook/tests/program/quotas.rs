@@ -43,7 +43,8 @@ fn default_quota_is_enforced_shown_and_warned_of() {
     assert_eq!(fullest.as_array().unwrap().len(), 1);
     assert_eq!(fullest[0]["user"], "zoe@a.test");
     assert_eq!(fullest[0]["usage"]["messages"], 2);
-    says("account list", "200%");
+    says("account list", "200%  1 message");
+    says("account list --domain c.test", "not a local domain");
     let (_, advice, _) = run("doctor");
     assert!(advice.contains("nearly full: zoe@a.test"), "{advice}");
     assert!(!run("status").1.contains("zoe@a.test"));

@@ -15,7 +15,7 @@ use mailrook_types::{Address, Domain, Timestamp, UidSet};
 pub use self::remove::{RemoveArguments, run_remove};
 use super::{
     CliError, Context,
-    dkim::parse_domain,
+    names::{parse_address, parse_domain},
     output::{counted, one_line, table},
     point_in_time::parse_past,
     unexpected_reply,
@@ -34,7 +34,7 @@ pub struct SearchArguments {
     #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Search only this account; may be repeated
-    #[arg(long, value_parser = Address::parse)]
+    #[arg(long, value_parser = parse_address)]
     account: Vec<Address>,
     /// Search only the mailbox with this full name, such as INBOX
     #[arg(long, value_name = "NAME")]
@@ -58,7 +58,7 @@ pub struct SearchArguments {
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
     /// Arrived before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_past)]
+    #[arg(long, value_name = "TIME", value_parser = parse_before)]
     before: Option<Timestamp>,
 }
 
@@ -78,6 +78,19 @@ impl SearchArguments {
             before: self.before,
             after: None,
         }
+    }
+}
+
+/// Parses `--before`. `6m` is refused: if it is meant as months, it would select nearly all mail.
+fn parse_before(text: &str) -> Result<Timestamp, String> {
+    let lower = text.trim().to_lowercase();
+    let span = lower.strip_suffix(" ago").unwrap_or(&lower);
+    match span
+        .strip_suffix('m')
+        .map(|count| count.trim().parse::<u32>())
+    {
+        Some(Ok(count)) => Err(format!("write \"{count} months\" or \"{count} minutes\"")),
+        _ => parse_past(text),
     }
 }
 
@@ -190,4 +203,18 @@ fn results_text(found: &MessagePage) -> String {
         counted(found.searched_mailboxes, "mailbox", "mailboxes"),
         counted(found.searched_accounts, "account", "accounts"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn before_does_not_take_months_for_minutes() {
+        for text in ["6m", " 6M", "6 m ago"] {
+            assert!(parse_before(text).unwrap_err().contains("6 months"));
+        }
+        let [months, minutes] = ["6 months", "6 minutes"].map(|text| parse_before(text).unwrap());
+        assert!(months < parse_before("yesterday 2pm").unwrap() && months < minutes);
+    }
 }

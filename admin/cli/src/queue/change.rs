@@ -8,19 +8,25 @@ use std::{
     io::{self, IsTerminal, Write},
 };
 
+use chrono::DateTime;
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction, QueueEntryName,
-    QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
+    AdminClient, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction,
+    QueueAddressFilter, QueueEntryName, QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
 };
 use serde::Serialize;
 
 use super::{SelectionArguments, find, jobs, list::each_page, missing};
 use crate::{CliError, Context, confirm::confirm, output::counted, unexpected_reply};
 
+/// Queue lifetime from which a job is a journal report. No other mail is kept for a hundred years.
+const REPORT_LIFETIME_DAYS_MIN: i64 = 50 * 365;
+
 /// Jobs selected for a change.
 #[derive(Debug, Default)]
 struct SelectedJobs {
     jobs: BTreeMap<QueuedJobName, DeliveryState>,
+    /// Journal reports among the jobs that a filter has selected.
+    reports: Vec<QueuedJobName>,
     /// Unreachable shards, which may have more matching jobs.
     unreached: Vec<UnreachedShard>,
 }
@@ -29,7 +35,7 @@ struct SelectedJobs {
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct ChangeResult {
     /// Number of jobs that were selected.
-    chosen: u64,
+    pub(crate) chosen: u64,
     pub(crate) changed_jobs: u64,
     /// Number of deleted jobs that generated a bounce.
     reported_jobs: u64,
@@ -50,7 +56,11 @@ pub(super) fn run(
     sure: bool,
     context: &Context,
 ) -> Result<(), CliError> {
-    let chosen = context.ask_all(|client| async move { choose(&client, which).await })?;
+    let mut chosen = context.ask_all(|client| async move { choose(&client, which).await })?;
+    let names_archive = matches!(which.filter.to, Some(QueueAddressFilter::Address(_)));
+    if matches!(change, QueueAction::Delete | QueueAction::Bounce) && !names_archive {
+        chosen.spare_reports(context);
+    }
     let changed = confirm_and_apply(chosen, change, sure, context)?;
     context.output.print(&changed, || told(&changed, change));
     if change == QueueAction::Hold
@@ -93,12 +103,32 @@ impl ChangeResult {
 }
 
 impl SelectedJobs {
+    /// Leaves out the journal reports. Nobody would learn of their loss, and they look like the
+    /// bounces that an administrator wants to get rid of.
+    fn spare_reports(&mut self, context: &Context) {
+        for report in &self.reports {
+            self.jobs.remove(report);
+        }
+        if !self.reports.is_empty() {
+            context.output.warn(&format!(
+                "left out {}; to delete reports, name their IDs, or their address with --to",
+                counted(
+                    self.reports.len() as u64,
+                    "journal report",
+                    "journal reports"
+                )
+            ));
+        }
+    }
+
     async fn add_matching(
         &mut self,
         client: &AdminClient,
         filter: QueueFilter,
     ) -> Result<(), CliError> {
         let take = |page: Vec<QueuedJobInfo>| {
+            let reports = page.iter().filter(|job| is_journal_report(job));
+            self.reports.extend(reports.map(|job| job.id));
             (self.jobs).extend(page.into_iter().map(|job| (job.id, job.state)));
         };
         for shard in each_page(client, filter, take).await? {
@@ -108,6 +138,13 @@ impl SelectedJobs {
         }
         Ok(())
     }
+}
+
+fn is_journal_report(job: &QueuedJobInfo) -> bool {
+    let time = |text: &str| DateTime::parse_from_rfc3339(text).ok();
+    let times = time(&job.received).zip(time(&job.expires));
+    let lifetime = times.map(|(received, expires)| expires - received);
+    job.sender.is_none() && lifetime.is_some_and(|of| of.num_days() >= REPORT_LIFETIME_DAYS_MIN)
 }
 
 fn confirm_and_apply(

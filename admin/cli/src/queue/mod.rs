@@ -111,6 +111,7 @@ impl FilterArguments {
             state: self.state,
             older_than_ms: self.older_than.map(millis),
             outbound: false,
+            redirected: None,
         }
     }
 }
@@ -130,6 +131,36 @@ pub struct SelectionArguments {
 
 /// Options that select jobs instead of IDs.
 const FILTERS: [&str; 6] = ["to", "from", "user", "state", "older_than", "all"];
+
+/// Describes the mail of an account that stays queued after its removal; empty if there is none.
+pub(super) fn leftover_mail(user: &Address, context: &Context) -> String {
+    /// Number of messages whose IDs are shown.
+    const NAMED_MAX: usize = 20;
+    let filter = QueueFilter {
+        user: Some(user.clone()),
+        ..QueueFilter::default()
+    };
+    let (mut messages, mut held) = (std::collections::BTreeSet::new(), 0);
+    let take = |page: Vec<mailrook_admin_api::QueuedJobInfo>| {
+        for job in page {
+            messages.insert(job.id.message());
+            held += u64::from(job.state == DeliveryState::Held);
+        }
+    };
+    // The removal does not depend on the queue.
+    let _ = context.ask_all(|client| async move { list::each_page(&client, filter, take).await });
+    if messages.is_empty() {
+        return String::new();
+    }
+    let mut ids = Vec::from_iter(messages.iter().take(NAMED_MAX).map(ToString::to_string));
+    ids.extend((messages.len() > NAMED_MAX).then(|| "…".to_owned()));
+    format!(
+        "\nStill queued: {} of the account, with {} on hold. To delete them: mailrook queue delete {}",
+        counted(messages.len() as u64, "message", "messages"),
+        jobs(held),
+        ids.join(" ")
+    )
+}
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {

@@ -76,8 +76,9 @@ impl RequestHandler {
             }
         }
         self.copy_sharing_owners(&from, &to).await?;
+        self.record_rename(&to).await?;
         let command = MetaCommand::RenameDomain {
-            from,
+            from: from.clone(),
             to: to.clone(),
         };
         let step = match self.directory.command(command).await? {
@@ -85,6 +86,19 @@ impl RequestHandler {
             MetaReply::Refused(refusal) => return Err(refusal.into()),
             other => return Err(unexpected_answer(&other)),
         };
+        let mut warnings = self.ensure_dkim_keys(&to).await?;
+        if let Some(seconds) = self
+            .dkim_schedule(&from)
+            .await?
+            .and_then(|old| old.every_seconds)
+            && self.dkim_schedule(&to).await?.is_none()
+        {
+            warnings.push(format!(
+                "The DKIM keys of {from} rotate, but those of {to} do not: run `mailrook dkim rotate \
+                 {to} --every {}d`.",
+                seconds / 86_400
+            ));
+        }
         Ok(DomainRenameProgress {
             moved: DomainRecordCounts {
                 accounts: step.accounts,
@@ -94,7 +108,7 @@ impl RequestHandler {
                 policies: step.policies,
             },
             complete: step.is_complete,
-            warnings: self.ensure_dkim_keys(&to).await?,
+            warnings,
         })
     }
 

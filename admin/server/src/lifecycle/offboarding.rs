@@ -12,13 +12,14 @@ use mailrook_net::SessionEndMessage;
 use mailrook_sieve_store::{Forwarding, Vacation};
 use mailrook_store_api::{
     ShareAudience, SharingOwners,
-    delegation::{AccountShares, address_of},
+    delegation::AccountShares,
     meta::{AccountRecord, MetaCommand, PolicyKey, PolicyKind, PolicySelection, PolicySubject},
     policies,
     shard::AclGrantee,
 };
 use mailrook_types::{Address, Rights};
 
+use super::references::is_acl_group;
 use crate::request_handler::{AdminError, RequestHandler, unexpected_answer};
 
 /// Difference that a step found, and the state after it.
@@ -101,7 +102,10 @@ impl Offboarder<'_> {
         }
         sieve.check_vacation(&self.vacation())?;
         let targets = sieve.check_forwarding(record.id, request.forward_to.clone(), &[]);
-        Ok(targets.await?)
+        let targets = targets.await?;
+        self.handler.check_may_forward(record, &targets).await?;
+        self.handler.check_no_loop(record, &targets).await?;
+        Ok(targets)
     }
 
     /// Looks up the account that gets the mailboxes.
@@ -268,8 +272,11 @@ impl Offboarder<'_> {
         let (handler, id, user) = (self.handler, self.record.id, &self.record.address);
         let selection = PolicySelection::Referring(PolicySubject::Account(id));
         for record in policies::records(&*handler.directory, selection).await? {
-            found.extend(self.describe_policy(&record.key).await?);
+            if is_link(&record.key) {
+                found.push(handler.describe_policy(&record.key).await?);
+            }
         }
+        found.extend(handler.mentions(std::slice::from_ref(user), true).await?);
         if let Some(home) = self.record.home.external() {
             found.push(format!(
                 "back end {} has the mail, the password and any forwarding of {user}",
@@ -298,35 +305,13 @@ impl Offboarder<'_> {
         }
         Ok(())
     }
+}
 
-    /// Describes a record that links the account to something else; `None` for its own settings.
-    async fn describe_policy(&self, key: &PolicyKey) -> Result<Option<String>, AdminError> {
-        let owner = self.subject_name(&key.owner).await?;
-        let Some(target) = &key.target else {
-            let is_for_reports = key.kind == PolicyKind::REPORT_MAILBOX;
-            return Ok(is_for_reports.then(|| format!("{owner} receives DMARC and TLS reports")));
-        };
-        let target = self.subject_name(target).await?;
-        Ok(match key.kind {
-            PolicyKind::SEND_AS => Some(format!("{target} may send as {owner}")),
-            // A record with a name stands for a group in an ACL, which the shares show.
-            PolicyKind::ACCOUNT_SHARE if !key.name.is_empty() => None,
-            PolicyKind::ACCOUNT_SHARE => {
-                Some(format!("{target} has access to all mailboxes of {owner}"))
-            }
-            PolicyKind::JOURNAL => Some(format!("{target} receives the journal of {owner}")),
-            _ => Some(format!("a setting of {owner} names {target}")),
-        })
-    }
-
-    async fn subject_name(&self, subject: &PolicySubject) -> Result<String, AdminError> {
-        Ok(match subject {
-            PolicySubject::Site => "the site".to_owned(),
-            PolicySubject::Domain(domain) => domain.to_string(),
-            _ => match address_of(&*self.handler.directory, subject).await? {
-                Some(address) => address.to_string(),
-                None => "a removed account".to_owned(),
-            },
-        })
+/// True for a record that links the account to something else, unlike its own settings. The groups
+/// in its ACLs are left to the shares.
+fn is_link(key: &PolicyKey) -> bool {
+    match key.target {
+        Some(_) => !is_acl_group(key),
+        None => matches!(key.kind, PolicyKind::REPORT_MAILBOX | PolicyKind::JOURNAL),
     }
 }

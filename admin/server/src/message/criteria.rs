@@ -129,13 +129,16 @@ fn unbracketed(text: &str) -> &str {
     inner.map_or(text, str::trim)
 }
 
-/// Matches a text in any of `fields`. An address or `@domain` also matches in the form that is
+/// Matches a text in any of `fields`. An address or a domain also matches in the form that is
 /// transmitted, with A-labels and without a final dot.
 fn address_matchers(fields: &[EnvelopeField], text: &str) -> Vec<MessageMatcher> {
     let text = unbracketed(text);
     let bare = text.trim_end_matches('.');
     let normal = match bare.strip_prefix('@') {
         Some(domain) => Domain::parse(domain).map(|domain| format!("@{domain}")),
+        None if !bare.is_ascii() && bare.contains('.') && !bare.contains('@') => {
+            Domain::parse(bare).map(|domain| domain.to_string())
+        }
         None => Address::parse(bare).map(|address| address.to_string()),
     };
     let normal = normal.ok().filter(|form| !form.eq_ignore_ascii_case(text));

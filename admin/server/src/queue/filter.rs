@@ -36,6 +36,7 @@ impl Selection {
             state,
             older_than_ms,
             outbound: _,
+            redirected: _,
         } = &self.filter;
         let for_party = |wanted: &QueueAddressFilter| match wanted {
             QueueAddressFilter::Domain(_) => true,

@@ -16,7 +16,7 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, CHANGED_MAX, QueueAction, QueueCursor, QueueFilter, QueuePage,
     QueuedJobInfo, QueuedJobName, QueuedMessageName, UnreachedShard,
 };
-use mailrook_sender::{GiveUpResult, give_up_jobs, retain_outbound};
+use mailrook_sender::{GiveUpResult, give_up_jobs, retain_outbound, retain_redirected};
 use mailrook_store_api::{
     StoreError, decompress_chunk,
     shard::{
@@ -24,6 +24,7 @@ use mailrook_store_api::{
         limits::{JOBS_CHANGED_MAX, JOBS_LISTED_MAX},
     },
 };
+use mailrook_trace::{EventClass, TraceEvent, TraceStep};
 use mailrook_types::{AccountId, ShardId, Timestamp};
 use overview::{add_oldest_failures, queue_overview, with_timeout};
 use queue_info::{queued_job, queued_message};
@@ -100,6 +101,9 @@ impl RequestHandler {
                         jobs.retain(|job| selection.takes(job));
                         if selection.filter.outbound {
                             retain_outbound(&*self.directory, &mut jobs).await?;
+                        }
+                        if let Some(wanted) = selection.filter.redirected {
+                            retain_redirected(&*self.queue, shard, &mut jobs, wanted).await?;
                         }
                         let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, selection.now));
@@ -247,8 +251,13 @@ impl RequestHandler {
         }
         let (mut all, mut unreached) = (GiveUpResult::default(), Vec::new());
         for (shard, ids) in by_shard {
+            let events = self.deletion_events(shard, &ids, change).await;
             match self.change_in(shard, ids, change).await {
                 Ok(changed) => {
+                    let tracer = self.host.tracer();
+                    for event in events.into_iter().filter(|_| changed.removed > 0) {
+                        tracer.record(EventClass::Mail, event);
+                    }
                     all.removed += changed.removed;
                     all.reported += changed.reported;
                     all.under_way += changed.under_way;
@@ -265,6 +274,39 @@ impl RequestHandler {
             under_way_jobs: all.under_way.into(),
             unreached,
         })
+    }
+
+    /// Prepares the trace events of a deletion, while the log IDs can still be looked up.
+    async fn deletion_events(
+        &self,
+        shard: ShardId,
+        jobs: &[DeliveryJobId],
+        change: QueueAction,
+    ) -> Vec<TraceEvent> {
+        let how = match change {
+            QueueAction::Delete => "without a bounce",
+            QueueAction::Bounce => "with a bounce, unless it is being sent",
+            _ => return Vec::new(),
+        };
+        let mut log_ids = Vec::new();
+        for some in jobs.chunks(JOBS_LISTED_MAX as usize) {
+            let messages = some.iter().map(|job| job.message).collect();
+            // The deletion does not depend on its trace.
+            let Ok(found) = with_timeout(self.queue.log_ids(shard, messages)).await else {
+                break;
+            };
+            log_ids.extend(found);
+        }
+        let event = |(id, log_id): (&DeliveryJobId, Option<String>)| {
+            let job = QueuedJobName { shard, id: *id };
+            let text = format!("job {job} by an administrator, {how}");
+            Some(TraceEvent {
+                queue_id: Some(job.message().to_string()),
+                steps: vec![TraceStep::new("deleted", text)],
+                ..TraceEvent::new(log_id?)
+            })
+        };
+        jobs.iter().zip(log_ids).filter_map(event).collect()
     }
 
     /// Applies the action to jobs of one shard and returns the number changed. Only `Bounce` also

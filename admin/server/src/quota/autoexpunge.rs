@@ -142,6 +142,11 @@ impl RequestHandler {
         if ages.is_empty() {
             return Ok(());
         }
+        // A rename moves a domain's settings before its accounts, which would get the site's ages.
+        let domain = self.directory.domain_record(&record.address.domain).await?;
+        if domain.is_none_or(|domain| domain.alias_of.is_some()) {
+            return Ok(());
+        }
         if let Some(migrations) = self.host.migrations()
             && migrations.is_migrating(record.id).await?
         {

@@ -22,6 +22,7 @@ use mailrook_types::Domain;
 use serde::{Serialize, de::DeserializeOwned};
 
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
+pub(crate) use usage::{ShardTask, run_on_shards};
 
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 

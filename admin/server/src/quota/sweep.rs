@@ -187,12 +187,13 @@ impl QuotaSweeper {
         pass: &mut Pass,
         now: Timestamp,
     ) -> Result<(), AdminError> {
+        // In this order: rules from before a rename would miss the accounts under the new name.
+        let page = admin.quota_page(None, pass.after.clone()).await?;
         let rules = self.rules.get(&*admin.directory).await?;
         let clock = match rules.is_empty() {
             true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,
             false => Some(ExpiryClock::advance(&*admin.tables, now).await?),
         };
-        let page = admin.quota_page(None, pass.after.clone()).await?;
         // A shard may still enforce a default that has been removed.
         let ever_had_defaults = self.versions.0.is_some();
         let mut tasks: Vec<ShardTask<'_, Visited>> = Vec::new();

@@ -67,9 +67,9 @@ impl RequestHandler {
         domain: Option<Domain>,
         after: Option<Address>,
     ) -> Result<AccountPage, AdminError> {
-        let records = (self.quota_accounts(domain.clone(), after, PAGE_ACCOUNTS)).await?;
+        let records = (self.account_records(domain.clone(), after, PAGE_ACCOUNTS)).await?;
         let mut next = records.last().map(|last| last.address.clone());
-        if next.is_some() && (self.quota_accounts(domain, next.clone(), 1).await?).is_empty() {
+        if next.is_some() && (self.account_records(domain, next.clone(), 1).await?).is_empty() {
             next = None;
         }
         let domains = records.iter().map(|of| of.address.domain.clone()).collect();
@@ -80,7 +80,7 @@ impl RequestHandler {
         })
     }
 
-    async fn quota_accounts(
+    pub(crate) async fn account_records(
         &self,
         domain: Option<Domain>,
         after: Option<Address>,
@@ -130,11 +130,11 @@ impl RequestHandler {
 }
 
 /// Work for one account, with the shard that it waits for.
-pub(super) type ShardTask<'a, T> = (ShardId, BoxFuture<'a, Result<T, AdminError>>);
+pub(crate) type ShardTask<'a, T> = (ShardId, BoxFuture<'a, Result<T, AdminError>>);
 
 /// Runs tasks concurrently, and returns their results in order. An unreachable shard costs about
 /// one timeout, however many tasks it has.
-pub(super) async fn run_on_shards<T: Send>(
+pub(crate) async fn run_on_shards<T: Send>(
     tasks: Vec<ShardTask<'_, T>>,
     each_max: Duration,
 ) -> Vec<Result<T, AdminError>> {

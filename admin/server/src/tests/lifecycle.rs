@@ -157,3 +157,106 @@ async fn offboarding_replaces_the_users_rules_and_can_be_repeated() {
         assert_eq!(outcomes(&offboard(dry_run).await), ["unchanged"; 5]);
     }
 }
+
+#[tokio::test]
+async fn unsharing_by_a_former_address_is_no_success() {
+    let server = server_with_users().await;
+    let share = |with: &str, rights: &str| {
+        json!({"command": "mailbox-share", "owner": "ann@a.test", "mailbox": "INBOX",
+               "with": with, "rights": rights})
+    };
+    done(&server, share("bob@a.test", "lr")).await;
+    let rename = json!({"from": "bob@a.test", "to": "rob@a.test", "keep_old_address": true});
+    done(&server, lifecycle("account-rename", rename)).await;
+    let reply = server.ask(share("bob@a.test", "")).await;
+    assert!(
+        reply["refused"].to_string().contains("is an alias"),
+        "{reply}"
+    );
+    done(&server, share("rob@a.test", "")).await;
+}
+
+#[tokio::test]
+async fn commands_lead_from_an_alias_domain_to_its_primary() {
+    let server = server_with_users().await;
+    let add = json!({"alias": "b.test", "domain": "a.test"});
+    done(&server, lifecycle("domain-alias-add", add)).await;
+    for command in ["account-show", "account-remove"] {
+        let request = json!({"command": command, "address": "ann@b.test"});
+        let refused = server.ask(request).await["refused"].to_string();
+        assert!(refused.contains("so use ann@a.test"), "{refused}");
+    }
+    let limits = |owner: &str, changes: Value| json!({"command": "sending", "operation": "limits", "owner": owner, "changes": changes});
+    done(
+        &server,
+        limits("a.test", json!({"messages": {"per_hour": 7}})),
+    )
+    .await;
+    let shown = done(&server, limits("b.test", json!({}))).await;
+    assert_eq!(shown["sending_reply"]["limits"]["messages"]["per_hour"], 7);
+}
+
+fn forward(user: &str, target: &str) -> Value {
+    json!({"command": "forward-set", "address": user, "targets": [target]})
+}
+
+#[tokio::test]
+async fn removing_an_alias_domain_keeps_forwarded_mail_in_the_cluster() {
+    let server = server_with_users().await;
+    for removal in [
+        lifecycle("domain-alias-remove", json!({"alias": "b.test"})),
+        json!({"command": "domain-remove", "domain": "b.test"}),
+    ] {
+        let (alias, primary) = (
+            Domain::parse("b.test").unwrap(),
+            Domain::parse("a.test").unwrap(),
+        );
+        let add = mailrook_store_api::meta::MetaCommand::AddDomainAlias { alias, primary };
+        server.twin.command(add).await.unwrap();
+        done(&server, forward("ann@a.test", "bob+x@b.test")).await;
+        let settings = json!({"addresses": ["bob@a.test"], "forwardings": true});
+        let reply = done(&server, lifecycle("address-settings", settings)).await;
+        assert_eq!(
+            reply["lifecycle_reply"]["settings"]["mentions"],
+            json!(["ann@a.test forwards to bob+x@b.test"])
+        );
+        done(&server, removal).await;
+        let shown = show_ann(&server).await;
+        assert_eq!(
+            shown["sieve"]["forwarding"]["targets"],
+            json!(["bob+x@a.test"])
+        );
+    }
+}
+
+#[tokio::test]
+async fn offboarding_refuses_a_forwarding_that_reaches_nobody() {
+    let server = server_with_users().await;
+    for request in [
+        json!({"command": "alias-add", "address": "board@a.test", "targets": ["cy@far.test"]}),
+        json!({"command": "rule", "operation": "alias-senders", "alias": "board@a.test",
+               "senders": ["members"]}),
+        forward("bob@a.test", "ann@a.test"),
+    ] {
+        done(&server, request).await;
+    }
+    let offboard = |target: &str| {
+        let fields = json!({"address": "ann@a.test", "forward_to": [target], "dry_run": true});
+        lifecycle("account-offboard", fields)
+    };
+    for (request, cause) in [
+        (offboard("board@a.test"), "may not write"),
+        (forward("ann@a.test", "board@a.test"), "may not write"),
+        (offboard("bob@a.test"), "back to ann@a.test"),
+    ] {
+        let reply = server.ask(request).await;
+        assert!(reply["refused"].to_string().contains(cause), "{reply}");
+    }
+    let reply = done(&server, offboard("cy@far.test")).await;
+    assert!(
+        reply
+            .to_string()
+            .contains("bob@a.test forwards to ann@a.test"),
+        "{reply}"
+    );
+}

@@ -86,6 +86,7 @@ async fn each_criterion_selects_its_messages() {
         (json!({"from": "EVE"}), &["Grüße"]),
         (json!({"from": " <eve@Bücher.test.> "}), &["Grüße"]),
         (json!({"from": "@bücher.test"}), &["Grüße"]),
+        (json!({"from": "bücher.test"}), &["Grüße"]),
         (json!({"to": "team@a.test"}), &["Grüße"]),
         (json!({"subject": "GRÜ"}), &["Grüße"]),
         (json!({"text": "your Password"}), &["Grüße"]),

@@ -7,6 +7,8 @@ use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, PreparedMessage, SharedTables,
     memory::MemoryCluster,
+    meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject, RENAME_STEP_RECORDS},
+    policies,
     shard::{
         AccountOperation, AdoptionChange, AdoptionOperation, MailboxRef, MailboxStatus,
         SharedTableOp,
@@ -17,7 +19,7 @@ use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp, 
 use serde_json::{Value, json};
 
 use super::{StillHost, sieve_store};
-use crate::{QuotaSweeper, RequestHandler, quota_summary};
+use crate::{QuotaSweeper, RequestHandler, quota_summary, unfinished_renames};
 
 const ANN: &str = "ann@a.test";
 const BOB: &str = "bob@b.test";
@@ -301,4 +303,58 @@ async fn a_failing_account_is_named_and_does_not_stop_the_others() {
     assert!(reply["error"].is_null(), "{reply}");
     assert_eq!(site.sweep().await, Some(Ok(())));
     assert_eq!(site.count(ANN, "Trash").await, 1);
+}
+
+#[tokio::test]
+async fn an_interrupted_domain_rename_is_reported_and_expires_no_exempt_mail() {
+    let mut site = Site::new().await;
+    site.set("autoexpunge-set", json!({"trash_days": 1})).await;
+    let exempt = json!({"domain": "a.test", "trash_days": "none"});
+    site.set("autoexpunge-set", exempt).await;
+    site.append(ANN, "Trash", 1).await;
+    site.append(BOB, "Trash", 1).await;
+    // These records fill the first step, so it moves the exemption but no account.
+    let owner = PolicySubject::Domain(Domain::parse("a.test").unwrap());
+    let filler = |number: usize| PolicyChange {
+        key: PolicyKey {
+            name: number.to_string(),
+            ..PolicyKey::of(PolicyKind(200), owner.clone())
+        },
+        version_before: None,
+        value: Some(Vec::new()),
+    };
+    let fillers: Vec<_> = (0..RENAME_STEP_RECORDS).map(filler).collect();
+    for some in fillers.chunks(500) {
+        let added = policies::change(&site.store, some.to_vec()).await;
+        added.unwrap().unwrap();
+    }
+    let step = json!({"command": "lifecycle", "operation": "domain-rename", "from": "a.test",
+                      "to": "c.test"});
+    let reply = site.ask(step.clone()).await;
+    let progress = &reply["lifecycle_reply"]["domain_rename"];
+    assert_eq!(progress["moved"]["accounts"], 0, "{reply}");
+    let problems = unfinished_renames(&site.store).await;
+    assert!(
+        problems[0].found.contains("a.test to c.test"),
+        "{problems:?}"
+    );
+
+    site.run_hours(26).await;
+    assert_eq!(site.count(ANN, "Trash").await, 1);
+    assert_eq!(site.count(BOB, "Trash").await, 0);
+    site.ask(step).await;
+    assert!(unfinished_renames(&site.store).await.is_empty());
+    site.run_hours(2).await;
+    assert_eq!(site.count("ann@c.test", "Trash").await, 1);
+}
+
+#[test]
+fn the_audit_log_tells_an_unlimited_quota_from_the_default() {
+    let request = AdminRequest::AccountQuota {
+        address: Address::parse(ANN).unwrap(),
+        quota_bytes: None,
+        quota_messages: Some(mailrook_admin_api::QUOTA_UNLIMITED),
+    };
+    let subject = request.audit_subject().unwrap();
+    assert_eq!(subject, "ann@a.test: bytes default, messages none");
 }

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
-use mailrook_admin_server::{ServerHost, queue_status, unfinished_restores};
+use mailrook_admin_server::{
+    ServerHost, queue_status, sending_problems, unfinished_renames, unfinished_restores,
+};
 use mailrook_health::{HealthReport, fetch_reports, merge_reports};
 use mailrook_migrate_service::fetch_summary;
 use mailrook_web::HealthSource;
@@ -43,7 +45,7 @@ impl RunningServer {
             configured => configured,
         };
         let own = HealthReport::of(&status, &self.config.read());
-        let (queue, cluster, backup, restores, holds, migrations, reports) = futures::join!(
+        let (queue, cluster, backup, unfinished, migrations, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
@@ -60,8 +62,15 @@ impl RunningServer {
             },
             async { Some(self.cluster()?.status().await) },
             self.backups.status(freshness == Freshness::Cached),
-            async { Some(unfinished_restores(&store.as_ref()?.looking).await) },
-            async { Some(mailrook_admin_server::sending_problems(&store.as_ref()?.looking).await) },
+            async {
+                let client = &store.as_ref()?.looking;
+                let (restores, renames, holds) = futures::join!(
+                    unfinished_restores(client),
+                    unfinished_renames(client),
+                    sending_problems(client),
+                );
+                Some([restores, renames, holds].concat())
+            },
             async {
                 // An unreachable store is reported separately.
                 let client = &store.as_ref()?.looking;
@@ -82,8 +91,7 @@ impl RunningServer {
         let catch_ups = reports.iter().flat_map(|(_, report)| &report.catch_ups);
         status.catch_ups.extend(catch_ups.cloned());
         (status.reported_problems).extend(merge_reports(&name, &own, &reports));
-        (status.reported_problems).extend(restores.into_iter().flatten());
-        (status.reported_problems).extend(holds.into_iter().flatten());
+        (status.reported_problems).extend(unfinished.into_iter().flatten());
         status
     }
 }

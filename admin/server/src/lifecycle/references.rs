@@ -1,0 +1,211 @@
+//! Descriptions of the settings that depend on an account, an alias or a domain.
+
+use std::{collections::HashSet, time::Duration};
+
+use mailrook_admin_api::DependentSettings;
+use mailrook_rules::{AliasSenders, MailboxPattern, Rule};
+use mailrook_sender::{RelayedSender, SenderRelay};
+use mailrook_store_api::{
+    delegation::address_of,
+    meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject},
+    policies,
+};
+use mailrook_types::{Address, Domain};
+
+use super::forwardings::unchecked_after;
+use crate::request_handler::{AdminError, RequestHandler};
+
+/// Maximum number of records of one sort that are described one by one.
+const DESCRIBED_MAX: usize = 100;
+
+/// Time for the search for forwardings, which every removal of an address waits for.
+const FORWARDINGS_SEARCH_TIME: Duration = Duration::from_secs(3);
+
+impl RequestHandler {
+    pub(super) async fn address_settings(
+        &self,
+        addresses: &[Address],
+        with_forwardings: bool,
+    ) -> Result<DependentSettings, AdminError> {
+        let mut attached = Vec::new();
+        for address in addresses {
+            let subject = self.party(address).await?.subject;
+            attached.extend(self.attached_settings(subject).await?);
+        }
+        attached.sort();
+        attached.dedup();
+        let mentions = self.mentions(addresses, with_forwardings).await?;
+        Ok(DependentSettings { attached, mentions })
+    }
+
+    pub(super) async fn domain_settings(
+        &self,
+        domain: &Domain,
+    ) -> Result<DependentSettings, AdminError> {
+        let subject = PolicySubject::Domain(domain.clone());
+        let is_in_domain = |target: &Address| target.domain == *domain;
+        Ok(DependentSettings {
+            attached: self.attached_settings(subject).await?,
+            mentions: self.describe_forwardings(&is_in_domain).await?,
+        })
+    }
+
+    /// Describes the rules, relay hosts and forwardings that have one of these addresses as text.
+    pub(super) async fn mentions(
+        &self,
+        addresses: &[Address],
+        with_forwardings: bool,
+    ) -> Result<Vec<String>, AdminError> {
+        let mut names = HashSet::new();
+        for address in addresses {
+            names.extend(self.address_in_all_domains(address).await?);
+        }
+        let is_named = |address: &Address| {
+            let mut address = address.to_lowercase();
+            let is_exact = names.contains(&address);
+            if let Some((user, _)) = address.local.split_subaddress('+') {
+                address.local = user;
+            }
+            is_exact || names.contains(&address)
+        };
+        let mut found = Vec::new();
+        for rule in policies::list::<Rule>(&*self.directory, None).await? {
+            let (id, conditions) = (&rule.value.id, &rule.value.conditions);
+            let patterns = conditions.sender.iter().chain(&conditions.recipient);
+            if patterns
+                .filter_map(MailboxPattern::address)
+                .any(|address| is_named(&address))
+            {
+                found.push(format!("rule {id}: {conditions}"));
+            }
+        }
+        for relay in policies::list::<SenderRelay>(&*self.directory, None).await? {
+            if let Some(RelayedSender::Address(address)) = RelayedSender::from_key(&relay.key)
+                && is_named(&address)
+            {
+                found.push(format!("the relay host of the sender {address}"));
+            }
+        }
+        shorten(&mut found);
+        if with_forwardings {
+            found.extend(self.describe_forwardings(&is_named).await?);
+        }
+        Ok(found)
+    }
+
+    async fn describe_forwardings(
+        &self,
+        selects: &(dyn Fn(&Address) -> bool + Sync),
+    ) -> Result<Vec<String>, AdminError> {
+        let search = self
+            .find_forwardings(FORWARDINGS_SEARCH_TIME, selects)
+            .await?;
+        let mut found = Vec::new();
+        for (record, forwarding) in &search.found {
+            let targets = forwarding.targets.iter().filter(|target| selects(target));
+            found.extend(targets.map(|target| format!("{} forwards to {target}", record.address)));
+        }
+        shorten(&mut found);
+        found.extend(search.failure);
+        found.extend(search.stopped_at.as_ref().map(unchecked_after));
+        Ok(found)
+    }
+
+    /// Describes the records that are deleted together with `subject`.
+    async fn attached_settings(&self, subject: PolicySubject) -> Result<Vec<String>, AdminError> {
+        let name = self.subject_name(&subject).await?;
+        let selection = PolicySelection::Referring(subject.clone());
+        let records = policies::records(&*self.directory, selection).await?;
+        // A hold keeps its record after the release.
+        let keys = records.into_iter().map(|record| record.key);
+        let (rules, others): (Vec<_>, Vec<_>) = keys
+            .filter(|key| key.kind != PolicyKind::SENDING_HOLD)
+            .partition(|key| key.kind == PolicyKind::RULE);
+        let mut found = Vec::new();
+        match rules.len() {
+            0 => {}
+            1 => found.push(format!("1 rule of {name}")),
+            count => found.push(format!("{count} rules of {name}")),
+        }
+        for key in others.iter().take(DESCRIBED_MAX) {
+            let mut text = self.describe_policy(key).await?;
+            if key.target.as_ref() == Some(&subject) && self.is_only_sender(key).await? {
+                text += ", and nobody else may";
+            }
+            found.push(text);
+        }
+        if others.len() > DESCRIBED_MAX {
+            let more = others.len() - DESCRIBED_MAX;
+            found.push(format!("{more} more of {name}"));
+        }
+        Ok(found)
+    }
+
+    /// True if the record permits the only sender of a restricted alias.
+    async fn is_only_sender(&self, key: &PolicyKey) -> Result<bool, AdminError> {
+        if key.kind != PolicyKind::ALIAS_SENDERS {
+            return Ok(false);
+        }
+        let records = policies::list::<AliasSenders>(&*self.directory, Some(key.owner.clone()));
+        Ok(records.await?.iter().all(|record| {
+            let senders = &record.value;
+            let has_others = senders.local || senders.members || !senders.patterns.is_empty();
+            record.key == *key || (record.key.target.is_none() && !has_others)
+        }))
+    }
+
+    /// Describes one record, without its value.
+    pub(super) async fn describe_policy(&self, key: &PolicyKey) -> Result<String, AdminError> {
+        let owner = self.subject_name(&key.owner).await?;
+        let Some(target) = &key.target else {
+            let setting = match key.kind {
+                PolicyKind::JOURNAL => {
+                    return Ok(format!("{} receives the journal of {owner}", key.name));
+                }
+                PolicyKind::REPORT_MAILBOX => {
+                    return Ok(format!("{owner} receives DMARC and TLS reports"));
+                }
+                PolicyKind::ALIAS_SENDERS => "the restriction on the senders",
+                PolicyKind::SENDER_RELAY => "a relay host",
+                PolicyKind::DEFAULT_QUOTA => "the default quota",
+                PolicyKind::AUTOEXPUNGE => "the autoexpunge setting",
+                PolicyKind::SENDING_LIMITS => "the sending limits",
+                PolicyKind::DKIM_ROTATION => "the DKIM key rotation",
+                _ => "a setting",
+            };
+            return Ok(format!("{setting} of {owner}"));
+        };
+        let target = self.subject_name(target).await?;
+        Ok(match key.kind {
+            PolicyKind::SEND_AS => format!("{target} may send as {owner}"),
+            _ if is_acl_group(key) => format!("the shares of {owner} with the group {target}"),
+            PolicyKind::ACCOUNT_SHARE => format!("{target} has access to all mailboxes of {owner}"),
+            PolicyKind::JOURNAL => format!("{target} receives the journal of {owner}"),
+            PolicyKind::ALIAS_SENDERS => format!("{target} may write to {owner}"),
+            _ => format!("a setting of {owner} names {target}"),
+        })
+    }
+
+    async fn subject_name(&self, subject: &PolicySubject) -> Result<String, AdminError> {
+        Ok(match subject {
+            PolicySubject::Site => "the site".to_owned(),
+            PolicySubject::Domain(domain) => domain.to_string(),
+            _ => match address_of(&*self.directory, subject).await? {
+                Some(address) => address.to_string(),
+                None => "a removed account".to_owned(),
+            },
+        })
+    }
+}
+
+/// True for the record that stands for a group in the ACLs of an account.
+pub(super) fn is_acl_group(key: &PolicyKey) -> bool {
+    key.kind == PolicyKind::ACCOUNT_SHARE && !key.name.is_empty()
+}
+
+fn shorten(lines: &mut Vec<String>) {
+    if lines.len() > DESCRIBED_MAX {
+        let more = lines.split_off(DESCRIBED_MAX).len();
+        lines.push(format!("and {more} more"));
+    }
+}

@@ -1,0 +1,166 @@
+//! Removals and renames name what depends on them, and a cleanup of the queue keeps the journal.
+
+use crate::{
+    by_hand::{Node, until},
+    deliverability::start_server,
+    harness::Session,
+};
+
+/// Runs a command, and checks its exit status and that it prints all `texts`.
+fn check(node: &Node, line: &str, status: i32, texts: &[&str]) -> Result<(), String> {
+    let (code, said, warned) = node.run(&Vec::from_iter(line.split(' ')));
+    let all = said + &warned;
+    let is_right = code == status && texts.iter().all(|text| all.contains(text));
+    is_right
+        .then_some(())
+        .ok_or(format!("{line}: {code}: {all}"))
+}
+
+fn send(node: &Node, to: &str) {
+    let (mut smtp, _) = Session::open(node.port("smtp"));
+    for line in [
+        "EHLO client.test",
+        "MAIL FROM:<>",
+        &format!("RCPT TO:<{to}>"),
+        "DATA",
+        "Subject: hello\r\n\r\nA line.\r\n.",
+    ] {
+        let reply = smtp.ask(line);
+        assert!(reply.starts_with(['2', '3']), "{line}: {reply}");
+    }
+}
+
+#[test]
+fn removals_name_what_goes_with_them() {
+    let machines = start_server();
+    let node = &machines.nodes[0];
+    let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
+    for line in [
+        "domain add b.test",
+        "account add bob@b.test --no-password",
+        "alias add sales@b.test bob@b.test alice@example.test",
+        "alias add boss@b.test bob@b.test",
+        "account forward set alice@example.test boss@b.test",
+        "alias senders sales@b.test bob@b.test",
+        "account send-as add alice@example.test boss@b.test",
+        "rule add --sender spam.test --action reject --account <bob@b.test>",
+        "journal add in@archive.test --domain b.test.",
+        "quota default --domain @b.test 5G",
+    ] {
+        says(line, &[]);
+    }
+
+    send(node, "bob@b.test");
+    for filter in ["--all", "--from <>", "--bounce --to archive.test"] {
+        says(
+            &format!("queue delete {filter} --yes"),
+            &["left out 1 journal report"],
+        );
+    }
+    says(
+        "queue delete --to in@archive.test --yes",
+        &["1 job deleted"],
+    );
+    until("the trace", || {
+        check(node, "trace bob@b.test", 0, &["by an administrator"])
+    });
+
+    let settings = [
+        "1 rule of bob@b.test",
+        "alice@example.test may send as boss@b.test",
+        "bob@b.test may write to sales@b.test, and nobody else may",
+        "alice@example.test forwards to boss@b.test",
+    ];
+    check(node, "account remove bob@b.test", 2, &settings).unwrap();
+    says("account remove bob@b.test --yes --json", &settings);
+    says(
+        "alias remove sales@b.test alice@example.test",
+        &["restriction on the senders of sales@b.test"],
+    );
+    says(
+        "domain remove b.test",
+        &[
+            "in@archive.test receives the journal of b.test",
+            "the default quota of b.test",
+        ],
+    );
+}
+
+#[test]
+fn renames_name_what_stays_behind_and_old_names_are_found() {
+    let machines = start_server();
+    let node = &machines.nodes[0];
+    let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
+    says("account add bob@example.test --generate", &[]);
+    says("account disable bob@example.test", &[]);
+    says(
+        "account team add bob@example.test alice@example.test",
+        &["still has a password"],
+    );
+    send(node, "bob@example.test");
+    says("dkim rotate example.test --every 1y", &["365 days"]);
+    says(
+        "domain rename example.test new.test --yes",
+        &["dkim rotate new.test --every 365d"],
+    );
+    until("the trace", || {
+        check(node, "trace bob@new.test", 0, &["hello"])
+    });
+    says("audit bob@new.test", &["account-disable"]);
+
+    let add = "rule add --recipient bob@new.test --action junk --json";
+    let added = node.json(&Vec::from_iter(add.split(' '))).unwrap();
+    let id = added["rule"]["id"].as_str().unwrap();
+    says(
+        "account rename bob@new.test rob@new.test",
+        &[id, "send-as add alice@new.test bob@new.test"],
+    );
+    says(&format!("rule remove {id}"), &[]);
+    says(
+        &format!("audit {id}"),
+        &["rule-add", "(site: junk recipient bob@new.test)"],
+    );
+
+    for line in [
+        "account offboard alice@new.test",
+        "domain alias remove example.test",
+        "domain remove example.test",
+    ] {
+        check(node, line, 2, &["--yes"]).unwrap();
+    }
+    check(
+        node,
+        "account share alice@new.test rob@new.test write",
+        2,
+        &["full"],
+    )
+    .unwrap();
+}
+
+#[test]
+fn removal_of_an_account_names_its_held_mail() {
+    let machines = start_server();
+    let node = &machines.nodes[0];
+    let add = ["account", "add", "ann@example.test", "--password-stdin"];
+    assert_eq!(node.run_typing(&add, "correct horse").0, 0);
+    node.done(&["sending", "hold", "ann@example.test"]);
+    let (mut smtp, _) = Session::open(node.port("submission"));
+    for line in [
+        "EHLO client.test",
+        "AUTH PLAIN AGFubkBleGFtcGxlLnRlc3QAY29ycmVjdCBob3JzZQ==",
+        "MAIL FROM:<ann@example.test>",
+        "RCPT TO:<bob@far.test>",
+        "DATA",
+        "From: ann@example.test\r\n\r\nA line.\r\n.",
+    ] {
+        let reply = smtp.ask(line);
+        assert!(reply.starts_with(['2', '3']), "{line}: {reply}");
+    }
+    let texts = [
+        "1 message of the account, with 1 job on hold",
+        "queue delete",
+    ];
+    until("the hold", || {
+        check(node, "account remove ann@example.test", 2, &texts)
+    });
+}
