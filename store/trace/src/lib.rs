@@ -3,7 +3,7 @@
 //!
 //! Sessions and the queue hand [`TraceEvent`]s to a [`Tracer`], which only buffers them. Code that
 //! runs in their tasks adds steps with [`note`]. A [`Recorder`] writes the buffer in bulk, and
-//! [`search`] finds messages through an index. The module `layout` describes the stored form.
+//! [`search()`] finds messages through an index. The module `layout` describes the stored form.
 //!
 //! Trace events are dropped, and counted, rather than delaying mail. Entries of the [`AuditLog`]
 //! are written one by one, and retried until they are stored.
