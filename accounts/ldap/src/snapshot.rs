@@ -1,0 +1,169 @@
+//! Reads all users and groups over one connection, and resolves group members to IDs.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+
+use crate::{
+    EntryId, EntryProblem, Snapshot,
+    connection::Connection,
+    dn::comparison_key,
+    entry::{Entry, printable},
+    reply::{Failure, FailureKind},
+    schema::Schema,
+};
+
+/// Reads a snapshot, without the server's name. Each request has the time `timeout`.
+pub(crate) async fn read(
+    connection: &mut Connection,
+    schema: &Schema,
+    timeout: Duration,
+) -> Result<Snapshot, Failure> {
+    let mut builder = Builder::new(schema);
+    let add_user = |entry: Entry| builder.add_user(&entry);
+    connection
+        .list(&schema.users(""), timeout, add_user)
+        .await?;
+    // Entries were listed, but none has an ID: that is a wrong setting, not an empty directory.
+    if let ([], [problem, ..]) = (&builder.snapshot.users[..], &builder.snapshot.problems[..]) {
+        let text = format!("no user has an ID: {}: {}", problem.dn, problem.text);
+        return Err(Failure::new(FailureKind::Request, text));
+    }
+    if !schema.config.disabled_filter.is_empty() {
+        let mut disabled = HashSet::new();
+        let search = schema.users(&schema.config.disabled_filter);
+        let add = |entry: Entry| disabled.extend(schema.id(&entry));
+        connection.list(&search, timeout, add).await?;
+        for user in &mut builder.snapshot.users {
+            user.disabled |= disabled.contains(&user.id);
+        }
+    }
+    if let Some(search) = schema.groups() {
+        let add_group = |entry: Entry| builder.add_group(entry);
+        connection.list(&search, timeout, add_group).await?;
+    }
+    Ok(builder.finish().await)
+}
+
+/// Snapshot in the making, with the indexes that resolve members.
+struct Builder<'a> {
+    schema: &'a Schema,
+    snapshot: Snapshot,
+    /// Entries by the comparison key of their DN.
+    by_dn: HashMap<String, EntryId>,
+    /// Users by login name; `None` if several have the name.
+    by_login: HashMap<String, Option<EntryId>>,
+    /// Users by the SID of their primary group, which does not list them as members.
+    by_primary_group: HashMap<Vec<u8>, Vec<EntryId>>,
+    ids: HashSet<EntryId>,
+    /// Entries of `snapshot.groups`, in the same order.
+    group_entries: Vec<Entry>,
+}
+
+impl<'a> Builder<'a> {
+    fn new(schema: &'a Schema) -> Builder<'a> {
+        Builder {
+            schema,
+            snapshot: Snapshot::default(),
+            by_dn: HashMap::new(),
+            by_login: HashMap::new(),
+            by_primary_group: HashMap::new(),
+            ids: HashSet::new(),
+            group_entries: Vec::new(),
+        }
+    }
+
+    fn add_user(&mut self, entry: &Entry) {
+        let Some(id) = self.admit(entry) else { return };
+        let mut problems = Vec::new();
+        let user = self.schema.user(id, entry, &mut problems);
+        self.report(entry, problems);
+        for login in &user.logins {
+            let holder = self.by_login.entry(login.clone());
+            (holder.and_modify(|id| *id = None)).or_insert_with(|| Some(user.id.clone()));
+        }
+        if let Some(sid) = primary_group_sid(entry) {
+            let members = self.by_primary_group.entry(sid).or_default();
+            members.push(user.id.clone());
+        }
+        self.snapshot.users.push(user);
+    }
+
+    fn add_group(&mut self, entry: Entry) {
+        let Some(id) = self.admit(&entry) else { return };
+        let mut problems = Vec::new();
+        let group = self.schema.group(id, &entry, &mut problems);
+        self.report(&entry, problems);
+        self.snapshot.groups.push(group);
+        self.group_entries.push(entry);
+    }
+
+    /// Indexes an entry by DN and returns its ID, unless it has none or has been seen.
+    fn admit(&mut self, entry: &Entry) -> Option<EntryId> {
+        let id = self.schema.id(entry);
+        let id = id.map_err(|text| self.report(entry, vec![text])).ok()?;
+        let key = comparison_key(&entry.dn);
+        if self.ids.insert(id.clone()) {
+            self.by_dn.insert(key, id.clone());
+            return Some(id);
+        }
+        // Pages may repeat an entry, and a user may be its own POSIX group.
+        if self.by_dn.get(&key) != Some(&id) {
+            let name = &self.schema.config.id_attribute;
+            let text = format!(
+                "another entry has the same {name}, {}; it must be unique",
+                id.0
+            );
+            self.report(entry, vec![text]);
+        }
+        None
+    }
+
+    fn report(&mut self, entry: &Entry, problems: Vec<String>) {
+        let problem = |text| EntryProblem {
+            dn: printable(&entry.dn),
+            text,
+        };
+        let problems = problems.into_iter().map(problem);
+        self.snapshot.problems.extend(problems);
+    }
+
+    async fn finish(mut self) -> Snapshot {
+        for (index, entry) in std::mem::take(&mut self.group_entries)
+            .into_iter()
+            .enumerate()
+        {
+            self.snapshot.groups[index].members = self.members(&entry);
+            // Millions of members take seconds, and sessions share this thread.
+            tokio::task::yield_now().await;
+        }
+        self.snapshot
+    }
+
+    /// Resolves the members of a group. Those outside the snapshot, such as computers and users
+    /// without mail, are left out.
+    fn members(&self, group: &Entry) -> Vec<EntryId> {
+        let resolve = |member: &str| match member.contains('=') {
+            true => self.by_dn.get(&comparison_key(member)),
+            false => self.by_login.get(&member.to_lowercase())?.as_ref(),
+        };
+        let listed = self.schema.config.member_attributes.iter();
+        let listed = listed
+            .flat_map(|name| group.texts(name))
+            .filter_map(resolve);
+        let sids = group.values("objectSid");
+        let primary = sids.filter_map(|sid| self.by_primary_group.get(sid));
+        let mut members: Vec<EntryId> = listed.chain(primary.flatten()).cloned().collect();
+        members.sort_unstable();
+        members.dedup();
+        members
+    }
+}
+
+/// Returns the user's SID with its last part, the RID, replaced by `primaryGroupID`.
+fn primary_group_sid(user: &Entry) -> Option<Vec<u8>> {
+    let rid = u32::try_from(user.number("primaryGroupID")?).ok()?;
+    let (domain, _) = user.values("objectSid").next()?.split_last_chunk::<4>()?;
+    Some([domain, &rid.to_le_bytes()].concat())
+}

@@ -1,0 +1,125 @@
+//! The interface to a source of users, and the entries that it returns.
+
+use futures::future::BoxFuture;
+use mailrook_types::Address;
+
+/// Source of users and groups. [`LdapClient`](crate::LdapClient) implements it.
+pub trait UserSource: Send + Sync + 'static {
+    /// Reads all users and groups. A truncated or interrupted search is an error, never a shorter
+    /// list.
+    fn snapshot(&self) -> BoxFuture<'_, Result<Snapshot, SourceError>>;
+
+    /// Searches for the user with this ID, and binds as that entry. An empty password is refused
+    /// without a request.
+    fn authenticate<'a>(
+        &'a self,
+        id: &'a EntryId,
+        password: &'a str,
+    ) -> BoxFuture<'a, Result<BindVerdict, SourceError>>;
+
+    /// Looks up a login name or address step by step, and binds if a password is given.
+    fn explain<'a>(
+        &'a self,
+        login: &'a str,
+        password: Option<&'a str>,
+    ) -> BoxFuture<'a, Explanation>;
+}
+
+/// Stable ID of an entry, which survives renames: printable ASCII without spaces. A GUID is in
+/// its usual text form, in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct EntryId(pub String);
+
+/// All users and groups, as one server listed them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// URL of the server.
+    pub server: String,
+    /// Users, including disabled ones.
+    pub users: Vec<User>,
+    /// Groups, including those without an address.
+    pub groups: Vec<Group>,
+    /// Entries and values that could not be used.
+    pub problems: Vec<EntryProblem>,
+}
+
+/// User entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    /// Stable ID.
+    pub id: EntryId,
+    /// Distinguished name.
+    pub dn: String,
+    /// Login names in lower case, such as `uid`, `sAMAccountName` and `userPrincipalName`.
+    pub logins: Vec<String>,
+    /// Primary address; `None` if the entry has no valid one.
+    pub address: Option<Address>,
+    /// Further addresses.
+    pub aliases: Vec<Address>,
+    /// Display name.
+    pub name: Option<String>,
+    /// Storage quota; `None` if the entry sets none.
+    pub quota_bytes: Option<u64>,
+    /// True if the source has disabled the user, or the account has expired.
+    pub disabled: bool,
+}
+
+/// Group entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// Stable ID.
+    pub id: EntryId,
+    /// Distinguished name.
+    pub dn: String,
+    /// Common name.
+    pub name: String,
+    /// Primary address, if the group has one.
+    pub address: Option<Address>,
+    /// Further addresses.
+    pub aliases: Vec<Address>,
+    /// Direct members among the snapshot's users and groups. Groups may form cycles.
+    pub members: Vec<EntryId>,
+}
+
+/// Entry or value that was skipped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntryProblem {
+    /// Distinguished name of the entry.
+    pub dn: String,
+    /// Cause, and what would be right.
+    pub text: String,
+}
+
+/// Answer of the source to a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BindVerdict {
+    /// The bind succeeded.
+    Accepted,
+    /// The password is wrong.
+    WrongPassword,
+    /// The user may not log in, for this reason: disabled, locked, expired, or no longer listed.
+    Refused(&'static str),
+}
+
+/// Temporary failure: no server gave a complete answer. The text has no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SourceError(pub String);
+
+/// Result of [`UserSource::explain`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Explanation {
+    /// Steps in the order taken.
+    pub steps: Vec<ExplanationStep>,
+    /// The user, if exactly one entry matched.
+    pub user: Option<User>,
+}
+
+/// Step of an [`Explanation`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExplanationStep {
+    /// Action, such as "connect to ldaps://dc1.example.org".
+    pub action: String,
+    /// Result, or the cause of the failure with its remedy.
+    pub outcome: Result<String, String>,
+}

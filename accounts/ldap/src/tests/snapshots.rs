@@ -1,0 +1,205 @@
+//! Listing of all users and groups.
+
+use super::{
+    client, entry,
+    fake_server::{FakeServer, Reply, Request, normal},
+    id, person, with_bytes,
+};
+use crate::{Snapshot, SourceError, UserSource};
+
+/// Takes a snapshot of a server that answers searches with filters as `answer` does.
+async fn snapshot(
+    preset: &str,
+    more: &str,
+    answer: fn(&Request) -> Reply,
+) -> Result<Snapshot, SourceError> {
+    let server = FakeServer::start(move |request| {
+        let is_check = request.dn == "dc=test" && request.filter == ["objectClass"];
+        match request.password.is_some() || is_check {
+            true => normal(request),
+            false => answer(request),
+        }
+    });
+    let server = server.await;
+    let (client, _folder) = client(&[&server.url], preset, more);
+    client.snapshot().await
+}
+
+fn users(snapshot: &Snapshot) -> Vec<&str> {
+    snapshot
+        .users
+        .iter()
+        .map(|user| user.id.0.as_str())
+        .collect()
+}
+
+#[tokio::test]
+async fn pages_are_joined_even_if_empty_or_overlapping() {
+    let pages = |request: &Request| match request.cookie.as_str() {
+        "" => Reply::Page(vec![person("a"), person("b")], "2"),
+        "2" => Reply::Page(Vec::new(), "3"),
+        _ => Reply::Page(vec![person("b"), person("c")], ""),
+    };
+    let snapshot = snapshot("openldap", "group_filter = ''", pages)
+        .await
+        .unwrap();
+    assert_eq!(users(&snapshot), ["a", "b", "c"]);
+    assert!(snapshot.problems.is_empty());
+}
+
+#[tokio::test]
+async fn an_incomplete_list_is_an_error() {
+    fn second_page(request: &Request, reply: Reply) -> Reply {
+        match request.cookie.as_str() {
+            "" => Reply::Page(vec![person("a")], "2"),
+            _ => reply,
+        }
+    }
+    type Answer = fn(&Request) -> Reply;
+    let cases: [(Answer, &str); 9] = [
+        (|it| second_page(it, Reply::Code(4)), "olcLimits"),
+        (|it| second_page(it, Reply::Code(52)), "unavailable"),
+        (
+            |it| second_page(it, Reply::CutOff(vec![person("b")])),
+            "connection ended",
+        ),
+        (
+            |it| second_page(it, Reply::Entries(Vec::new())),
+            "stopped paging",
+        ),
+        (|it| second_page(it, Reply::Raw(b"\x64\x00")), "malformed"),
+        (
+            |it| second_page(it, Reply::Raw(b"\x65\x00")),
+            "connection ended",
+        ),
+        (|_| Reply::Code(10), "referrals are not followed"),
+        (|_| Reply::Code(32), "ldap.base_dn"),
+        (
+            |_| Reply::Entries(vec![entry("cn=a", &[])]),
+            "no user has an ID",
+        ),
+    ];
+    for (answer, cause) in cases {
+        let error = snapshot("openldap", "", answer).await.unwrap_err().0;
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_comes_from_one_server() {
+    let failing = FakeServer::start(|request| match request {
+        _ if request.mentions("inetOrgPerson") => Reply::Entries(vec![person("stale")]),
+        _ if request.mentions("groupOfNames") => Reply::Code(52),
+        _ => normal(request),
+    });
+    let working = FakeServer::start(|request| match request.mentions("inetOrgPerson") {
+        true => Reply::Entries(vec![person("fresh")]),
+        false => normal(request),
+    });
+    let (failing, working) = (failing.await, working.await);
+    let (client, _folder) = client(&[&failing.url, &working.url], "openldap", "");
+    let snapshot = client.snapshot().await.unwrap();
+    assert_eq!(users(&snapshot), ["fresh"]);
+    assert_eq!(snapshot.server, working.url);
+}
+
+#[tokio::test]
+async fn bad_entries_are_named_and_the_rest_is_read() {
+    let answer = |request: &Request| match request.mentions("former") {
+        true => Reply::Entries(vec![person("b")]),
+        false => {
+            let copy = entry("cn=copy", &[("entryUUID", "a")]);
+            Reply::Entries(vec![person("a"), entry("cn=no id", &[]), copy, person("b")])
+        }
+    };
+    let more = "group_filter = ''\ndisabled_filter = 'employeeType=former'";
+    let snapshot = snapshot("openldap", more, answer).await.unwrap();
+    assert_eq!(users(&snapshot), ["a", "b"]);
+    assert!(!snapshot.users[0].disabled && snapshot.users[1].disabled);
+    let dns: Vec<&str> = snapshot.problems.iter().map(|it| it.dn.as_str()).collect();
+    assert_eq!(dns, ["cn=no id", "cn=copy"]);
+}
+
+#[tokio::test]
+async fn members_are_resolved_by_dn_and_login_name() {
+    let answer = |request: &Request| match request.mentions("inetOrgPerson") {
+        true => {
+            let namesake = entry("cn=other", &[("entryUUID", "other"), ("uid", "d")]);
+            Reply::Entries(vec![
+                person("a"),
+                person("b"),
+                person("c"),
+                person("d"),
+                namesake,
+            ])
+        }
+        false => Reply::Entries(vec![
+            entry(
+                "cn=outer,dc=test",
+                &[
+                    ("entryUUID", "outer"),
+                    ("member", "UID=A, DC=test"),
+                    ("member", "cn=inner,dc=test"),
+                    ("member", "cn=printer,dc=test"),
+                    ("member", ""),
+                    ("uniqueMember", "uid=b,dc=test#'01'B"),
+                    ("memberUid", "a"),
+                    ("memberUid", "C"),
+                    ("memberUid", "d"),
+                ],
+            ),
+            entry(
+                "cn=inner,dc=test",
+                &[("entryUUID", "inner"), ("member", "cn=outer,dc=test")],
+            ),
+        ]),
+    };
+    let groups = snapshot("openldap", "", answer).await.unwrap().groups;
+    assert_eq!(groups[0].members, ["a", "b", "c", "inner"].map(id));
+    assert_eq!(groups[1].members, [id("outer")]);
+}
+
+/// Active Directory with a group of three members in ranges, which is a fourth's primary group.
+fn ranges(request: &Request) -> Reply {
+    let group = |attributes: &[(&str, &str)]| entry("cn=all,dc=test", attributes);
+    let entries = match request.attributes[0].as_str() {
+        "member;range=1-*" => vec![group(&[("member;range=1-1", "uid=b,dc=test")])],
+        "member;range=2-*" => vec![group(&[("member;Range=2-*", "uid=c,dc=test")])],
+        _ if request.mentions("group") => {
+            let group = group(&[("entryUUID", "all"), ("member;range=0-0", "uid=a,dc=test")]);
+            vec![with_bytes(group, "objectSid", b"domain\x01\x02\0\0")]
+        }
+        _ => {
+            let primary = |uid, sid: &[u8]| {
+                with_bytes(
+                    with_bytes(person(uid), "primaryGroupID", b"513"),
+                    "objectSid",
+                    sid,
+                )
+            };
+            let (own, foreign) = (primary("d", b"domain1234"), primary("e", b"other_1234"));
+            vec![person("a"), person("b"), person("c"), own, foreign]
+        }
+    };
+    Reply::Entries(entries)
+}
+
+#[tokio::test]
+async fn ranges_and_primary_groups_complete_the_members() {
+    let more = "id_attribute = 'entryUUID'";
+    let groups = snapshot("active-directory", more, ranges)
+        .await
+        .unwrap()
+        .groups;
+    assert_eq!(groups[0].members, ["a", "b", "c", "d"].map(id));
+
+    let shrunk = |request: &Request| match request.attributes[0].as_str() {
+        "member;range=2-*" => Reply::Entries(vec![entry("cn=all,dc=test", &[])]),
+        _ => ranges(request),
+    };
+    let error = snapshot("active-directory", more, shrunk)
+        .await
+        .unwrap_err()
+        .0;
+    assert!(error.contains("changed while it was read"), "{error}");
+}
