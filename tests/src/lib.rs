@@ -7,6 +7,7 @@
 //! - [`ledger`]: the server's acknowledgements, and the check that it kept them; [`worker`] fills
 //!   it under a mixed load, [`kill9`] runs that on one node, and [`cluster`] on several, with all
 //!   kinds of faults.
+//! - [`ldap`]: slapd and Samba as sources of accounts.
 //! - [`old_server`]: Dovecot, Cyrus and Courier as servers to migrate from.
 //! - [`outside`]: other mail systems and the DNS, beside a cluster's nodes.
 //! - [`mod@bench`]: the loads, the peers (Postfix and Dovecot) and the table.
@@ -21,6 +22,7 @@ pub mod cluster;
 pub mod corpus;
 pub mod harness;
 pub mod kill9;
+pub mod ldap;
 pub mod ledger;
 pub mod old_server;
 pub mod outside;

@@ -8,8 +8,8 @@
 //! `survive` (sessions), `come_back` (mail programs whose own node is lost), `proxy` (access through
 //! another node, idle connections), `moves` (mailboxes between shards) and `growth` (cost of a node
 //! as the cluster grows). `size` measures one server as its mailboxes and its directory
-//! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, and `jmap`
-//! JMAP beside Cyrus.
+//! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, `jmap`
+//! JMAP beside Cyrus, and `ldap` syncs and logins with slapd.
 
 mod backup;
 mod catch_up;
@@ -20,6 +20,7 @@ mod filled_cluster;
 mod growth;
 mod jmap;
 mod latency;
+mod ldap;
 pub mod loads;
 mod migration;
 mod moves;
@@ -48,6 +49,7 @@ pub use filled_cluster::{Delivered, DeliveryRates, FilledCluster};
 pub use growth::{ClusterCost, NodeCost, PhaseCost, SIZES, growth_table, measure_growth};
 pub use jmap::{JmapOptions, measure_jmap};
 pub use latency::measure_latency;
+pub use ldap::measure_ldap;
 pub use migration::{MIGRATION_PARTS, measure_migration};
 pub use moves::{Moves, measure_moves, moves_table};
 pub use outgoing::{PARTS, measure_outgoing};

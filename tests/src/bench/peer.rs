@@ -15,6 +15,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::harness::{Account, Guard, Ports, ProcessTree, free_ports, wait_for_port, wait_until};
+use crate::ldap::Slapd;
 
 /// Number of accounts, as with `mailrook dev --accounts 100`: the loads spread over a hundred
 /// mailboxes.
@@ -232,6 +233,25 @@ impl Peer {
             + "protocol lmtp {\n mail_plugins = sieve\n postmaster_address = postmaster@example.test\n}\n\
                plugin {\n sieve = file:~/rules.sieve\n}\n";
         fs::write(path, conf)?;
+        self.restart()
+    }
+
+    /// Makes Dovecot check passwords by search and bind at this slapd, and cache the results.
+    pub fn use_ldap(&mut self, slapd: &Slapd) -> io::Result<()> {
+        let settings = format!(
+            "uris = {}\ndn = {}\ndnpass = {}\nbase = {}\nauth_bind = yes\npass_attrs = mail=ldap_mail\n\
+             pass_filter = (&(objectClass=inetOrgPerson)(mail=%u))\n",
+            slapd.ldap_url(),
+            Slapd::READER,
+            Slapd::READER_PASSWORD,
+            Slapd::BASE
+        );
+        fs::write(self.folder.join("etc/ldap.conf"), settings)?;
+        let path = self.folder.join("etc/dovecot.conf");
+        let conf = fs::read_to_string(&path)?
+            .replace("driver = passwd-file", "driver = ldap")
+            .replace("/etc/users\n", "/etc/ldap.conf\n");
+        fs::write(path, conf + "auth_cache_size = 10M\n")?;
         self.restart()
     }
 

@@ -17,7 +17,7 @@ use mailrook_tests::bench::{
     idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
     measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency,
-    measure_migration, measure_moves, measure_outgoing, measure_scrub, measure_size,
+    measure_ldap, measure_migration, measure_moves, measure_outgoing, measure_scrub, measure_size,
     measure_start_up, measure_survival, measure_trace, measure_ways, moves_table, run,
     survival_table, ways_table,
 };
@@ -38,6 +38,7 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
        mailrook-bench outgoing [ROUNDS] [relay|take-over|inbound]…
        mailrook-bench growth [--windows N] [NODES]…
        mailrook-bench latency [MESSAGES [ROUNDS]]
+       mailrook-bench ldap [ROUNDS [USERS]]
        mailrook-bench scrub [MEGABYTES [ROUNDS]]
        mailrook-bench trace [ROUNDS [EVENTS]]
        mailrook-bench size [messages|folders|accounts]… [--quick] [--dir DIR]
@@ -68,6 +69,8 @@ sends it (`take-over`), and mail in with all checks beside rspamd (`inbound`), 3
 medians of N windows of ten seconds (3).
 `latency` measures FETCH of so many small messages (1,000), of their headers and of one of 5 MB, in round trips of 50 ms between
 nodes (3 rounds).
+`ldap` measures a sync without changes of so many users in slapd (100,000) beside a tenth of them, and logins beside Dovecot with the
+same slapd and its auth cache (3 rounds).
 `scrub` measures deliveries to three nodes with so much mail (1,000 MB) during a scrub, beside without (3 rounds).
 `trace` measures SMTP with tracing and 10,000 access rules beside neither (9 rounds), and a trace among so many events (1,000,000)
 beside a tenth of them.
@@ -244,6 +247,14 @@ fn latency(arguments: &[String]) -> io::Result<()> {
     let [messages, rounds] = positive_numbers(arguments, [1_000, 3])?;
     let table = measure_latency(messages as usize, rounds as usize, &mut io::stderr())?;
     println!("{table}");
+    Ok(())
+}
+
+fn ldap(arguments: &[String]) -> io::Result<()> {
+    let [rounds, users] = positive_numbers(arguments, [3, 100_000])?.map(|n| n as usize);
+    raise_file_limit()?;
+    let tables = measure_ldap(rounds, users, folder()?.path(), &mut io::stderr())?;
+    println!("{tables}");
     Ok(())
 }
 
@@ -459,6 +470,7 @@ fn bench() -> io::Result<()> {
         Some(("outgoing", rest)) => return outgoing(rest),
         Some(("growth", rest)) => return growth(rest),
         Some(("latency", rest)) => return latency(rest),
+        Some(("ldap", rest)) => return ldap(rest),
         Some(("scrub", rest)) => return scrub(rest),
         Some(("trace", rest)) => return trace(rest),
         Some(("size", rest)) => return size(rest),

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde::Deserialize;
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{HeldPorts, ProcessTree, wait_until};
@@ -288,7 +289,8 @@ impl Node {
 
     /// Processes of the node.
     pub fn processes(&self) -> ProcessTree {
-        ProcessTree::new(vec![self.child.id()])
+        let roots = self.restarted.values().chain([&self.child]);
+        ProcessTree::new(roots.map(Child::id).collect())
     }
 
     /// True if the process lives.
@@ -316,6 +318,38 @@ impl Node {
 
     /// Kills one of several nodes as a power failure would, and starts it again at once.
     pub fn lose_node(&mut self, index: usize) -> io::Result<()> {
+        self.kill_node(index)?;
+        self.serve(index)
+    }
+
+    /// Appends `settings` to every node's configuration, restarts the nodes, and waits until they
+    /// are ready. They then run without `mailrook dev`, which would write the configuration anew.
+    pub fn restart_with(&mut self, settings: &str) -> io::Result<()> {
+        if self.is_running() {
+            self.stop()?;
+        }
+        for (_, mut child) in self.restarted.drain() {
+            kill_process(Pid::from_child(&child), Signal::TERM)?;
+            child.wait()?;
+        }
+        for index in 0..self.info.nodes.len() {
+            let config = &self.info.config[index];
+            fs::write(config, fs::read_to_string(config)? + "\n" + settings)?;
+            self.serve(index)?;
+        }
+        for index in 0..self.info.nodes.len() {
+            let is_ready = |status: Value| status["ready"] == true;
+            let ready = wait_until(READY_TIMEOUT, "a restarted node", || {
+                self.json_at(index, &["status"]).is_ok_and(is_ready)
+            });
+            ready.map_err(|error| io::Error::other(format!("{error}\n{}", self.log_tail())))?;
+        }
+        Ok(())
+    }
+
+    /// Kills one of several nodes as a power failure would. After [`Node::restart_with`], nothing
+    /// starts it again.
+    pub fn kill_node(&mut self, index: usize) -> io::Result<()> {
         match self.restarted.remove(&index) {
             Some(mut child) => {
                 child.kill()?;
@@ -337,6 +371,12 @@ impl Node {
                 wait_until(STOP_TIMEOUT, "a killed node to end", has_ended)?;
             }
         }
+        // The ID may be given to another process.
+        self.info.nodes[index].pid = 0;
+        Ok(())
+    }
+
+    fn serve(&mut self, index: usize) -> io::Result<()> {
         let mut command = self.program(index)?;
         // As `mailrook dev` does it. The node ends with this process, however that ends.
         command.args(["serve", "--keep-root", "--end-with-stdin"]);
@@ -421,6 +461,13 @@ impl Node {
         let mut command = self.program(index)?;
         command.args(arguments).stdin(Stdio::null()).output()
     }
+
+    /// Runs an admin command with `--json`, and returns its answer, whatever its exit status.
+    pub fn json_at(&self, index: usize, arguments: &[&str]) -> io::Result<Value> {
+        let output = self.command_at(index, &[arguments, &["--json"]].concat())?;
+        serde_json::from_slice(&output.stdout)
+            .map_err(|error| io::Error::other(format!("{arguments:?}: {error}: {output:?}")))
+    }
 }
 
 impl Drop for Node {
@@ -428,6 +475,10 @@ impl Drop for Node {
         self.guard.release();
         if self.is_running() {
             let _ = self.kill9();
+        }
+        for child in self.restarted.values_mut() {
+            let _ = child.kill();
+            let _ = child.wait();
         }
         if thread::panicking() {
             // The folder is removed with the test, so the last log lines are printed.

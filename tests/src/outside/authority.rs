@@ -14,7 +14,10 @@ openssl req -x509 -new -key ca.key -subj "/CN=the tests' authority" -days 2 -out
 
 const SIGN: &str = r#"set -e; cd "$1"; name=$2; shift 2
 openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$name.key" -subj "/CN=$name" -out "$name.csr"
-for each in "$name" "$@"; do names="$names${names:+,}DNS:$each"; done
+for each in "$name" "$@"; do
+  case $each in *[!0-9.]*) kind=DNS;; *) kind=IP;; esac
+  names="$names${names:+,}$kind:$each"
+done
 printf 'subjectAltName=%s' "$names" > "$name.names"
 openssl x509 -req -in "$name.csr" -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 -extfile "$name.names" -out "$name.pem""#;
 
@@ -38,7 +41,7 @@ impl Authority {
         self.folder.join("ca.pem")
     }
 
-    /// Makes a certificate for a server with these names.
+    /// Makes a certificate for a server with these names or IPv4 addresses.
     pub fn sign(&self, names: &[&str]) -> io::Result<ServerCertificate> {
         run(SIGN, &self.folder, names)?;
         let first = names.first().copied().unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::bench::sample::{Better, Meter, Metric, Sample, in_parallel};
 use crate::bench::system::System;
 use crate::client::Imap;
+use crate::harness::{Account, ProcessTree};
 
 const CLIENTS: usize = 20;
 const RATE: Metric = Metric {
@@ -19,12 +20,25 @@ const RATE: Metric = Metric {
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
     let duration = Duration::from_secs(if quick { 1 } else { 5 });
+    let accounts = (0..system.account_count()).map(|index| system.account(index).clone());
+    let (port, accounts) = (system.ports().imap, accounts.collect::<Vec<_>>());
+    let sample = measure(RATE, port, &accounts, &system.processes(), duration)?;
+    Ok(vec![sample])
+}
+
+/// Measures the logins of these accounts at an IMAP port.
+pub fn measure(
+    metric: Metric,
+    port: u16,
+    accounts: &[Account],
+    processes: &ProcessTree,
+    duration: Duration,
+) -> io::Result<Sample> {
     // One login of each account first: clients usually return, so repeated logins are measured.
-    for index in 0..system.account_count() {
-        system.imap(index)?.logout()?;
+    for account in accounts {
+        Imap::login(port, &account.user, &account.password)?.logout()?;
     }
-    let port = system.ports().imap;
-    let meter = Meter::start(system);
+    let meter = Meter::of(processes.clone());
     let end = Instant::now() + duration;
     let counts = in_parallel(CLIENTS, |client| {
         // Each client has its own address, as closed connections keep their ports for a minute.
@@ -36,12 +50,11 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
         );
         let mut count = 0;
         while Instant::now() < end {
-            let account = system.account(client + count * CLIENTS);
+            let account = &accounts[(client + count * CLIENTS) % accounts.len()];
             Imap::login_from(source, port, &account.user, &account.password)?.logout()?;
             count += 1;
         }
         Ok(count)
     })?;
-    let reading = meter.stop();
-    Ok(vec![reading.rate(RATE, counts.iter().sum())])
+    Ok(meter.stop().rate(metric, counts.iter().sum()))
 }

@@ -6,7 +6,7 @@ mod delivery;
 mod disk;
 mod idle;
 mod listing;
-mod logins;
+pub(super) mod logins;
 mod mixed;
 mod pop3;
 mod search;
