@@ -1,4 +1,4 @@
-//! Passwords that came from another mail server.
+//! Passwords that came from another mail server, or that an LDAP server checks.
 //!
 //! They are stored as [`Credential::verifier`], in versions that follow those of our own verifiers:
 //!
@@ -6,19 +6,29 @@
 //! 3 {SCHEME}hash          an imported hash
 //! 4 <back end>[ <login>]  a password that only the back end knows
 //! 5 <our verifier>        a password that was imported in plaintext, or was one of the above
+//! 6 <entry ID>            the password of an LDAP entry
 //! ```
 //!
 //! The first login turns versions 3 and 4 into version 5
 //! ([`MetaCommand::ReplaceVerifier`](crate::MetaCommand::ReplaceVerifier)). All three are
 //! *inherited*: while the account lives at a back end, they follow password changes there. A
 //! password that was set here does not.
+//!
+//! Version 6 is not inherited. It links the account to its entry, and no other password replaces
+//! it: an account is unlinked by removing it.
 
-use crate::{Credential, ExternalHome};
+use mailrook_types::Timestamp;
 
-/// Feature level from which inherited passwords are stored.
+use crate::{AccountRecord, Credential, ExternalHome};
+
+/// Feature level from which foreign and inherited passwords are stored.
 pub const LEVEL_FOREIGN_PASSWORDS: u32 = 13;
 
+/// Name of an account's first password.
+pub(crate) const MAIN: &str = "main";
+
 const INHERITED: &[u8] = b"5 ";
+const LDAP: &[u8] = b"6 ";
 
 /// Password that can be checked only against the plaintext, and thus not by SCRAM.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,6 +38,8 @@ pub enum ForeignPassword {
     /// Account at a back end, which checks the password. An account without passwords gets this one
     /// when its home becomes a back end, and keeps it when it moves here.
     AtBackend(ExternalHome),
+    /// Stable ID of the LDAP entry that the account is synced from. A bind checks the password.
+    Ldap(String),
 }
 
 impl ForeignPassword {
@@ -39,6 +51,7 @@ impl ForeignPassword {
                 Some(login) => format!("4 {backend} {login}"),
                 None => format!("4 {backend}"),
             },
+            ForeignPassword::Ldap(id) => format!("6 {id}"),
         };
         text.into_bytes()
     }
@@ -49,7 +62,33 @@ pub fn inherited_verifier(verifier: &[u8]) -> Vec<u8> {
     [INHERITED, verifier].concat()
 }
 
+impl AccountRecord {
+    /// Returns the stable ID of the LDAP entry that the account is synced from; `None` for a local
+    /// account.
+    pub fn ldap_id(&self) -> Option<String> {
+        let mut passwords = self.credentials.iter();
+        passwords.find_map(Credential::ldap_id).map(str::to_owned)
+    }
+}
+
 impl Credential {
+    /// Creates the main password of an account that is synced from the LDAP entry `id`.
+    pub fn ldap(id: &str) -> Credential {
+        Credential {
+            name: MAIN.to_owned(),
+            scopes: Vec::new(),
+            verifier: ForeignPassword::Ldap(id.to_owned()).to_verifier(),
+            // Both fields are assigned when the command is applied.
+            version: 0,
+            created: Timestamp::default(),
+        }
+    }
+
+    /// Returns the stable ID of the LDAP entry whose password this is.
+    pub fn ldap_id(&self) -> Option<&str> {
+        std::str::from_utf8(self.verifier.strip_prefix(LDAP)?).ok()
+    }
+
     /// Returns the foreign password; `None` if the verifier is one of ours.
     pub fn foreign(&self) -> Option<ForeignPassword> {
         match std::str::from_utf8(&self.verifier).ok()?.split_once(' ')? {
@@ -61,13 +100,14 @@ impl Credential {
                     login: fields.next(),
                 }))
             }
+            ("6", id) => Some(ForeignPassword::Ldap(id.to_owned())),
             _ => None,
         }
     }
 
-    /// True if the password came from another server.
+    /// True if the password came from another mail server.
     pub fn is_inherited(&self) -> bool {
-        self.verifier.starts_with(INHERITED) || self.foreign().is_some()
+        self.verifier.starts_with(INHERITED) || self.foreign().is_some() && self.ldap_id().is_none()
     }
 
     /// The verifier without the mark of an inherited password.

@@ -2,7 +2,9 @@
 
 use mailrook_types::Address;
 
-use super::{CommandHandler, HandlerError, HandlerResult, limit};
+use super::{
+    CommandHandler, HandlerError, HandlerResult, foreign_passwords::refuse_if_in_ldap, limit,
+};
 use crate::{
     AccountRecord, Credential, CredentialScope, LEVEL_APP_PASSWORDS, MetaRefusal, MetaReply,
 };
@@ -61,6 +63,11 @@ impl CommandHandler<'_, '_> {
             return Err(limit(format!(
                 "an account has at most {CREDENTIALS_MAX} passwords"
             )));
+        }
+        if let Some(at) = present
+            && credential.ldap_id().is_none()
+        {
+            refuse_if_in_ldap(&record.address, &record.credentials[at])?;
         }
         record.credentials_version += 1;
         let credential = Credential {

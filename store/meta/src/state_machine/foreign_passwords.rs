@@ -1,16 +1,25 @@
 //! Upgrades of foreign passwords, and their indexes.
 
 use mailrook_kv::KvError;
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Address};
 
 use super::{CommandHandler, HandlerError, HandlerResult, credentials::check_credential, invalid};
 use crate::{
-    AccountRecord, Credential, CredentialScope, ForeignPassword, MetaReply, key,
+    AccountRecord, Credential, CredentialScope, ForeignPassword, MetaReply,
+    foreign_password::MAIN,
+    key,
     tables::{delete, put},
 };
 
-/// Name of an account's first password.
-const MAIN: &str = "main";
+/// Refuses to replace the password of a synced account, which would unlink it unnoticed.
+pub(super) fn refuse_if_in_ldap(account: &Address, known: &Credential) -> Result<(), HandlerError> {
+    match known.ldap_id() {
+        Some(_) => Err(invalid(format!(
+            "{account} is synced from LDAP: change its password there"
+        ))),
+        None => Ok(()),
+    }
+}
 
 impl CommandHandler<'_, '_> {
     pub(super) fn replace_verifier(
@@ -28,6 +37,7 @@ impl CommandHandler<'_, '_> {
         else {
             return Ok(MetaReply::Done);
         };
+        refuse_if_in_ldap(&record.address, known)?;
         known.verifier = verifier;
         check_credential(known, self.feature_level()?)?;
         self.put_account(&record);
@@ -68,9 +78,9 @@ impl CommandHandler<'_, '_> {
         let foreign: Vec<ForeignPassword> = passwords.filter_map(Credential::foreign).collect();
         // Logins of an account at a back end are counted with the back end, if it takes any.
         let needs_plaintext = record.is_some_and(|record| {
-            let is_hash = |password| matches!(password, &ForeignPassword::Hash(_));
+            let is_checked_here = |password| !matches!(password, &ForeignPassword::AtBackend(_));
             let counts = record.home.is_here() && !foreign.is_empty();
-            record.enabled && (counts || foreign.iter().any(is_hash))
+            record.enabled && (counts || foreign.iter().any(is_checked_here))
         });
         match needs_plaintext {
             true => put(self.view, key::foreign_password(id), &id),
@@ -78,7 +88,7 @@ impl CommandHandler<'_, '_> {
         }
         let backend = foreign.into_iter().find_map(|password| match password {
             ForeignPassword::AtBackend(home) => Some(home.backend),
-            ForeignPassword::Hash(_) => None,
+            ForeignPassword::Hash(_) | ForeignPassword::Ldap(_) => None,
         });
         match backend {
             Some(backend) => put(self.view, key::password_at_backend(id), &(id, backend)),
