@@ -1,5 +1,5 @@
-//! A node's state for passwords that came from another mail server: its access to back ends, and
-//! its knowledge of whether SCRAM may be offered.
+//! A node's state for passwords that came from another mail server: its access to back ends and
+//! to LDAP, and its knowledge of whether SCRAM may be offered.
 
 use std::{
     sync::{
@@ -17,16 +17,18 @@ use mailrook_store_api::{
 use tokio::time::sleep;
 
 use crate::{
-    BackendPasswordChecker, backend_passwords::BackendPasswords, directory_reads::feature_level,
+    BackendPasswordChecker, LdapLoginStats, LdapLogins, backend_passwords::BackendPasswords,
+    directory_reads::feature_level,
 };
 
 /// Interval at which a node asks the directory if it may offer SCRAM.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node's state for foreign passwords. The default cannot reach back ends.
+/// A node's state for foreign passwords. The default reaches neither back ends nor LDAP.
 #[derive(Default)]
 pub struct ForeignPasswords {
     pub(crate) backends: Option<BackendPasswords>,
+    pub(crate) ldap: Option<Arc<LdapLogins>>,
     has_level: AtomicBool,
     needs_plaintext: AtomicBool,
 }
@@ -38,6 +40,20 @@ impl ForeignPasswords {
             backends: Some(BackendPasswords::new(checker)),
             ..ForeignPasswords::default()
         }
+    }
+
+    /// Adds the service that checks the passwords of synced accounts.
+    #[must_use]
+    pub fn with_ldap(self, ldap: LdapLogins) -> ForeignPasswords {
+        ForeignPasswords {
+            ldap: Some(Arc::new(ldap)),
+            ..self
+        }
+    }
+
+    /// Counters of LDAP logins; `None` without LDAP.
+    pub fn ldap_stats(&self) -> Option<LdapLoginStats> {
+        self.ldap.as_ref().map(|ldap| ldap.stats())
     }
 
     /// True if some login needs the plaintext password. SCRAM must not be offered then: clients

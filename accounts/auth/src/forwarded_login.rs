@@ -2,7 +2,8 @@
 //!
 //! A password goes to the back end, which alone decides. Any other proof (SCRAM, a token, an app
 //! password, a master login) is verified here, and the proxy then logs in with the back end's own
-//! master credentials.
+//! master credentials. The password of an account that is synced from LDAP is verified here too, and
+//! passed on only if the back end has no such credentials.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Authenticates SASL exchanges and plain password logins against the directory and a token issuer.
 //! Used by SMTP, IMAP, POP3 and ManageSieve, and by browsers ([`BrowserLogins`]), which also have
-//! sessions and a second factor.
+//! sessions, a second factor and [`SingleSignOn`].
 //!
 //! A session starts a [`LoginDriver`] with a [`LoginContext`], sends each [`LoginStep::Challenge`]
 //! to the client and passes the response back, until the login succeeds or fails. [`confirm_login`]
@@ -16,7 +16,7 @@
 //! The [`RevocationWatcher`] terminates sessions whose access is revoked after login.
 //!
 //! Passwords from another server are upgraded at their first login ([`ForeignPasswords`]). Back ends
-//! are asked about a password through a [`BackendPasswordChecker`].
+//! are asked about a password through a [`BackendPasswordChecker`], and LDAP through [`LdapLogins`].
 //!
 //! *Architecture Invariant:* this crate is protocol-independent. The session decides how to report
 //! a [`LoginFailure`] to the client. The failure reveals neither whether the user exists nor which
@@ -33,11 +33,14 @@ mod failed_logins;
 mod foreign_passwords;
 mod forwarded_login;
 mod inherited_login;
+mod ldap_logins;
 mod log_sampler;
 mod login;
 mod login_confirmation;
 mod login_history;
 mod master_login;
+mod oidc;
+mod oidc_grant;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
@@ -53,6 +56,8 @@ mod forwarded_login_tests;
 #[cfg(test)]
 mod inherited_tests;
 #[cfg(test)]
+mod oidc_tests;
+#[cfg(test)]
 mod revocation_tests;
 #[cfg(test)]
 mod tests;
@@ -63,7 +68,9 @@ pub use app_passwords::{
     add_app_password, list_app_passwords, remove_app_password,
 };
 pub use backend_passwords::BackendPasswordChecker;
-pub use browser_logins::{BrowserLogin, BrowserLoginFailure, BrowserLogins, PasswordProof};
+pub use browser_logins::{
+    BrowserLogin, BrowserLoginFacts, BrowserLoginFailure, BrowserLogins, PasswordProof,
+};
 pub use browser_sessions::{
     BrowserSession, BrowserSessionId, BrowserSessionList, RequestUser, SESSION_IDLE_MAX,
     SESSIONS_PER_ACCOUNT_MAX, TRUSTED_FOR, end_browser_session, list_browser_sessions,
@@ -72,6 +79,9 @@ pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLi
 pub use foreign_passwords::ForeignPasswords;
 pub use forwarded_login::{ForwardedLogin, SWITCH_WAIT_MAX};
 pub use inherited_login::learn_password;
+pub use ldap_logins::{
+    LdapLoginSettings, LdapLoginStats, LdapLogins, forget_ldap_passwords, store_ldap_login_names,
+};
 pub use login::{
     LoggedInUser, LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep,
     channel_bindings,
@@ -79,6 +89,7 @@ pub use login::{
 pub use login_confirmation::confirm_login;
 pub use login_history::{AccountLogins, LoginHistory, LoginRecord, account_logins};
 pub use master_login::MasterGrant;
+pub use oidc::{SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SignOnSession, SingleSignOn};
 pub use refused_login_log::{log_refused_login, log_refused_login_as};
 pub use revocation::{
     LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,

@@ -8,6 +8,8 @@
 //! A token grants the access that it was issued for. Password scopes do not restrict it, and it
 //! also works for an account that has no password.
 
+mod ldap;
+
 use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
 use mailrook_net::{
@@ -27,6 +29,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, Domain};
 
+pub(crate) use self::ldap::account_of_ldap_name;
 use crate::{
     AppPasswordUses, ForeignPasswords, ForwardedLogin, LoginHistory, MasterGrant,
     forwarded_login::settled_target,
@@ -166,8 +169,8 @@ pub struct LoginDriver {
     acts_as: Option<Box<str>>,
     /// True once the client has sent a plaintext password that is not in the cache.
     has_plaintext: bool,
-    /// True once the login name has been looked up in the directory.
-    is_looked_up: bool,
+    /// Start of the lookup of the login name in the directory.
+    looked_up_at: Option<tokio::time::Instant>,
     /// Attributes of the attempt that the throttle uses; `None` on a unix socket.
     attempt: Option<LoginAttemptFacts>,
     /// Start of the throttling delay.
@@ -277,7 +280,7 @@ impl LoginDriver {
             user: None,
             acts_as: None,
             has_plaintext: false,
-            is_looked_up: false,
+            looked_up_at: None,
             attempt: place.ip.map(LoginAttemptFacts::at),
             waiting_since: None,
             is_counted: false,
@@ -315,7 +318,8 @@ impl LoginDriver {
                 SaslStep::Lookup(name) => {
                     let name = self.find_master(name, logins);
                     self.update_attempt(|attempt| attempt.with_account(login_name_hash(&name)));
-                    (self.user, self.is_looked_up) = (Some(name.as_str().into()), true);
+                    self.user = Some(name.as_str().into());
+                    self.looked_up_at = Some(tokio::time::Instant::now());
                     self.wait_for_throttle(logins).await;
                     match self.look_up(&name, logins, directory).await {
                         Ok(account) => {
@@ -353,7 +357,7 @@ impl LoginDriver {
                 SaslStep::Check(check) if self.is_for_backend(&check, logins) => {
                     return Box::pin(self.forward_password(check, logins)).await;
                 }
-                SaslStep::Check(check) => match check.check_cache(&logins.cache) {
+                SaslStep::Check(check) => match self.check_caches(&check, logins) {
                     Some(verdict) => self.exchange.provide_password_verdict(verdict),
                     None => match Box::pin(self.check_password(check, logins, directory)).await {
                         Ok(verdict) => self.exchange.provide_password_verdict(verdict),
@@ -362,7 +366,7 @@ impl LoginDriver {
                 },
                 SaslStep::Done(success) => {
                     let step = self.complete(success.credential, logins);
-                    let step = Box::pin(self.authorize(step, directory)).await;
+                    let step = Box::pin(self.authorize(step, logins, directory)).await;
                     return self.route(step, directory).await;
                 }
                 SaslStep::Failed(failure) => return self.fail(failure, logins),
@@ -377,7 +381,10 @@ impl LoginDriver {
         logins: &LoginServices,
         directory: &dyn AccountDirectory,
     ) -> Result<Option<Box<LoginAccount>>, LoginFailure> {
-        let target = settled_target(directory, name, self.scope).await?;
+        let target = match self.exchange.is_by_password() {
+            true => ldap::target_of_typed_name(name, self.scope, logins, directory).await?,
+            false => settled_target(directory, name, self.scope).await?,
+        };
         let own = match &target {
             LoginTarget::Account(account) => Some(&account.record.address),
             LoginTarget::Backend { address, .. } => Some(address),
@@ -408,7 +415,7 @@ impl LoginDriver {
     }
 
     /// True if the back end must check the password. It knows neither app passwords nor second
-    /// factors.
+    /// factors, and would not protect a synced account from being locked in LDAP.
     fn is_for_backend(&self, check: &PasswordCheck, logins: &LoginServices) -> bool {
         let Some(account) = self.forward.as_ref().and(self.account.as_ref()) else {
             return self.forward.is_some();
@@ -417,7 +424,9 @@ impl LoginDriver {
         let verdict = check.check_cache(&logins.cache);
         let index = verdict.and_then(|verdict| self.known_passwords.get(verdict.credential()?));
         let known = index.and_then(|index| passwords.get(*index));
-        !known.is_some_and(is_app_password) && !passwords.iter().any(needs_second_factor)
+        !known.is_some_and(is_app_password)
+            && !passwords.iter().any(needs_second_factor)
+            && self.ldap_credential().is_none()
     }
 
     /// Ends the exchange, and leaves the verdict to the back end.
@@ -445,7 +454,7 @@ impl LoginDriver {
     }
 
     /// Passes on a login that was verified here, if its user lives at a back end.
-    async fn route(&self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
+    async fn route(&mut self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
         let user = match step {
             LoginStep::Done(user) if self.is_proxied() && !user.account.record.home.is_here() => {
                 user
@@ -453,9 +462,13 @@ impl LoginDriver {
             other => return other,
         };
         let forward = ForwardedLogin::of_verified(user, self.protocol, directory);
-        Box::pin(forward)
-            .await
-            .map_or_else(LoginStep::Failed, LoginStep::Forward)
+        match Box::pin(forward).await {
+            Ok(mut login) => {
+                login.password = self.forward.take().and_then(|kept| kept.password);
+                LoginStep::Forward(login)
+            }
+            Err(failure) => LoginStep::Failed(failure),
+        }
     }
 
     /// Returns the name to authenticate. For a master login, that is the master's.
@@ -472,19 +485,32 @@ impl LoginDriver {
     }
 
     /// Turns a master's successful login into that of the requested user.
-    async fn authorize(&mut self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
+    async fn authorize(
+        &mut self,
+        step: LoginStep,
+        logins: &LoginServices,
+        directory: &dyn AccountDirectory,
+    ) -> LoginStep {
         match (step, self.acts_as.take()) {
             (LoginStep::Done(master), Some(user)) => {
                 let ip = self.attempt.map(|attempt| attempt.address);
                 let master = &master.account.record;
-                master_login::act_as(master, &user, self.protocol, ip, directory).await
+                master_login::act_as(master, &user, self.protocol, ip, logins, directory).await
             }
             (step, _) => step,
         }
     }
 
-    /// Checks a password that is not in the cache: against our verifiers, then as an inherited
-    /// one. Ours are always hashed first, so a fast foreign hash does not reveal its user.
+    fn check_caches(
+        &mut self,
+        check: &PasswordCheck,
+        logins: &LoginServices,
+    ) -> Option<PasswordVerdict> {
+        let verdict = check.check_cache(&logins.cache);
+        verdict.or_else(|| self.check_ldap_cache(check, logins))
+    }
+
+    /// Checks a password that is in no cache.
     async fn check_password(
         &mut self,
         check: PasswordCheck,
@@ -495,6 +521,29 @@ impl LoginDriver {
         self.update_attempt(|attempt| attempt.with_secret(secret));
         self.wait_for_throttle(logins).await;
         self.has_plaintext = true;
+        let verdict = match self.ldap_credential().is_some() {
+            true => self.check_in_ldap(check, logins).await,
+            false => self.check_verifiers(check, logins, directory).await,
+        };
+        let is_accepted = verdict.is_ok_and(|verdict| verdict.credential().is_some());
+        if !is_accepted && logins.foreign_passwords.ldap.is_some() {
+            // Count the failure now: the client may disconnect without waiting for it.
+            if verdict.is_ok() {
+                self.record_failure(SaslFailure::Credentials, logins);
+            }
+            self.pad_failure().await;
+        }
+        verdict
+    }
+
+    /// Checks a password against our verifiers, then as an inherited one. Ours are always hashed
+    /// first, so a fast foreign hash does not reveal its user.
+    async fn check_verifiers(
+        &mut self,
+        check: PasswordCheck,
+        logins: &LoginServices,
+        directory: &dyn AccountDirectory,
+    ) -> Result<PasswordVerdict, LoginFailure> {
         let (password, cache) = (check.password().clone(), Arc::clone(&logins.cache));
         let verdict = logins.hashing.run(move || check.check_hash(&cache)).await;
         let verdict = verdict.map_err(|_| LoginFailure::Unavailable)?;
@@ -583,7 +632,7 @@ impl LoginDriver {
 
     fn credentials_failure_reason(&self) -> &'static str {
         let Some(account) = &self.account else {
-            return match self.is_looked_up {
+            return match self.looked_up_at.is_some() {
                 true => "no such user",
                 false if self.has_failed() => "token refused",
                 false => "invalid user name or password syntax",
@@ -594,6 +643,7 @@ impl LoginDriver {
         match passwords_for_scope(&account.record, self.scope) {
             None => "account disabled",
             Some(_) if self.has_failed() => "token refused",
+            Some(_) if self.ldap_credential().is_some() => "LDAP password needs PLAIN or LOGIN",
             Some(_) if foreign.is_some() && self.has_plaintext => "wrong password",
             Some(_) if foreign.is_some() => "imported password needs PLAIN or LOGIN",
             Some((found, _)) if found.verifiers.is_empty() => "no password for this protocol",
@@ -649,6 +699,7 @@ impl LoginDriver {
         self.record_failure(failure, logins);
         LoginStep::Failed(match failure {
             SaslFailure::Temporary => log_unavailable(&failure),
+            SaslFailure::Credentials if self.must_hide_failure(logins) => LoginFailure::Unavailable,
             SaslFailure::Malformed | SaslFailure::OutOfOrder => LoginFailure::Malformed,
             SaslFailure::Credentials
             | SaslFailure::NoToken

@@ -15,7 +15,7 @@ use mailrook_types::{AccountId, Address};
 
 use crate::{
     LoggedInUser, LoginFailure, LoginServices, LoginStep, log_refused_login_as,
-    login::log_unavailable,
+    login::{account_of_ldap_name, log_unavailable},
 };
 
 const SEPARATOR: char = '*';
@@ -68,6 +68,7 @@ pub(crate) async fn act_as(
     user: &str,
     protocol: &'static str,
     client: Option<IpAddr>,
+    logins: &LoginServices,
     directory: &dyn AccountDirectory,
 ) -> LoginStep {
     let refuse = |reason| {
@@ -75,7 +76,15 @@ pub(crate) async fn act_as(
         log_refused_login_as(protocol, client, Some(&name), reason);
         LoginStep::Failed(LoginFailure::Credentials)
     };
-    let account = match directory.login_account(user).await {
+    let mut found = directory.login_account(user).await;
+    if matches!(found, Ok(None)) {
+        match account_of_ldap_name(user, logins, directory).await {
+            Ok(Some(record)) => found = directory.login_account(&record.address.to_string()).await,
+            Ok(None) => {}
+            Err(failure) => return LoginStep::Failed(failure),
+        }
+    }
+    let account = match found {
         Ok(Some(account)) if account.record.enabled => account,
         Ok(Some(_)) => return refuse("master login to a disabled account"),
         Ok(None) => return refuse("master login to an unknown user"),

@@ -92,6 +92,12 @@ impl Password {
         &self.sent
     }
 
+    /// Hashes the password as it was sent, with the algorithm and cost of a [`PasswordVerifier`].
+    /// Do not call this on an async task.
+    pub fn slow_hash(&self, salt: PasswordSalt) -> [u8; 32] {
+        Argon2Hash::fake(salt).compute(&self.sent)
+    }
+
     /// Wraps ASCII letters and digits, which need no preparation.
     pub(crate) fn from_ascii(text: &str) -> Password {
         let sent = Zeroizing::new(text.as_bytes().to_vec());
@@ -138,6 +144,13 @@ impl PasswordCheck {
             .find_app_password(&credentials.verifiers)
             .or_else(|| cache.find(credentials, &self.password))?;
         Some(PasswordVerdict(Some(index)))
+    }
+
+    /// True if [`PasswordCheck::check_hash`] may accept a password that
+    /// [`PasswordCheck::check_cache`] does not.
+    pub fn has_hashes(&self) -> bool {
+        let mut verifiers = self.credentials.iter().flat_map(|known| &known.verifiers);
+        verifiers.any(|verifier| matches!(verifier.hash, StoredHash::Argon2(_)))
     }
 
     /// Hashes the password and compares it with the verifiers. Takes tens of milliseconds and 19
@@ -198,6 +211,9 @@ impl PasswordCheck {
 }
 
 impl PasswordVerdict {
+    /// Verdict for a password that the driver has found wrong by other means.
+    pub const WRONG: PasswordVerdict = PasswordVerdict(None);
+
     /// Verdict for a password that the driver has verified by other means. `credential` is reported
     /// as [`SaslSuccess::credential`](crate::SaslSuccess::credential).
     pub const fn verified(credential: usize) -> PasswordVerdict {

@@ -13,7 +13,7 @@
 //! string format. All passwords of an account share one [`PasswordSalt`], so a single argon2 hash
 //! can be compared with all of them, and a single SCRAM exchange can verify any of them.
 //!
-//! Versions 3 to 5 are taken: the directory uses them for passwords from other servers.
+//! Versions 3 to 6 are taken: the directory uses them for passwords from other servers.
 
 use std::{fmt, str::FromStr};
 

@@ -1,0 +1,423 @@
+//! Password checks for accounts that are synced from LDAP.
+//!
+//! A check asks, in this order: the node's memory, the account's replicated [`PasswordState`], and
+//! the LDAP server. Before a bind, the node notes it in the replicated state. The cluster therefore
+//! sends one bind per account at a time, and a node that dies during a bind cannot hide a failure.
+
+mod names;
+mod state;
+mod stats;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use mailrook_ldap::{BindVerdict, EntryId, SourceError, UserSource};
+use mailrook_net::BlockingPool;
+use mailrook_sasl::{Password, PasswordSalt};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    meta::Credential,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::LDAP_PASSWORDS,
+};
+use mailrook_types::{AccountId, Timestamp};
+use parking_lot::Mutex;
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, sleep, timeout},
+};
+
+pub(crate) use self::stats::LdapVerdict;
+use self::{
+    names::LoginNames,
+    state::{PasswordState, Plan, SlowHash},
+};
+pub use self::{names::store_ldap_login_names, stats::LdapLoginStats};
+use crate::{LoginServices, login::log_unavailable};
+
+/// Time for a bind at all servers together; less than [`state::BIND_ABANDONED_AFTER`].
+const BIND_TIMEOUT: Duration = Duration::from_secs(50);
+/// Time for which the last good password waits for LDAP, before its stored hash decides.
+const KNOWN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
+/// Time for which a login waits for LDAP to come back, once it is known to be down.
+const OUTAGE_WAIT: Duration = Duration::from_millis(500);
+/// Time for which a login waits for other binds of its account.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Interval at which a waiting login reads the account's state.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which LDAP counts as down after a failure, unless it answers.
+const OUTAGE_ASSUMED_FOR: Duration = Duration::from_secs(300);
+/// Cache lifetime of a password that was accepted in an outage.
+const OUTAGE_CACHE_LIFETIME: Duration = Duration::from_secs(30);
+/// Maximum number of cached passwords, one per account: about 20 MB.
+const CACHED_MAX: usize = 200_000;
+/// Maximum number of checks in progress on a node.
+const CHECKS_MAX: usize = 10_000;
+
+/// Settings of LDAP logins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LdapLoginSettings {
+    /// Time after a successful bind during which its password is accepted without another.
+    pub cache_lifetime: Duration,
+    /// Time after a successful bind during which its password is accepted in an outage.
+    pub outage_lifetime: Duration,
+    /// Number of wrong passwords in a row that are sent to LDAP for an account; 0 for no limit.
+    pub failed_binds_max: u64,
+    /// Time without a failed bind after which LDAP forgets the earlier ones.
+    pub failed_binds_window: Duration,
+}
+
+/// A node's service for the logins of synced accounts.
+pub struct LdapLogins {
+    source: Arc<dyn UserSource>,
+    tables: Arc<dyn SharedTables>,
+    settings: LdapLoginSettings,
+    clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
+    pub(crate) names: LoginNames,
+    cache: Mutex<HashMap<AccountId, CachedPassword>>,
+    checks: Mutex<HashMap<CheckKey, Shared<BoxFuture<'static, LdapVerdict>>>>,
+    /// Time of the last request, if it failed.
+    failed_at: Mutex<Option<Instant>>,
+    /// Held by the only bind that a node tries while LDAP is down.
+    probe: Arc<tokio::sync::Mutex<()>>,
+    stats: Mutex<LdapLoginStats>,
+}
+
+/// Identity of a check. Disabling or relinking an account changes the version.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct CheckKey {
+    account: AccountId,
+    version: u64,
+    fingerprint: [u8; 16],
+}
+
+/// Last password that this node accepted for an account. After its expiry it still saves the slow
+/// hash.
+struct CachedPassword {
+    key: CheckKey,
+    hash: SlowHash,
+    expires: Instant,
+}
+
+/// Password to be checked.
+pub(crate) struct LdapCheck {
+    pub(crate) key: CheckKey,
+    pub(crate) entry: EntryId,
+    pub(crate) password: Password,
+    /// True if the user has logged in from the client's network before.
+    pub(crate) is_familiar: bool,
+}
+
+/// Bind that is noted in the account's stored state.
+struct NotedBind {
+    check: Arc<LdapCheck>,
+    hash: SlowHash,
+    state: PasswordState,
+    probe: Option<OwnedMutexGuard<()>>,
+}
+
+/// Deletes the stored password hashes of an account that was disabled or unlinked. They are invalid
+/// already, and would otherwise expire.
+///
+/// # Errors
+/// Fails if the shared tables are unavailable.
+pub async fn forget_ldap_passwords(
+    tables: &dyn SharedTables,
+    account: AccountId,
+) -> Result<(), StoreError> {
+    let delete = (LDAP_PASSWORDS, row_key(account), SharedTableOp::Delete);
+    tables.update(vec![delete]).await.map(drop)
+}
+
+impl Default for LdapLoginSettings {
+    fn default() -> LdapLoginSettings {
+        LdapLoginSettings {
+            cache_lifetime: Duration::from_secs(5 * 60),
+            outage_lifetime: Duration::from_secs(7 * 24 * 3600),
+            failed_binds_max: 4,
+            failed_binds_window: Duration::from_secs(30 * 60),
+        }
+    }
+}
+
+impl CheckKey {
+    pub(crate) fn new(
+        account: AccountId,
+        credential: &Credential,
+        password: &Password,
+        logins: &LoginServices,
+    ) -> CheckKey {
+        CheckKey {
+            account,
+            version: credential.version,
+            fingerprint: logins.cache.fingerprint(password.as_sent()),
+        }
+    }
+}
+
+impl LdapCheck {
+    /// Derives the salt, which all nodes must agree on. The entry's ID makes it unique among sites.
+    fn salt(&self) -> PasswordSalt {
+        let mut hasher = blake3::Hasher::new_derive_key("mailrook LDAP password salt 1");
+        hasher.update(&self.key.account.0.to_be_bytes());
+        hasher.update(&self.key.version.to_be_bytes());
+        hasher.update(self.entry.0.as_bytes());
+        let mut salt = [0; 16];
+        hasher.finalize_xof().fill(&mut salt);
+        PasswordSalt::from_bytes(salt)
+    }
+}
+
+impl LdapLogins {
+    /// Creates the service of a node.
+    pub fn new(
+        source: Arc<dyn UserSource>,
+        tables: Arc<dyn SharedTables>,
+        settings: LdapLoginSettings,
+    ) -> LdapLogins {
+        LdapLogins {
+            source,
+            names: LoginNames::new(Arc::clone(&tables)),
+            tables,
+            settings,
+            clock: Box::new(Timestamp::now),
+            cache: Mutex::default(),
+            checks: Mutex::default(),
+            failed_at: Mutex::default(),
+            probe: Arc::default(),
+            stats: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn stats(&self) -> LdapLoginStats {
+        *self.stats.lock()
+    }
+
+    /// True if this node's last request to LDAP failed, and is recent.
+    pub(crate) fn is_down(&self) -> bool {
+        let failed_at = *self.failed_at.lock();
+        failed_at.is_some_and(|at| at.elapsed() < OUTAGE_ASSUMED_FOR)
+    }
+
+    /// Fast path: true if the node's cache accepts the password.
+    pub(crate) fn check_cache(&self, key: CheckKey) -> bool {
+        let is_valid = |known: &CachedPassword| known.key == key && Instant::now() < known.expires;
+        let is_cached = self.cache.lock().get(&key.account).is_some_and(is_valid);
+        if is_cached {
+            self.stats.lock().count_login(&LdapVerdict::Cached);
+        }
+        is_cached
+    }
+
+    /// Checks a password that is not in the cache. Concurrent logins with it share one check.
+    pub(crate) async fn check(
+        self: &Arc<LdapLogins>,
+        check: LdapCheck,
+        hashing: &BlockingPool,
+    ) -> LdapVerdict {
+        let verdict = match self.join_check(check, hashing) {
+            Some(running) => running.await,
+            None => unavailable(&"too many LDAP logins are in progress"),
+        };
+        self.stats.lock().count_login(&verdict);
+        verdict
+    }
+
+    fn join_check(
+        self: &Arc<LdapLogins>,
+        check: LdapCheck,
+        hashing: &BlockingPool,
+    ) -> Option<Shared<BoxFuture<'static, LdapVerdict>>> {
+        let (key, mut checks) = (check.key, self.checks.lock());
+        if checks.contains_key(&key) || checks.len() >= CHECKS_MAX {
+            return checks.get(&key).cloned();
+        }
+        // In a task, because a client that disconnects must not leave its bind unrecorded.
+        let (logins, hashing) = (Arc::clone(self), hashing.clone());
+        let task = tokio::spawn(async move {
+            let verdict = logins.run_check(Arc::new(check), &hashing).await;
+            logins.checks.lock().remove(&key);
+            verdict.unwrap_or_else(|error| unavailable(&error))
+        });
+        let running = task.map(|verdict| verdict.unwrap_or(LdapVerdict::Unavailable));
+        let running = running.boxed().shared();
+        checks.insert(key, running.clone());
+        Some(running)
+    }
+
+    async fn run_check(
+        self: &Arc<LdapLogins>,
+        check: Arc<LdapCheck>,
+        hashing: &BlockingPool,
+    ) -> Result<LdapVerdict, StoreError> {
+        let Some(hash) = self.slow_hash(&check, hashing).await else {
+            return Ok(LdapVerdict::Unavailable);
+        };
+        let (key, started) = (check.key, Instant::now());
+        while started.elapsed() < TURN_WAIT_MAX {
+            let stored = self.tables.get(LDAP_PASSWORDS, row_key(key.account));
+            let (stored, now) = (stored.await?, (self.clock)());
+            let mut state = PasswordState::read(stored.as_deref(), key.version, now, self.settings);
+            let is_known = state.is_last_good(&hash);
+            match state.plan(&hash, check.is_familiar, now, self.settings) {
+                Plan::Accept(lifetime) => {
+                    self.cache_password(key, hash, lifetime);
+                    return Ok(LdapVerdict::Cached);
+                }
+                Plan::Refuse(reason) => return Ok(LdapVerdict::Remembered(reason)),
+                Plan::Limit => return Ok(LdapVerdict::Limited),
+                Plan::Wait if is_known || self.is_down() => {
+                    if started.elapsed() >= self.wait_before_fallback() {
+                        return Ok(self.decide_without_ldap(key, hash, is_known));
+                    }
+                }
+                Plan::Wait => {}
+                Plan::Bind => {
+                    let mut probe = None;
+                    if self.is_down() {
+                        let turn = timeout(OUTAGE_WAIT, Arc::clone(&self.probe).lock_owned());
+                        let Ok(turn) = turn.await else {
+                            return Ok(self.decide_without_ldap(key, hash, is_known));
+                        };
+                        probe = self.is_down().then_some(turn);
+                    }
+                    state.begin_bind(hash, (self.clock)());
+                    if self.replace(key.account, stored, &state).await? {
+                        let bind = NotedBind {
+                            check,
+                            hash,
+                            state,
+                            probe,
+                        };
+                        return Ok(self.await_bind(bind, is_known).await);
+                    }
+                }
+            }
+            sleep(TURN_POLL_INTERVAL).await;
+        }
+        Ok(unavailable(&"LDAP has not answered an earlier login"))
+    }
+
+    /// Returns `None` if the pool is overloaded.
+    async fn slow_hash(&self, check: &LdapCheck, hashing: &BlockingPool) -> Option<SlowHash> {
+        let hash_of = |known: &CachedPassword| (known.key == check.key).then_some(known.hash);
+        let cached = self.cache.lock().get(&check.key.account).and_then(hash_of);
+        if cached.is_some() {
+            return cached;
+        }
+        let (password, salt) = (check.password.clone(), check.salt());
+        hashing.run(move || password.slow_hash(salt)).await.ok()
+    }
+
+    /// Runs the bind. The last good password does not wait long for it.
+    async fn await_bind(self: &Arc<LdapLogins>, bind: NotedBind, is_known: bool) -> LdapVerdict {
+        let (key, hash) = (bind.check.key, bind.hash);
+        let wait = self.wait_before_fallback();
+        let task = tokio::spawn(Arc::clone(self).bind(bind));
+        let answer = match is_known {
+            true => timeout(wait, task).await.unwrap_or(Ok(None)),
+            false => task.await,
+        };
+        match answer {
+            Ok(Some(BindVerdict::Accepted)) => LdapVerdict::Accepted,
+            Ok(Some(BindVerdict::WrongPassword)) => LdapVerdict::Refused(None),
+            Ok(Some(BindVerdict::Refused(reason))) => LdapVerdict::Refused(Some(reason.to_owned())),
+            Ok(None) => self.decide_without_ldap(key, hash, is_known),
+            Err(error) => unavailable(&error),
+        }
+    }
+
+    /// Binds, and records the answer. Returns `None` if there is none.
+    async fn bind(self: Arc<LdapLogins>, mut bind: NotedBind) -> Option<BindVerdict> {
+        let (key, hash) = (bind.check.key, bind.hash);
+        let verdict = {
+            let password = String::from_utf8_lossy(bind.check.password.as_sent());
+            let answer = self.source.authenticate(&bind.check.entry, &password);
+            let answer = timeout(BIND_TIMEOUT, answer).await;
+            let answer = answer.unwrap_or_else(|_| Err(SourceError("timeout".to_owned())));
+            let logged = answer.map_err(|error| log_unavailable(&format!("LDAP: {error}")));
+            logged.ok()
+        };
+        *self.failed_at.lock() = verdict.is_none().then(Instant::now);
+        drop(bind.probe.take());
+        self.stats.lock().count_bind(verdict);
+
+        let noted = bind.state.encode();
+        bind.state.end_bind(verdict, (self.clock)());
+        match self.replace(key.account, Some(noted), &bind.state).await {
+            Ok(true) => {}
+            Ok(false) => tracing::debug!("the stored LDAP passwords changed during a bind"),
+            Err(error) => tracing::warn!(%error, "cannot store the answer of LDAP to a login"),
+        }
+        match verdict {
+            Some(BindVerdict::Accepted) => {
+                self.cache_password(key, hash, self.settings.cache_lifetime);
+            }
+            Some(verdict) => {
+                let mut cache = self.cache.lock();
+                let is_same = (cache.get(&key.account)).is_some_and(|known| known.key == key);
+                if is_same || verdict != BindVerdict::WrongPassword {
+                    cache.remove(&key.account);
+                }
+            }
+            None => {}
+        }
+        verdict
+    }
+
+    fn wait_before_fallback(&self) -> Duration {
+        match self.is_down() {
+            true => OUTAGE_WAIT,
+            false => KNOWN_PASSWORD_WAIT,
+        }
+    }
+
+    fn decide_without_ldap(&self, key: CheckKey, hash: SlowHash, is_known: bool) -> LdapVerdict {
+        if !is_known {
+            return LdapVerdict::LdapDown;
+        }
+        let lifetime = self.settings.cache_lifetime.min(OUTAGE_CACHE_LIFETIME);
+        self.cache_password(key, hash, lifetime);
+        LdapVerdict::Outage
+    }
+
+    fn cache_password(&self, key: CheckKey, hash: SlowHash, lifetime: Duration) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHED_MAX && !cache.contains_key(&key.account) {
+            cache.clear();
+        }
+        let expires = Instant::now() + lifetime;
+        cache.insert(key.account, CachedPassword { key, hash, expires });
+    }
+
+    /// Stores the state of an account; false if the stored one is no longer `expected`.
+    async fn replace(
+        &self,
+        account: AccountId,
+        expected: Option<Vec<u8>>,
+        state: &PasswordState,
+    ) -> Result<bool, StoreError> {
+        let put = SharedTableOp::CompareAndPut {
+            expected,
+            value: state.encode(),
+            expires: Some(state.expires((self.clock)(), self.settings)),
+        };
+        let changes = vec![(LDAP_PASSWORDS, row_key(account), put)];
+        let replies = self.tables.update(changes).await?;
+        Ok(matches!(replies.first(), Some(SharedTableReply::Done(_))))
+    }
+}
+
+fn row_key(account: AccountId) -> Vec<u8> {
+    account.0.to_be_bytes().to_vec()
+}
+
+fn unavailable(error: &dyn std::fmt::Display) -> LdapVerdict {
+    log_unavailable(error);
+    LdapVerdict::Unavailable
+}

@@ -1,0 +1,162 @@
+//! Login names of synced accounts that are not their address, in the table [`LDAP_LOGIN_NAMES`].
+//!
+//! A row names both the account and its LDAP entry, and is void unless the two are still linked.
+//! The password is always checked against the account's own entry, so an outdated row cannot open
+//! an account to another user. Rows do not expire: each sync removes those that are outdated.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use futures::future::try_join_all;
+use mailrook_ldap::{EntryId, User};
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError, meta::AccountRecord, shard::SharedTableOp,
+    table_ids::LDAP_LOGIN_NAMES,
+};
+use mailrook_types::{AccountId, Domain};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Number of parts in which the table is read; a key starts with the number of its part.
+const PARTS: u8 = 16;
+/// Maximum number of updates in one request to the shared tables.
+const BATCH_MAX: usize = 500;
+/// Maximum length of a name, as for logins.
+const NAME_BYTES_MAX: usize = 512;
+/// Time for which a node uses a name without reading it again.
+const CACHE_LIFETIME: Duration = Duration::from_secs(30);
+/// Maximum number of cached names: about 20 MB.
+const CACHED_MAX: usize = 100_000;
+
+/// Stored row format. Append-only: the variant index is the format version.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum NameRow {
+    V1 { account: AccountId, entry: String },
+}
+
+/// A node's reader of login names.
+pub(crate) struct LoginNames {
+    tables: Arc<dyn SharedTables>,
+    cache: Mutex<HashMap<String, (NameRow, Instant)>>,
+}
+
+/// Makes the stored login names equal to those of `users`, and returns the number of names that
+/// were written or removed. `users` must include those without an account, because a name that
+/// two entries claim matches nobody.
+///
+/// # Errors
+/// Fails if the shared tables are unavailable. The next call completes the work.
+pub async fn store_ldap_login_names(
+    tables: &dyn SharedTables,
+    users: &[User],
+    account_of: impl Fn(&EntryId) -> Option<AccountId>,
+) -> Result<usize, StoreError> {
+    let mut wanted = wanted_rows(users, account_of);
+    let mut changes = Vec::new();
+    for part in 0..PARTS {
+        for (key, row) in tables.scan(LDAP_LOGIN_NAMES, vec![part], u32::MAX).await? {
+            match wanted.get(&key) {
+                Some(value) if *value == row => drop(wanted.remove(&key)),
+                Some(_) => {}
+                None => changes.push((LDAP_LOGIN_NAMES, key, SharedTableOp::Delete)),
+            }
+        }
+    }
+    for (key, value) in wanted {
+        let expires = None;
+        changes.push((LDAP_LOGIN_NAMES, key, SharedTableOp::Put { value, expires }));
+    }
+    for batch in changes.chunks(BATCH_MAX) {
+        tables.update(batch.to_vec()).await?;
+    }
+    Ok(changes.len())
+}
+
+fn wanted_rows(
+    users: &[User],
+    account_of: impl Fn(&EntryId) -> Option<AccountId>,
+) -> HashMap<Vec<u8>, Vec<u8>> {
+    let mut owners: HashMap<String, Option<&User>> = HashMap::new();
+    for user in users {
+        for name in &user.logins {
+            let owner = owners.entry(name.to_lowercase()).or_insert(Some(user));
+            owner.take_if(|owner| owner.id != user.id);
+        }
+    }
+    let rows = owners.into_iter().filter_map(|(name, owner)| {
+        let user = owner?;
+        let address = (user.address.as_ref()).map(|own| own.to_string().to_lowercase());
+        if name.len() > NAME_BYTES_MAX || address.as_ref() == Some(&name) {
+            return None;
+        }
+        let row = NameRow::V1 {
+            account: account_of(&user.id)?,
+            entry: user.id.0.clone(),
+        };
+        let row = postcard::to_stdvec(&row).expect("serializing to memory cannot fail");
+        Some((row_key(&name), row))
+    });
+    rows.collect()
+}
+
+impl LoginNames {
+    pub(super) fn new(tables: Arc<dyn SharedTables>) -> LoginNames {
+        LoginNames {
+            tables,
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Finds the account of a login name to which the default domain may have been appended.
+    pub(crate) async fn account(
+        &self,
+        name: &str,
+        default_domain: Option<&Domain>,
+        directory: &dyn AccountDirectory,
+    ) -> Result<Option<Box<AccountRecord>>, StoreError> {
+        // Windows writes the name of its domain first: `CORP\jdoe`.
+        let name = name.split_once('\\').map_or(name, |(_, name)| name);
+        let Some(NameRow::V1 { account, entry }) =
+            self.find(name.to_lowercase(), default_domain).await?
+        else {
+            return Ok(None);
+        };
+        let record = directory.account_by_id(account).await?;
+        Ok(record.filter(|record| record.ldap_id().as_ref() == Some(&entry)))
+    }
+
+    async fn find(
+        &self,
+        name: String,
+        default_domain: Option<&Domain>,
+    ) -> Result<Option<NameRow>, StoreError> {
+        let cached = self.cache.lock().get(&name).cloned();
+        if let Some((row, _)) = cached.filter(|(_, at)| at.elapsed() < CACHE_LIFETIME) {
+            return Ok(Some(row));
+        }
+        let suffix = default_domain.map(|domain| format!("@{domain}").to_lowercase());
+        let bare = suffix.and_then(|suffix| name.strip_suffix(suffix.as_str()));
+        let reads: Vec<_> = (bare.into_iter().chain([name.as_str()]))
+            .map(|name| self.tables.get(LDAP_LOGIN_NAMES, row_key(name)))
+            .collect();
+        let mut rows: Vec<Vec<u8>> = try_join_all(reads).await?.into_iter().flatten().collect();
+        rows.dedup();
+        let [row] = rows.as_slice() else {
+            return Ok(None);
+        };
+        let row: Option<NameRow> = postcard::from_bytes(row).ok();
+        if let Some(row) = &row {
+            let mut cache = self.cache.lock();
+            if cache.len() >= CACHED_MAX {
+                cache.clear();
+            }
+            cache.insert(name, (row.clone(), Instant::now()));
+        }
+        Ok(row)
+    }
+}
+
+fn row_key(name: &str) -> Vec<u8> {
+    let part = blake3::hash(name.as_bytes()).as_bytes()[0] % PARTS;
+    [[part].as_slice(), name.as_bytes()].concat()
+}

@@ -1,0 +1,245 @@
+//! The cluster's knowledge of an account's LDAP password, and the rules for sending a bind.
+//!
+//! The count of failures follows that of Active Directory, which a successful bind resets, and so
+//! does a period without failures. Binds stop at a limit, so LDAP's own count never exceeds the
+//! limit plus one: the last good password is always sent, and is forgotten when it fails.
+
+use std::time::Duration;
+
+use mailrook_ldap::BindVerdict;
+use mailrook_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::LdapLoginSettings;
+
+/// Age at which a bind has no answer to wait for: its node has died, or has lost the store.
+pub(super) const BIND_ABANDONED_AFTER: Duration = Duration::from_secs(60);
+/// Time until a password that was refused once is sent again.
+const RETRY_FIRST_AFTER: Duration = Duration::from_secs(60);
+/// Factor by which that time grows with each refusal.
+const RETRY_BACKOFF: u32 = 5;
+/// Retention of a refusal: the longest window that can be configured.
+const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+/// Maximum number of refusals per account; the oldest is dropped.
+const REFUSALS_MAX: usize = 8;
+
+/// Argon2id hash of a password as the client sent it.
+pub(super) type SlowHash = [u8; 32];
+
+/// State of one account.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct PasswordState {
+    /// Version of the credential. The state of another version is void.
+    version: u64,
+    last_good: Option<Bind>,
+    /// Bind whose answer is outstanding.
+    pending: Option<Bind>,
+    /// Refused passwords, the oldest first.
+    refusals: Vec<Refusal>,
+    /// Number of wrong passwords in a row, not counting the last good one.
+    failures: u64,
+    failed_at: Timestamp,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Bind {
+    hash: SlowHash,
+    at: Timestamp,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Refusal {
+    bind: Bind,
+    /// Number of earlier binds in which the password was wrong.
+    repeats: u32,
+    /// Reason for refusing the user; `None` if the password was wrong.
+    reason: Option<String>,
+}
+
+/// Stored row format. Append-only: the variant index is the format version.
+#[derive(Serialize, Deserialize)]
+enum StateRow {
+    V1(PasswordState),
+}
+
+/// Next step in the check of a password.
+pub(super) enum Plan {
+    /// Accept it, and cache it for this time.
+    Accept(Duration),
+    /// Refuse it as LDAP did; without a reason, as a wrong password.
+    Refuse(Option<String>),
+    /// Refuse it, because another failure might lock the account.
+    Limit,
+    /// Wait for the answer to another bind.
+    Wait,
+    /// Ask LDAP.
+    Bind,
+}
+
+impl PasswordState {
+    /// Decodes a row, without the parts that have expired.
+    pub(super) fn read(
+        row: Option<&[u8]>,
+        version: u64,
+        now: Timestamp,
+        settings: LdapLoginSettings,
+    ) -> PasswordState {
+        let mut state = match row.map(postcard::from_bytes) {
+            Some(Ok(StateRow::V1(state))) if state.version == version => state,
+            _ => PasswordState {
+                version,
+                ..PasswordState::default()
+            },
+        };
+        if let Some(bind) = state.pending
+            && now.distance(bind.at) >= BIND_ABANDONED_AFTER
+        {
+            // LDAP may have counted a failure. But a node that is restarted while LDAP hangs must
+            // not cost users their last good password.
+            let verdict = (!state.is_last_good(&bind.hash)).then_some(BindVerdict::WrongPassword);
+            state.end_bind(verdict, bind.at);
+        }
+        (state.last_good).take_if(|good| now.distance(good.at) >= settings.outage_lifetime);
+        (state.refusals).retain(|refusal| now.distance(refusal.bind.at) < REFUSAL_KEPT_FOR);
+        if now.distance(state.failed_at) >= settings.failed_binds_window {
+            state.failures = 0;
+        }
+        state
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let row = StateRow::V1(self.clone());
+        postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
+    }
+
+    /// Returns the time from which the row is no longer needed.
+    pub(super) fn expires(&self, now: Timestamp, settings: LdapLoginSettings) -> Timestamp {
+        let good = (self.last_good).map(|good| good.at.saturating_add(settings.outage_lifetime));
+        let refused = self.refusals.iter().map(|refusal| refusal.bind);
+        let binds = refused.chain(self.pending);
+        let ends = binds.map(|bind| bind.at.saturating_add(REFUSAL_KEPT_FOR));
+        ends.chain(good).fold(now, Timestamp::max)
+    }
+
+    pub(super) fn is_last_good(&self, hash: &SlowHash) -> bool {
+        self.last_good.is_some_and(|good| good.hash == *hash)
+    }
+
+    /// Decides on a password. Repeated passwords may use half of the limit, and new ones from
+    /// unfamiliar networks all but one. Neither an old phone nor an attacker can therefore keep the
+    /// user from trying a new password.
+    pub(super) fn plan(
+        &self,
+        hash: &SlowHash,
+        is_familiar: bool,
+        now: Timestamp,
+        settings: LdapLoginSettings,
+    ) -> Plan {
+        let limit = settings.failed_binds_max;
+        let has_reached = |share: u64| limit > 0 && self.failures >= share.max(1);
+        let share = limit.saturating_sub(u64::from(!is_familiar));
+        let mut refusals = self.refusals.iter();
+        if let Some(good) = self.last_good.filter(|good| good.hash == *hash) {
+            let left = (settings.cache_lifetime).saturating_sub(now.distance(good.at));
+            if !left.is_zero() {
+                return Plan::Accept(left);
+            }
+        } else if let Some(refusal) = refusals.find(|refusal| refusal.bind.hash == *hash) {
+            let factor = RETRY_BACKOFF.saturating_pow(refusal.repeats);
+            let wait = RETRY_FIRST_AFTER.saturating_mul(factor);
+            // A password that was refused with its user may well be right.
+            let share = refusal.reason.as_ref().map_or(limit / 2, |_| share);
+            if now.distance(refusal.bind.at) < wait.min(settings.failed_binds_window)
+                || has_reached(share)
+            {
+                return Plan::Refuse(refusal.reason.clone());
+            }
+        } else if has_reached(share) {
+            return Plan::Limit;
+        }
+        match self.pending {
+            Some(_) => Plan::Wait,
+            None => Plan::Bind,
+        }
+    }
+
+    pub(super) fn begin_bind(&mut self, hash: SlowHash, at: Timestamp) {
+        self.pending = Some(Bind { hash, at });
+    }
+
+    /// Records the answer to the pending bind; `None` if LDAP gave none.
+    pub(super) fn end_bind(&mut self, verdict: Option<BindVerdict>, at: Timestamp) {
+        let (Some(Bind { hash, .. }), Some(verdict)) = (self.pending.take(), verdict) else {
+            return;
+        };
+        let bind = Bind { hash, at };
+        let earlier = (self.refusals.iter()).position(|refusal| refusal.bind.hash == hash);
+        let earlier = earlier.map(|index| self.refusals.remove(index));
+        let (repeats, reason) = match verdict {
+            BindVerdict::Accepted => {
+                (self.last_good, self.failures) = (Some(bind), 0);
+                return;
+            }
+            BindVerdict::WrongPassword => {
+                if self.last_good.take_if(|good| good.hash == hash).is_none() {
+                    self.failures += 1;
+                }
+                self.failed_at = at;
+                let wrong = earlier.filter(|earlier| earlier.reason.is_none());
+                (
+                    wrong.map_or(0, |wrong| wrong.repeats.saturating_add(1)),
+                    None,
+                )
+            }
+            BindVerdict::Refused(reason) => {
+                self.last_good = None;
+                (0, Some(reason.to_owned()))
+            }
+        };
+        if self.refusals.len() >= REFUSALS_MAX {
+            self.refusals.remove(0);
+        }
+        self.refusals.push(Refusal {
+            bind,
+            repeats,
+            reason,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_format_is_stable() {
+        let mut state = PasswordState::read(None, 3, Timestamp(0), LdapLoginSettings::default());
+        for (hash, verdict) in [(7, BindVerdict::Accepted), (8, BindVerdict::WrongPassword)] {
+            state.begin_bind([hash; 32], Timestamp(1));
+            state.end_bind(Some(verdict), Timestamp(2));
+        }
+        let golden: [&[u8]; 5] = [&[0, 3, 1], &[7; 32], &[4, 0, 1], &[8; 32], &[4, 0, 0, 1, 4]];
+        assert_eq!(state.encode(), golden.concat());
+    }
+
+    #[test]
+    fn abandoned_bind_counts_as_failed_unless_of_the_last_good_password() {
+        let (settings, start) = (LdapLoginSettings::default(), Timestamp(0));
+        for (hash, failures) in [(7, 0), (8, 1)] {
+            let mut state = PasswordState::read(None, 1, start, settings);
+            state.begin_bind([7; 32], start);
+            state.end_bind(Some(BindVerdict::Accepted), start);
+            state.begin_bind([hash; 32], start);
+            let row = state.encode();
+            let read = |now| PasswordState::read(Some(&row), 1, now, settings);
+            let plan = |now| read(now).plan(&[9; 32], false, now, settings);
+            let later = start.saturating_add(BIND_ABANDONED_AFTER);
+            assert!(matches!(
+                (plan(start), plan(later)),
+                (Plan::Wait, Plan::Bind)
+            ));
+            assert_eq!(read(later).failures, failures);
+            assert!(read(later).is_last_good(&[7; 32]));
+        }
+    }
+}
