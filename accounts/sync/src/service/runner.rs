@@ -1,0 +1,168 @@
+//! The loop that runs this node's syncs, one after another.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_admin_api::{
+    AccountSyncOptions, AccountSyncOutcome, AccountSyncReport, AccountSyncRun,
+};
+use mailrook_store_api::StoreError;
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+use tracing::{debug, info, warn};
+
+use super::{Job, SyncService, lease::Lease, report::failed, state::has_synced_accounts};
+use crate::{Progress, reconcile};
+
+/// Longest pause between two reads of the state.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Pause between attempts to get a lease that another node holds.
+const CONTENDED_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time for which a requested sync waits for the lease.
+const LEASE_WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+/// One node's part in the schedule.
+pub(super) struct Runner<'a> {
+    service: &'a SyncService,
+    lease: Lease<'a>,
+    since: Instant,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(service: &'a SyncService) -> Runner<'a> {
+        Runner {
+            service,
+            lease: Lease::new(service),
+            since: Instant::now(),
+        }
+    }
+
+    /// Runs scheduled and requested syncs. Never returns.
+    pub async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+        loop {
+            let pause = self.sync_if_due().await.unwrap_or_else(|error| {
+                // `status` reports an unreachable store, and a sync that becomes stale.
+                debug!(%error, "cannot get the lease on the LDAP sync");
+                POLL_INTERVAL
+            });
+            tokio::select! {
+                Some(job) = jobs.recv() => self.run_job(job).await,
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Runs a scheduled sync if one is due, and returns the pause before the next check.
+    async fn sync_if_due(&mut self) -> Result<Duration, StoreError> {
+        let service = self.service;
+        self.lease.refresh().await?;
+        // An administrator previews and starts the first sync.
+        if !self.lease.exists() && !has_synced_accounts(&*service.directory).await? {
+            return Ok(POLL_INTERVAL);
+        }
+        let (now, uptime) = (service.now(), self.since.elapsed());
+        let due_in = (service.settings).due_in(&self.lease.state, &service.node, now, uptime);
+        if !due_in.is_zero() {
+            return Ok(due_in.min(POLL_INTERVAL));
+        }
+        if self.lease.acquire().await? {
+            let options = AccountSyncOptions::default();
+            self.sync(super::new_id(), &options, Arc::default()).await;
+        }
+        Ok(CONTENDED_PAUSE)
+    }
+
+    async fn run_job(&mut self, job: Job) {
+        let waited = match job.options.dry_run {
+            true => Ok(()),
+            false => self.wait_for_lease().await,
+        };
+        let run = match waited {
+            Ok(()) => self.sync(job.id, &job.options, job.progress).await,
+            Err(why) => self.describe(job.id, self.service.now().rfc3339(), false, failed(&why)),
+        };
+        // The administrator may just have repaired a server.
+        self.service.probe_now.notify_one();
+        job.result.send_replace(Some(run));
+    }
+
+    async fn wait_for_lease(&mut self) -> Result<(), String> {
+        let since = Instant::now();
+        while since.elapsed() < LEASE_WAIT_MAX {
+            let describe = |error: StoreError| error.to_string();
+            self.lease.refresh().await.map_err(describe)?;
+            if self.lease.acquire().await.map_err(describe)? {
+                return Ok(());
+            }
+            sleep(CONTENDED_PAUSE).await;
+        }
+        Err("another node has been syncing for an hour".to_owned())
+    }
+
+    /// Runs a dry run, or a sync under the lease, which it then releases.
+    async fn sync(
+        &mut self,
+        id: String,
+        options: &AccountSyncOptions,
+        progress: Arc<Progress>,
+    ) -> AccountSyncRun {
+        let (service, dry_run) = (self.service, options.dry_run);
+        let started = service.now().rfc3339();
+        let (directory, tables) = (Arc::clone(&service.directory), Arc::clone(&service.tables));
+        let (source, options) = (Arc::clone(&service.source), service.options(options));
+        // In its own task, so that it neither delays renewals nor ends the schedule by a panic.
+        let mut task = JoinSet::new();
+        task.spawn(
+            async move { reconcile(&*directory, &*tables, &*source, &options, &progress).await },
+        );
+        let report = tokio::select! {
+            Some(ended) = task.join_next() => match ended {
+                Ok(report) => report.into(),
+                Err(error) => failed(&format!("internal error: {error}")),
+            },
+            () = self.lease.renew_until_lost(), if !dry_run => {
+                failed("another node has taken over, and repeats the sync")
+            }
+        };
+        drop(task);
+        let run = self.describe(id, started, dry_run, report);
+        if !dry_run {
+            log(&run);
+            if let Err(error) = self.lease.release(&run).await {
+                warn!(%error, "cannot record the result of the LDAP sync; it will be repeated");
+            }
+        }
+        run
+    }
+
+    fn describe(
+        &self,
+        id: String,
+        started: String,
+        dry_run: bool,
+        report: AccountSyncReport,
+    ) -> AccountSyncRun {
+        AccountSyncRun {
+            id,
+            node: self.service.node.clone(),
+            started,
+            finished: self.service.now().rfc3339(),
+            dry_run,
+            report,
+        }
+    }
+}
+
+fn log(run: &AccountSyncRun) {
+    let AccountSyncRun { id, report, .. } = run;
+    let (summary, counts) = (report.summary(), &report.counts);
+    match report.outcome {
+        AccountSyncOutcome::Completed if counts.is_empty() => debug!(%id, "LDAP sync {summary}"),
+        AccountSyncOutcome::Completed => info!(%id, ?counts, "LDAP sync {summary}"),
+        _ => warn!(%id, error = report.error.as_deref(), "LDAP sync {summary}"),
+    }
+}

@@ -1,0 +1,95 @@
+//! The time at which a node starts the next scheduled sync.
+//!
+//! The node that ran the last sync is due first, so it keeps the job, and one LDAP server's view
+//! does not alternate with another's. Nodes with other settings than the last completed sync stand
+//! back: each would undo the other's changes.
+
+use std::time::Duration;
+
+use mailrook_admin_api::AccountSyncOutcome;
+use mailrook_config::LdapConfig;
+use mailrook_types::{Domain, Timestamp};
+use serde_json::json;
+
+use super::state::State;
+
+/// Time by which other nodes are due later than the one that ran the last sync.
+const STEP_IN_DELAY: Duration = Duration::from_secs(30);
+
+/// Pause after a failed sync. Other nodes, which may reach LDAP, try after half of it.
+const RETRY_PAUSE: Duration = Duration::from_secs(120);
+
+/// Intervals without a sync after which it is stale, and nodes with other settings take over.
+const OVERDUE_INTERVALS: u32 = 3;
+
+/// Minimum of that time, which outlasts a restart.
+const OVERDUE_MIN: Duration = Duration::from_secs(60);
+
+/// The parts of `[ldap]` that concern the sync.
+#[derive(Clone, Debug)]
+pub struct SyncSettings {
+    pub(super) interval: Duration,
+    /// Digest of the settings that decide which accounts, aliases and groups exist.
+    pub(super) digest: String,
+    pub(super) disable_percent_max: u64,
+    pub(super) group_domain: Option<Domain>,
+}
+
+impl From<&LdapConfig> for SyncSettings {
+    fn from(config: &LdapConfig) -> SyncSettings {
+        let deciding = json!([
+            config.preset.name(),
+            [&config.base_dn, &config.group_base_dn],
+            [&config.user_filter, &config.group_filter],
+            [&config.disabled_filter, &config.id_attribute],
+            [&config.address_attribute, &config.quota_attribute],
+            [&config.login_attributes, &config.alias_attributes],
+            [&config.name_attributes, &config.member_attributes],
+            config.group_domain,
+        ]);
+        SyncSettings {
+            interval: config.sync_interval.0,
+            digest: blake3::hash(deciding.to_string().as_bytes()).to_string(),
+            disable_percent_max: config.disable_percent_max,
+            group_domain: config.group_domain.clone(),
+        }
+    }
+}
+
+impl SyncSettings {
+    /// Time without a completed sync after which the accounts count as stale.
+    pub(super) fn overdue_after(&self) -> Duration {
+        (self.interval * OVERDUE_INTERVALS).max(OVERDUE_MIN)
+    }
+
+    /// Returns the time until `node`, which has been running for `uptime`, is due.
+    pub(super) fn due_in(
+        &self,
+        state: &State,
+        node: &str,
+        now: Timestamp,
+        uptime: Duration,
+    ) -> Duration {
+        let pause = match (&state.last_run, &state.holder) {
+            (Some(last), None) => match (last.report.outcome, last.node == node) {
+                (AccountSyncOutcome::Failed, true) => self.interval.min(RETRY_PAUSE),
+                (AccountSyncOutcome::Failed, false) => self.interval.min(RETRY_PAUSE) / 2,
+                (_, true) => self.interval,
+                (_, false) => self.interval + STEP_IN_DELAY.min(self.interval / 2),
+            },
+            // A sync that was interrupted is repeated as soon as its lease has expired.
+            _ => Duration::ZERO,
+        };
+        // By distance, so that a time from a clock that ran ahead does not stop the schedule.
+        let regular = pause.saturating_sub(now.distance(state.written));
+        match &state.last_success {
+            // A node's own new settings replace its old ones.
+            Some(success) if success.digest != self.digest && success.node != node => {
+                // After a restart of the cluster, the nodes with those settings go first.
+                let unused_for = now.distance(success.digest_used).min(uptime);
+                regular.max(self.overdue_after().saturating_sub(unused_for))
+            }
+            _ => regular,
+        }
+    }
+}

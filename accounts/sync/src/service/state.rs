@@ -1,0 +1,156 @@
+//! Replicated state of the sync, in the table `LDAP_SYNC`.
+//!
+//! | key | value |
+//! |---|---|
+//! | `s` | [`State`]: the lease, and a summary of the last sync |
+//! | `r` | the last sync, with its changes and problems |
+//!
+//! Values are JSON, and fields are only added.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{AccountSyncRun, AccountSyncStatus};
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError,
+    meta::{MetaAnswer, MetaQuery, PolicyKind, PolicySelection, PolicySubject},
+    shard::SharedTableOp,
+    table_ids::LDAP_SYNC,
+    unexpected_reply,
+};
+use mailrook_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub(super) const STATE_KEY: &[u8] = b"s";
+const RUN_KEY: &[u8] = b"r";
+
+/// Size to which a stored run is shortened, well below the limit of a table entry.
+const RUN_BYTES_MAX: usize = 256 << 10;
+
+/// Age of the last renewal from which the holder is no longer shown as running.
+const SILENT_AFTER: Duration = Duration::from_secs(30);
+
+/// Lease on the sync, and the summary of the last one. Every write is a compare-and-swap, so only
+/// the holder records a result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    /// Node that is syncing, or was when it stopped.
+    pub holder: Option<String>,
+    /// Increases with every write.
+    pub revision: u64,
+    pub written: Timestamp,
+    /// Last sync, without its changes and with only its first problem.
+    pub last_run: Option<AccountSyncRun>,
+    pub last_success: Option<Success>,
+}
+
+/// Last completed sync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Success {
+    pub node: String,
+    pub finished: Timestamp,
+    pub stale_after_seconds: u64,
+    /// Digest of its settings.
+    pub digest: String,
+    /// Last time at which a node with these settings held the lease.
+    pub digest_used: Timestamp,
+}
+
+impl State {
+    /// Decodes the stored state. The next sync replaces an unreadable one.
+    pub fn decode(stored: Option<&[u8]>) -> State {
+        let state = stored.and_then(|stored| serde_json::from_slice(stored).ok());
+        state.unwrap_or_default()
+    }
+
+    pub fn into_status(self, now: Timestamp) -> AccountSyncStatus {
+        let success = self.last_success.as_ref();
+        let is_stale = |success: &Success| {
+            now.saturating_since(success.finished).as_secs() > success.stale_after_seconds
+        };
+        let is_renewed = now.distance(self.written) < SILENT_AFTER;
+        AccountSyncStatus {
+            running_on: self.holder.filter(|_| is_renewed),
+            last_success: success.map(|success| success.finished.rfc3339()),
+            last_success_timestamp_seconds: success.map(|success| success.finished.as_secs()),
+            is_stale: success.is_some_and(is_stale),
+            last_run: self.last_run,
+        }
+    }
+}
+
+/// Reads the summary for `mailrook status`; `None` if this node has no `[ldap]` (`is_configured`)
+/// and the cluster has no synced account.
+pub async fn fetch_status(
+    directory: &dyn AccountDirectory,
+    tables: &dyn SharedTables,
+    is_configured: bool,
+) -> Result<Option<AccountSyncStatus>, StoreError> {
+    match is_configured || has_synced_accounts(directory).await? {
+        true => read_status(tables).await.map(Some),
+        false => Ok(None),
+    }
+}
+
+/// Reads the state of the sync, with the changes and problems of the last one.
+pub async fn fetch_last_result(tables: &dyn SharedTables) -> Result<AccountSyncStatus, StoreError> {
+    let mut status = read_status(tables).await?;
+    let stored = tables.get(LDAP_SYNC, RUN_KEY.to_vec()).await?;
+    let run = stored.and_then(|stored| serde_json::from_slice::<AccountSyncRun>(&stored).ok());
+    if let (Some(run), Some(summary)) = (run, &mut status.last_run)
+        && run.id == summary.id
+    {
+        *summary = run;
+    }
+    Ok(status)
+}
+
+async fn read_status(tables: &dyn SharedTables) -> Result<AccountSyncStatus, StoreError> {
+    let stored = tables.get(LDAP_SYNC, STATE_KEY.to_vec()).await?;
+    Ok(State::decode(stored.as_deref()).into_status(Timestamp::now()))
+}
+
+/// True if an account is linked to an entry. Links of accounts sort before those of aliases.
+pub(super) async fn has_synced_accounts(
+    directory: &dyn AccountDirectory,
+) -> Result<bool, StoreError> {
+    let kind = PolicyKind::LDAP_LINK;
+    if directory.setting(&kind.version_setting()).await?.is_none() {
+        return Ok(false);
+    }
+    let query = MetaQuery::Policies {
+        selection: PolicySelection::Kind(kind),
+        after: None,
+    };
+    match directory.query(query).await? {
+        MetaAnswer::Policies(links) => {
+            Ok((links.iter()).any(|link| matches!(link.key.owner, PolicySubject::Account(_))))
+        }
+        _ => Err(unexpected_reply(&"no policy records")),
+    }
+}
+
+/// Stores a run with as many of its changes and problems as fit.
+pub(super) async fn store_run(
+    tables: &dyn SharedTables,
+    mut run: AccountSyncRun,
+) -> Result<(), StoreError> {
+    let mut value = encode(&run);
+    let mut listed = run.report.changes.len().max(run.report.problems.len());
+    while value.len() > RUN_BYTES_MAX && listed > 0 {
+        listed /= 2;
+        run.report.changes.truncate(listed);
+        run.report.problems.truncate(listed);
+        value = encode(&run);
+    }
+    let put = SharedTableOp::Put {
+        value,
+        expires: None,
+    };
+    let change = (LDAP_SYNC, RUN_KEY.to_vec(), put);
+    tables.update(vec![change]).await.map(drop)
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the state has only string keys")
+}
