@@ -63,6 +63,24 @@ pub enum TokenRefusal {
     /// `email_verified` is not true, so the address may not belong to the user.
     #[error("the issuer has not marked the token's email address as verified")]
     UnverifiedEmail,
+    /// The token endpoint returned an access token in place of the ID token.
+    #[error("token is not an ID token")]
+    NotIdToken,
+    /// The token lacks the logout event, or has a nonce.
+    #[error("token is not a logout token")]
+    NotLogoutToken,
+    /// The ID token belongs to another sign-in.
+    #[error("token nonce does not match the sign-in")]
+    Nonce,
+    /// `sub` is missing.
+    #[error("token has no subject")]
+    NoSubject,
+    /// The UserInfo response describes another user than the ID token.
+    #[error("UserInfo subject does not match the ID token")]
+    OtherSubject,
+    /// The `iss` parameter of an authorization response is wrong or missing (RFC 9207).
+    #[error("authorization response does not name the configured issuer")]
+    ResponseIssuer,
 }
 
 /// Source of the claims, which decides which of them are required.
@@ -208,16 +226,16 @@ fn is_audience_accepted(
 }
 
 /// Checks `exp` and `nbf` (RFC 7519 §4.1.4, RFC 9068 §2.2). Returns the time of expiry, if there is one.
-fn check_lifetime(
+pub(crate) fn check_lifetime(
     claims: &Map<String, Value>,
-    from_answer: bool,
+    is_expiry_optional: bool,
     now: f64,
 ) -> Result<Option<f64>, TokenRefusal> {
     let leeway = CLOCK_LEEWAY.as_secs_f64();
     let expires_at = match claims.get("exp") {
         Some(value) => Some(value.as_f64().ok_or(TokenRefusal::Expired)?),
-        // An active token has not expired.
-        None if from_answer => None,
+        // Introspection reports no expired token as active.
+        None if is_expiry_optional => None,
         None => return Err(TokenRefusal::Expired),
     };
     if expires_at.is_some_and(|expires_at| now >= expires_at + leeway) {
@@ -243,7 +261,7 @@ fn has_scope(claims: &Map<String, Value>, wanted: &str) -> bool {
 }
 
 /// Reads a boolean claim, which some issuers encode as a string.
-fn is_true(verified: Option<&Value>) -> bool {
+pub(crate) fn is_true(verified: Option<&Value>) -> bool {
     match verified {
         Some(Value::Bool(verified)) => *verified,
         Some(Value::String(verified)) => verified.eq_ignore_ascii_case("true"),

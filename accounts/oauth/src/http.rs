@@ -33,7 +33,7 @@ pub(crate) enum FetchError {
     Status(StatusCode),
 }
 
-/// HTTP client for one URL.
+/// HTTP client for URLs of one scheme.
 pub(crate) struct HttpFetcher {
     tls: Option<TlsConnector>,
     timeout: Duration,
@@ -43,8 +43,13 @@ pub(crate) struct HttpFetcher {
 pub(crate) enum FetchRequest {
     /// GET request.
     Get,
-    /// POST request with a form body and client credentials in the `Authorization` header.
-    Form { authorization: String, body: String },
+    /// GET request with a bearer token.
+    GetWithToken(String),
+    /// POST request with a form body, and any client credentials for the `Authorization` header.
+    Form {
+        authorization: Option<String>,
+        body: String,
+    },
 }
 
 impl HttpFetcher {
@@ -67,6 +72,18 @@ impl HttpFetcher {
         url: &HttpUrl,
         question: FetchRequest,
     ) -> Result<Bytes, FetchError> {
+        match self.exchange(url, question).await? {
+            (StatusCode::OK, body) => Ok(body),
+            (status, _) => Err(FetchError::Status(status)),
+        }
+    }
+
+    /// Sends a request, and returns the status and body of any response.
+    pub(crate) async fn exchange(
+        &self,
+        url: &HttpUrl,
+        question: FetchRequest,
+    ) -> Result<(StatusCode, Bytes), FetchError> {
         match timeout(self.timeout, self.connect_and_fetch(url, question)).await {
             Ok(answer) => answer,
             Err(_) => Err(FetchError::Timeout),
@@ -77,7 +94,7 @@ impl HttpFetcher {
         &self,
         url: &HttpUrl,
         question: FetchRequest,
-    ) -> Result<Bytes, FetchError> {
+    ) -> Result<(StatusCode, Bytes), FetchError> {
         let stream = TcpStream::connect((url.host(), url.port())).await;
         let stream = stream.map_err(|error| connection_error("cannot connect", &error))?;
         match &self.tls {
@@ -102,26 +119,39 @@ async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     url: &HttpUrl,
     question: FetchRequest,
-) -> Result<Bytes, FetchError> {
+) -> Result<(StatusCode, Bytes), FetchError> {
     let (request, body) = match question {
         FetchRequest::Get => (Request::get(url.path()), String::new()),
+        FetchRequest::GetWithToken(token) => {
+            let request = Request::get(url.path());
+            let request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            (request, String::new())
+        }
         FetchRequest::Form {
             authorization,
             body,
         } => {
-            let request = Request::post(url.path())
-                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-                .header(header::AUTHORIZATION, authorization);
+            let mut request = Request::post(url.path())
+                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+            if let Some(authorization) = authorization {
+                request = request.header(header::AUTHORIZATION, authorization);
+            }
             (request, body)
         }
     };
+    // Some providers build their issuer from this header, so it is spelled as browsers spell it.
+    let host = url.host_header();
+    let default_port = if url.is_tls() { ":443" } else { ":80" };
+    let host = host.strip_suffix(default_port).unwrap_or(&host);
     let request = request
-        .header(header::HOST, url.host_header())
+        .header(header::HOST, host)
         .header(header::ACCEPT, "application/json");
     let answer = send_http_request(stream, request, body.into()).await?;
-    match answer.status() {
-        StatusCode::OK => Ok(answer.body(BODY_BYTES_MAX).await?),
-        status => Err(FetchError::Status(status)),
+    let status = answer.status();
+    match answer.body(BODY_BYTES_MAX).await {
+        Ok(body) => Ok((status, body)),
+        Err(_) if status != StatusCode::OK => Err(FetchError::Status(status)),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -54,17 +54,10 @@ impl IntrospectionClient {
                 path: secret_file.to_owned(),
                 error,
             })?;
-        // RFC 6749 §2.3.1: client id and secret are form-encoded before they are joined.
-        let (client_id, secret) = (
-            percent_encode(client_id),
-            Zeroizing::new(percent_encode(&secret)),
-        );
-        let pair = Zeroizing::new(format!("{client_id}:{}", *secret));
-        let encoded = Zeroizing::new(STANDARD.encode(pair.as_bytes()));
         Ok(IntrospectionClient {
             url: url.clone(),
             fetcher: HttpFetcher::new(url, settings.ca_file.as_deref(), settings.timeout)?,
-            authorization: Zeroizing::new(format!("Basic {}", *encoded)),
+            authorization: basic_authorization(client_id, &secret),
             request_slots: RequestSlots::new(),
             cache: TokenCache::new(entries, lifetime),
             timeout: settings.timeout,
@@ -106,7 +99,7 @@ impl IntrospectionClient {
     async fn introspect(&self, token: &str) -> Result<Map<String, Value>, String> {
         let url = &self.url;
         let question = FetchRequest::Form {
-            authorization: self.authorization.to_string(),
+            authorization: Some(self.authorization.to_string()),
             body: format!(
                 "token={}&token_type_hint=access_token",
                 percent_encode(token)
@@ -123,7 +116,16 @@ impl IntrospectionClient {
     }
 }
 
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
+/// Builds the `Authorization` header with a client's credentials.
+pub(crate) fn basic_authorization(client_id: &str, secret: &str) -> Zeroizing<String> {
+    // RFC 6749 §2.3.1: client id and secret are form-encoded before they are joined.
+    let secret = Zeroizing::new(percent_encode(secret));
+    let pair = Zeroizing::new(format!("{}:{}", percent_encode(client_id), *secret));
+    let encoded = Zeroizing::new(STANDARD.encode(pair.as_bytes()));
+    Zeroizing::new(format!("Basic {}", *encoded))
+}
+
+pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
     let file = std::fs::File::open(path).map_err(|error| error.to_string())?;
     let mut text = Zeroizing::new(String::new());
     let read = file

@@ -3,6 +3,14 @@
 
 use serde_json::{Error, error::Category};
 
+/// Maximum length of a text of the provider in an error.
+const EXCERPT_CHARS_MAX: usize = 200;
+
+/// Shortens a text that holds no secret, such as an error code or a URL, for an error message.
+pub(crate) fn excerpt(text: &str) -> String {
+    text.chars().take(EXCERPT_CHARS_MAX).collect()
+}
+
 /// Returns the category and position of the error.
 pub(crate) fn describe_json_error(error: &Error) -> String {
     let what = match error.classify() {

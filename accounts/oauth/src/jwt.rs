@@ -33,6 +33,14 @@ struct Header {
 impl<'t> UnverifiedJwt<'t> {
     /// Splits a token, and reads its header.
     pub(crate) fn parse(token: &'t str) -> Result<UnverifiedJwt<'t>, TokenRefusal> {
+        UnverifiedJwt::parse_with_type(token, None)
+    }
+
+    /// Like [`UnverifiedJwt::parse`], and also accepts one more `typ`.
+    pub(crate) fn parse_with_type(
+        token: &'t str,
+        other_type: Option<&str>,
+    ) -> Result<UnverifiedJwt<'t>, TokenRefusal> {
         let malformed = TokenRefusal::Malformed;
         let (signed, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (header, payload) = signed.split_once('.').ok_or(malformed)?;
@@ -51,6 +59,7 @@ impl<'t> UnverifiedJwt<'t> {
         let is_access_token = match typ.as_deref() {
             Some("at+jwt" | "application/at+jwt") => true,
             None | Some("jwt" | "application/jwt") => false,
+            Some(typ) if Some(typ.trim_start_matches("application/")) == other_type => false,
             Some(_) => return Err(TokenRefusal::WrongType),
         };
         Ok(UnverifiedJwt {

@@ -14,8 +14,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    HttpUrl, JwksSource, JwtKeySet, KEYS_BYTES_MAX, TokenVerifierSetupError,
+    HttpUrl, JwksSource, JwtKeySet, KEYS_BYTES_MAX, ProviderDiscovery, TokenRefusal,
+    TokenVerificationError, TokenVerifierSetupError,
     http::{FetchRequest, HttpFetcher},
+    jwt::UnverifiedJwt,
     verifier::IssuerUnreachable,
 };
 
@@ -29,19 +31,20 @@ pub(crate) struct KeyCache {
 }
 
 /// Refresh, expiry and retry intervals of the key cache.
-#[derive(Clone, Copy)]
-pub(crate) struct KeyCacheTimes {
+#[derive(Clone, Copy, Debug)]
+pub struct KeyCacheTimes {
     /// Age at which keys are refreshed.
-    pub(crate) refresh: Duration,
+    pub refresh: Duration,
     /// Age at which keys expire.
-    pub(crate) keep: Duration,
+    pub keep: Duration,
     /// Minimum interval between fetches, successful or not.
-    pub(crate) retry: Duration,
+    pub retry: Duration,
 }
 
 enum KeyLocation {
     File(PathBuf),
     Url(HttpUrl, HttpFetcher),
+    Discovered(ProviderDiscovery),
 }
 
 #[derive(Default)]
@@ -81,6 +84,9 @@ impl KeyCache {
             JwksSource::Url(url) => {
                 KeyLocation::Url(url.clone(), HttpFetcher::new(url, ca_file, timeout)?)
             }
+            JwksSource::Discovery(issuer) => {
+                KeyLocation::Discovered(ProviderDiscovery::new(issuer, ca_file, timeout)?)
+            }
         };
         Ok(KeyCache {
             location,
@@ -88,6 +94,21 @@ impl KeyCache {
             state: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
         })
+    }
+
+    /// Verifies a token's signature, with newer keys if the current ones lack its key.
+    pub(crate) async fn verify(
+        self: &Arc<Self>,
+        jwt: &UnverifiedJwt<'_>,
+    ) -> Result<(), TokenVerificationError> {
+        let unavailable = |error: IssuerUnreachable| TokenVerificationError::Unavailable(error.0);
+        let known = self.current().await.map_err(unavailable)?;
+        let mut verdict = known.keys.verify(jwt);
+        if verdict == Err(TokenRefusal::UnknownKey) {
+            let newer = self.fetch_newer_than(Some(&known)).await;
+            verdict = newer.map_err(unavailable)?.keys.verify(jwt);
+        }
+        verdict.map_err(TokenVerificationError::Refused)
     }
 
     /// Returns the current keys. During a refresh, returns the previous keys unless they have
@@ -173,15 +194,20 @@ impl KeyCache {
                 let read = tokio::task::spawn_blocking(move || read_file(&path)).await;
                 read.unwrap_or_else(|error| Err(IssuerUnreachable(error.to_string())))
             }
-            KeyLocation::Url(url, fetcher) => {
-                let at_fault =
-                    |error: &dyn std::fmt::Display| IssuerUnreachable(format!("{url}: {error}"));
-                let json = fetcher.fetch(url, FetchRequest::Get).await;
-                let json = json.map_err(|error| at_fault(&error))?;
-                JwtKeySet::parse(&json).map_err(|error| at_fault(&error))
+            KeyLocation::Url(url, fetcher) => fetch_url(url, fetcher).await,
+            KeyLocation::Discovered(discovery) => {
+                let metadata = discovery.current().await.map_err(IssuerUnreachable)?;
+                fetch_url(&metadata.jwks_uri, &discovery.fetcher).await
             }
         }
     }
+}
+
+async fn fetch_url(url: &HttpUrl, fetcher: &HttpFetcher) -> Result<JwtKeySet, IssuerUnreachable> {
+    let at_fault = |error: &dyn std::fmt::Display| IssuerUnreachable(format!("{url}: {error}"));
+    let json = fetcher.fetch(url, FetchRequest::Get).await;
+    let json = json.map_err(|error| at_fault(&error))?;
+    JwtKeySet::parse(&json).map_err(|error| at_fault(&error))
 }
 
 fn read_file(path: &Path) -> Result<JwtKeySet, IssuerUnreachable> {

@@ -73,4 +73,6 @@ pub enum JwksSource {
     File(PathBuf),
     /// URL at which the issuer publishes its keys (`jwks_uri`).
     Url(HttpUrl),
+    /// Issuer whose discovery document names that URL.
+    Discovery(HttpUrl),
 }

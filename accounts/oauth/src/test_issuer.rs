@@ -1,6 +1,8 @@
 //! Issuer on loopback, for tests: it publishes keys, signs tokens, and answers introspection requests. It can be
 //! unreachable, or answer anything.
 
+mod sign_in;
+
 use std::{
     collections::HashMap,
     convert::Infallible,
@@ -59,6 +61,7 @@ struct State {
     /// Answer to every request, in place of the right one.
     fixed_response: Mutex<Option<(u16, Vec<u8>)>>,
     requests: AtomicUsize,
+    sign_in: Mutex<sign_in::SignInState>,
 }
 
 /// Client id and secret that introspection requires.
@@ -354,7 +357,7 @@ async fn answer(
             (200, keys.to_string().into_bytes())
         }
         (None, "/introspect") => introspect(&state, request).await,
-        (None, _) => (404, Vec::new()),
+        (None, _) => sign_in::answer(&state.sign_in, request).await,
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status.try_into().expect("a status");

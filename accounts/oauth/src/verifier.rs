@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::{
     JwtAlgorithm, TokenRefusal, TokenVerificationMethod, TokenVerifierSettings,
     claims::{self, ClaimsSource},
+    discovery::discovery_url,
     introspection::IntrospectionClient,
     jwt::UnverifiedJwt,
     key_cache::{KeyCache, KeyCacheTimes},
@@ -52,6 +53,14 @@ pub enum TokenVerifierSetupError {
     /// `client_secret_file` is missing, or holds no secret.
     #[error("oauth.client_secret_file cannot be used: {path}: {error}")]
     SecretFile {
+        /// File that was read.
+        path: PathBuf,
+        /// Reason.
+        error: String,
+    },
+    /// The webmail's `client_secret_file` is missing, or holds no secret.
+    #[error("oauth.webmail.client_secret_file cannot be used: {path}: {error}")]
+    WebmailSecretFile {
         /// File that was read.
         path: PathBuf,
         /// Reason.
@@ -135,8 +144,7 @@ impl TokenVerifier {
 
     /// URL from which clients learn how to get a token (RFC 8414, OpenID Connect Discovery §4).
     pub fn openid_configuration(&self) -> String {
-        let issuer = self.settings.issuer.as_str().trim_end_matches('/');
-        format!("{issuer}/.well-known/openid-configuration")
+        discovery_url(&self.settings.issuer)
     }
 
     /// Verifies a token and returns its account. `from` is the client's network, used to limit
@@ -165,7 +173,6 @@ impl TokenVerifier {
         algorithms: &[JwtAlgorithm],
     ) -> Result<String, TokenVerificationError> {
         let refused = TokenVerificationError::Refused;
-        let unavailable = |error: IssuerUnreachable| TokenVerificationError::Unavailable(error.0);
         let jwt = UnverifiedJwt::parse(token).map_err(refused)?;
         if !algorithms.contains(&jwt.algorithm) {
             return Err(refused(TokenRefusal::Algorithm));
@@ -178,17 +185,8 @@ impl TokenVerifier {
             is_access_token: jwt.is_access_token,
         };
         claims::check_validity(&claims, &self.settings, origin, now).map_err(refused)?;
-        let known = source.current().await.map_err(unavailable)?;
-        let mut verdict = known.keys.verify(&jwt);
-        if verdict == Err(TokenRefusal::UnknownKey) {
-            let newer = source
-                .fetch_newer_than(Some(&known))
-                .await
-                .map_err(unavailable)?;
-            verdict = newer.keys.verify(&jwt);
-        }
-        verdict
-            .and_then(|()| claims::check_claims(&claims, &self.settings, origin, now))
+        source.verify(&jwt).await?;
+        claims::check_claims(&claims, &self.settings, origin, now)
             .map(|identity| identity.account)
             .map_err(refused)
     }

@@ -1,4 +1,4 @@
-//! Table `[oauth]`: authentication with tokens from an identity provider.
+//! Tables `[oauth]` and `[oauth.webmail]`: authentication by an identity provider.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -16,7 +16,8 @@ use super::{
 pub struct OauthConfig {
     /// Issuer of the tokens.
     pub issuer: HttpUrl,
-    /// Accepted audiences; empty only with [`TokenVerificationConfig::Introspection`].
+    /// Accepted audiences. Empty with [`TokenVerificationConfig::Keys`] only if the provider serves
+    /// the webmail alone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audience: Vec<String>,
     /// Claim that names the account.
@@ -33,9 +34,45 @@ pub struct OauthConfig {
     /// CA certificates for the issuer, replacing the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
+    /// Public client that autoconfig names for mail clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mail_client_id: Option<String>,
     /// Token verification method.
     #[serde(flatten)]
     pub source: TokenVerificationConfig,
+    /// Single sign-on for the webmail; `None` if disabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webmail: Option<WebmailSignOnConfig>,
+}
+
+impl OauthConfig {
+    /// True if mail clients may log in with bearer tokens.
+    pub fn accepts_tokens(&self) -> bool {
+        !self.audience.is_empty()
+            || matches!(self.source, TokenVerificationConfig::Introspection(_))
+    }
+}
+
+/// Settings of the webmail as an OpenID Connect client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct WebmailSignOnConfig {
+    /// Client id of the webmail.
+    pub client_id: String,
+    /// File with the client secret; `None` for a public client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_secret_file: Option<PathBuf>,
+    /// Origin of the webmail, without a trailing slash; `None` for the mail host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// Name of the provider on the sign-in button; `None` for the issuer's host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Requested scopes, which include `openid`.
+    pub scopes: Vec<String>,
+    /// Time after which a session ends.
+    pub session_lifetime: TimeSpan,
+    /// Signing out of the webmail also signs out at the provider.
+    pub provider_logout: bool,
 }
 
 /// Token verification method.
@@ -78,6 +115,8 @@ pub enum JwksSourceConfig {
         /// URL of the JWK set: the issuer's `jwks_uri`.
         jwks_url: HttpUrl,
     },
+    /// The `jwks_uri` in the issuer's discovery document.
+    Discovery {},
 }
 
 /// Settings of token introspection.
@@ -100,6 +139,9 @@ pub struct IntrospectionConfig {
 /// Claim with the mail address (OpenID Connect Core §5.1).
 const EMAIL: &str = "email";
 
+/// Keys that have an effect only if bearer tokens are accepted.
+const OF_BEARER_TOKENS: [&str; 3] = ["scope", "accept_id_token_claims", "mail_client_id"];
+
 const fn seconds(n: u64) -> TimeSpan {
     TimeSpan(Duration::from_secs(n))
 }
@@ -114,6 +156,9 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     let scope = section.get("scope", value::parsed_string(scope));
     let timeout = section.get_or("timeout", seconds(5), value::span("1s", "30s"));
     let ca_file = section.get("ca_file", value::path);
+    let mail_client_id = section.get("mail_client_id", value::single_line);
+    let webmail_section = section.table("webmail");
+    let webmail = read_webmail(&webmail_section);
     let keys = read_keys(section);
     let introspection = read_introspection(section);
     section.report_unknown_keys();
@@ -137,8 +182,11 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
     let source = if uses_jwks(section)? {
         let why = "without it, tokens issued for other services would be accepted; set it to the \"aud\" \
          claim of the provider's tokens, such as audience = [\"mail\"]";
-        require(section, "audience", why)?;
-        TokenVerificationConfig::Keys(keys?)
+        let is_set = |name: &&str| section.line_of(name).is_some();
+        if !webmail_section.exists() || OF_BEARER_TOKENS.iter().any(is_set) {
+            require(section, "audience", why)?;
+        }
+        TokenVerificationConfig::Keys(keys)
     } else {
         let why = "token introspection requires client credentials";
         require(section, "client_id", why)?;
@@ -156,12 +204,46 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         scope,
         timeout,
         ca_file,
+        mail_client_id,
         source,
+        webmail,
     })
 }
 
-/// Reads the JWKS settings; `None` if no key source is set.
-fn read_keys(section: &TableReader<'_, '_>) -> Option<JwksConfig> {
+/// Reads `[oauth.webmail]`; `None` if the table is absent or incomplete.
+fn read_webmail(section: &TableReader<'_, '_>) -> Option<WebmailSignOnConfig> {
+    let client_id = section.get("client_id", value::single_line);
+    let client_secret_file = section.get("client_secret_file", value::path);
+    let url = section.get("url", value::parsed_string(origin));
+    let name = section.get("name", value::single_line);
+    let mut scopes = section.get_or("scopes", vec![EMAIL.to_owned()], value::string_list(scope));
+    // OpenID Connect Core §3.1.2.1
+    if !scopes.iter().any(|scope| scope == "openid") {
+        scopes.insert(0, "openid".to_owned());
+    }
+    // A working day: the provider is asked about each user at least that often.
+    let a_day = seconds(12 * 3600);
+    let session_lifetime = section.get_or("session_lifetime", a_day, value::span("5m", "30d"));
+    let provider_logout = section.get_or("provider_logout", true, value::boolean);
+    section.report_unknown_keys();
+    if !section.exists() {
+        return None;
+    }
+    let why = "register the webmail as a client at the identity provider, and set its client ID";
+    require(section, "client_id", why)?;
+    Some(WebmailSignOnConfig {
+        client_id: client_id?,
+        client_secret_file,
+        url,
+        name,
+        scopes,
+        session_lifetime,
+        provider_logout,
+    })
+}
+
+/// Reads the JWKS settings.
+fn read_keys(section: &TableReader<'_, '_>) -> JwksConfig {
     let file = section.get("jwks_file", value::path);
     let url = section.get("jwks_url", value::parsed_string(HttpUrl::parse));
     let algorithms = section.get_or("algorithms", JwtAlgorithm::ALL.to_vec(), algorithms);
@@ -181,15 +263,15 @@ fn read_keys(section: &TableReader<'_, '_>) -> Option<JwksConfig> {
     let source = match (file, url) {
         (Some(jwks_file), _) => JwksSourceConfig::File { jwks_file },
         (None, Some(jwks_url)) => JwksSourceConfig::Url { jwks_url },
-        (None, None) => return None,
+        (None, None) => JwksSourceConfig::Discovery {},
     };
-    Some(JwksConfig {
+    JwksConfig {
         source,
         algorithms,
         jwks_refresh,
         jwks_keep,
         jwks_retry,
-    })
+    }
 }
 
 /// Reads the introspection settings; `None` if they are incomplete.
@@ -257,25 +339,24 @@ fn uses_jwks(section: &TableReader<'_, '_>) -> Option<bool> {
     ];
     let is_there = |name: &&&str| section.line_of(name).is_some();
     let there: Vec<&str> = SOURCES.iter().filter(is_there).copied().collect();
-    let one_of = "one of jwks_url, jwks_file and introspection_url";
-    let [source] = there[..] else {
-        let (line, text) = match there.last() {
-            None => (None, format!("oauth needs {one_of} to verify tokens")),
-            Some(last) => (
-                section.line_of(last),
-                format!("oauth accepts only {one_of}; remove {}", there.join(" or ")),
-            ),
-        };
-        section.reader.report(line, text);
+    if let [_, .., last] = there[..] {
+        let text = format!(
+            "oauth accepts only one of jwks_url, jwks_file and introspection_url; remove {}",
+            there.join(" or ")
+        );
+        section.reader.report(section.line_of(last), text);
         return None;
-    };
-    let from_keys = source != "introspection_url";
+    }
+    let from_keys = there != ["introspection_url"];
     let (misplaced, right) = match from_keys {
         true => (&OF_INTROSPECTION[..], "introspection_url"),
         false => (&OF_KEYS[..], "jwks_url or jwks_file"),
     };
     for name in misplaced.iter().filter(is_there) {
-        let text = format!("{} requires {right}; remove it", section.full_key(name));
+        let mut text = format!("{} requires {right}; remove it", section.full_key(name));
+        if there.is_empty() && name.starts_with("client_") {
+            text += ", or move it to [oauth.webmail] for single sign-on";
+        }
         section.reader.report(section.line_of(name), text);
     }
     Some(from_keys)
@@ -290,6 +371,19 @@ fn issuer(text: &str) -> Result<HttpUrl, String> {
         )),
         false => Ok(url),
     }
+}
+
+/// Reads the URL of the webmail, and returns its origin as browsers spell it.
+fn origin(text: &str) -> Result<String, String> {
+    let url = HttpUrl::parse(&text.trim().to_ascii_lowercase()).ok();
+    let Some(url) = url.filter(|url| url.is_tls() && url.path() == "/") else {
+        return Err(format!(
+            "{text:?} is not an https URL without a path, such as \"https://mail.example.org\""
+        ));
+    };
+    let authority = url.host_header();
+    let authority = authority.strip_suffix(":443").unwrap_or(&authority);
+    Ok(format!("https://{authority}"))
 }
 
 fn audience(text: &str) -> Result<String, String> {
@@ -322,5 +416,71 @@ fn algorithms(value: &TomlValue<'_, '_>) -> Result<Vec<JwtAlgorithm>, String> {
     match algorithms.is_empty() {
         true => Err("expected at least one entry".to_owned()),
         false => Ok(algorithms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::Config;
+
+    fn parse(tables: &str) -> Result<OauthConfig, String> {
+        let text = format!(
+            "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n\
+             [oauth]\nissuer = \"https://id.test\"\n{tables}\n"
+        );
+        match Config::parse(&text, Path::new("/etc/mailrook/mailrook.toml")) {
+            Ok(config) => Ok(config.oauth.unwrap()),
+            Err(problems) => Err(problems.to_string()),
+        }
+    }
+
+    const WEBMAIL: &str = "[oauth.webmail]\nclient_id = \"webmail\"";
+
+    #[test]
+    fn issuer_and_client_id_enable_single_sign_on_without_bearer_tokens() {
+        let oauth = parse(WEBMAIL).unwrap();
+        assert!(!oauth.accepts_tokens());
+        assert_eq!(oauth.webmail.unwrap().scopes, ["openid", "email"]);
+        let oauth = parse("audience = [\"mail\"]").unwrap();
+        assert!(oauth.accepts_tokens() && oauth.webmail.is_none());
+        assert!(matches!(
+            oauth.source,
+            TokenVerificationConfig::Keys(JwksConfig {
+                source: JwksSourceConfig::Discovery {},
+                ..
+            })
+        ));
+    }
+
+    #[test]
+    fn webmail_url_becomes_an_origin() {
+        for (typed, expected) in [
+            ("https://Mail.Example.org/", "https://mail.example.org"),
+            ("https://mail.example.org:443", "https://mail.example.org"),
+            ("https://[::1]:8443", "https://[::1]:8443"),
+        ] {
+            assert_eq!(origin(typed).unwrap(), expected);
+        }
+        for typed in ["mail.test", "http://127.0.0.1", "https://m.test/mail"] {
+            assert!(origin(typed).is_err(), "{typed}");
+        }
+    }
+
+    #[test]
+    fn single_sign_on_mistakes_are_named() {
+        for (tables, said) in [
+            ("[oauth.webmail]", "oauth.webmail.client_id is missing"),
+            ("client_id = \"w\"", "move it to [oauth.webmail]"),
+            (
+                &format!("scope = \"mail\"\n{WEBMAIL}"),
+                "oauth.audience is missing",
+            ),
+        ] {
+            let problems = parse(tables).unwrap_err();
+            assert!(problems.contains(said), "{problems}");
+        }
     }
 }
