@@ -7,7 +7,7 @@ use mailrook_net::LoginAttemptFacts;
 use mailrook_sasl::{ChannelBindings, password_weakness};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    meta::{CredentialScope, MetaCommand, MetaReply},
+    meta::{Credential, CredentialScope, MetaCommand, MetaReply},
     unexpected_reply,
 };
 use mailrook_types::Timestamp;
@@ -15,8 +15,8 @@ use mailrook_types::Timestamp;
 use crate::{
     AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, LoggedInUser,
     LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey, RequestUser,
-    RevocationWatcher, app_passwords,
-    browser_sessions::{self, BrowserSessions},
+    RevocationWatcher, SESSION_IDLE_MAX, app_passwords,
+    browser_sessions::{self, BrowserSessions, SessionLogin},
     hash_password, list_browser_sessions, log_refused_login, login, refused_login_log,
     revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
     second_factor::{self, CodeVerdict},
@@ -27,11 +27,22 @@ const LOGIN_FRESH_FOR: Duration = Duration::from_secs(300);
 
 /// Web logins and self-service credential management.
 pub struct BrowserLogins {
-    logins: LoginServices,
-    directory: Arc<dyn AccountDirectory>,
-    tables: Arc<dyn SharedTables>,
+    pub(crate) logins: LoginServices,
+    pub(crate) directory: Arc<dyn AccountDirectory>,
+    pub(crate) tables: Arc<dyn SharedTables>,
     revocations: Arc<RevocationWatcher>,
-    sessions: BrowserSessions,
+    pub(crate) sessions: BrowserSessions,
+}
+
+/// Facts that decide which credential changes the webmail offers to a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BrowserLoginFacts {
+    /// True if the account has a password for the login form.
+    pub has_password: bool,
+    /// True if the account is synced from LDAP, where its password is changed.
+    pub is_synced: bool,
+    /// True if the user was authenticated so recently that changes need no password.
+    pub is_recent: bool,
 }
 
 /// Reauthentication for a credential change, so that an unattended browser cannot be used to make
@@ -134,7 +145,7 @@ impl BrowserLogins {
         let session = self.sessions.begin(
             &*self.tables,
             record.id,
-            password,
+            SessionLogin::Password(password.version),
             form.device,
             form.address,
         );
@@ -221,6 +232,12 @@ impl BrowserLogins {
         address: Option<IpAddr>,
     ) -> Result<String, AccountChangeError> {
         let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
+        let account = self.directory.account_by_id(user.account).await?;
+        if account.is_some_and(|record| record.ldap_id().is_some()) {
+            return Err(refused(
+                "your password is managed in your organization's directory (LDAP): change it there",
+            ));
+        }
         if let Some(weakness) = password_weakness(new_password, &user.address) {
             return Err(AccountChangeError::Refused(weakness.to_string()));
         }
@@ -247,6 +264,7 @@ impl BrowserLogins {
         let new = passwords.find(|password| password.name == old.name);
         let new = new.ok_or_else(|| refused("the password was removed concurrently"))?;
         let tables = &*self.tables;
+        let new = SessionLogin::Password(new.version);
         let session = self.sessions.begin(tables, record.id, new, device, address);
         Ok(session.await?)
     }
@@ -288,10 +306,24 @@ impl BrowserLogins {
                 .verify_password(user, password, proof.address)
                 .await
                 .map(drop),
-            // A login dated in the future by a wrong clock does not count as recent.
-            None if Timestamp::now().distance(logged_in_at) < LOGIN_FRESH_FOR => Ok(()),
+            None if is_recent(logged_in_at) => Ok(()),
             None => Err(AccountChangeError::PasswordRequired),
         }
+    }
+
+    /// Describes the user's password and login.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub async fn login_facts(&self, user: &RequestUser) -> Result<BrowserLoginFacts, StoreError> {
+        let record = self.directory.account_by_id(user.account).await?;
+        let passwords = record.map(|record| record.credentials).unwrap_or_default();
+        let opens_form = |password: &Credential| password.opens(CredentialScope::Browser);
+        Ok(BrowserLoginFacts {
+            has_password: passwords.iter().any(opens_form),
+            is_synced: passwords.iter().any(|known| known.ldap_id().is_some()),
+            is_recent: self.login_time(user).await?.is_some_and(is_recent),
+        })
     }
 
     /// Returns the stored login time of the user's browser session; `None` if the session no longer
@@ -313,8 +345,13 @@ impl BrowserLogins {
         loop {
             match self.is_revoked(&user).await {
                 Ok(true) => return,
-                // The watcher keeps a sender while it has receivers.
-                Ok(false) => wake.changed().await.unwrap_or_default(),
+                Ok(false) => {
+                    let left = user.sign_on_ends_at.map_or(SESSION_IDLE_MAX, |end| {
+                        end.saturating_since(Timestamp::now()).max(POLL_INTERVAL)
+                    });
+                    // The watcher keeps a sender while it has receivers.
+                    let _ = tokio::time::timeout(left, wake.changed()).await;
+                }
                 Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
@@ -467,6 +504,9 @@ impl BrowserLogins {
         user: &RequestUser,
         name: &str,
     ) -> Result<(), AccountChangeError> {
+        // Updates a single sign-on session, which could otherwise take two quick changes for a
+        // revocation.
+        self.login_time(user).await?;
         let removed = app_passwords::remove_app_password(&*self.directory, &user.address, name);
         removed.await?;
         Ok(())
@@ -546,6 +586,11 @@ impl BrowserLogins {
     }
 }
 
+/// True for a login of the last few minutes, and not for one that a wrong clock dates in the future.
+fn is_recent(logged_in_at: Timestamp) -> bool {
+    Timestamp::now().distance(logged_in_at) < LOGIN_FRESH_FOR
+}
+
 /// Extracts the user from a finished login. A challenge in response to a token means that the token
 /// was rejected.
 fn logged_in(step: LoginStep) -> Result<Box<LoggedInUser>, BrowserLoginFailure> {
@@ -563,5 +608,6 @@ fn request_user(user: &LoggedInUser) -> RequestUser {
         address: user.account.record.address.clone(),
         session: None,
         grant: Some(LoginGrant::of(user)),
+        sign_on_ends_at: None,
     }
 }

@@ -4,7 +4,8 @@
 //! The cookie contains the account id and a random secret. Rows are keyed by the account id and a
 //! hash of the secret, so read access to the table is not enough to hijack a session. A row records
 //! which password the session logged in with: the session becomes invalid when that password is
-//! changed or removed, or when the account is disabled.
+//! changed or removed, or when the account is disabled. A session that began at the identity
+//! provider has a [`ProviderGrant`] instead.
 //!
 //! A front end caches a successful check for [`TRUSTED_FOR`], because a page makes many requests at
 //! once.
@@ -18,9 +19,7 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{AccountRecord, Credential},
-    shard::SharedTableOp,
+    AccountDirectory, SharedTables, StoreError, meta::AccountRecord, shard::SharedTableOp,
     table_ids::BROWSER_SESSIONS,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
@@ -30,6 +29,7 @@ use tokio::time::Instant;
 
 use crate::{
     directory_reads::READ_AHEAD,
+    oidc_grant::ProviderGrant,
     revocation::{LoginGrant, recheck_sessions},
 };
 
@@ -68,7 +68,7 @@ pub struct BrowserSession {
     pub last_used: Timestamp,
     /// Account of the user.
     pub account: AccountId,
-    password_version: u64,
+    pub(crate) login: SessionLogin,
 }
 
 /// Valid browser sessions with their users' email addresses, most recently used first.
@@ -95,6 +95,8 @@ pub struct RequestUser {
     pub session: Option<BrowserSessionId>,
     /// Credentials of a request without a session.
     pub(crate) grant: Option<LoginGrant>,
+    /// End of a session that began at the identity provider.
+    pub(crate) sign_on_ends_at: Option<Timestamp>,
 }
 
 /// Store of all users' browser sessions.
@@ -109,17 +111,64 @@ struct TrustedCheck {
     checked_at: Instant,
 }
 
-/// Stored row format. Append-only: the variant index is the format version.
+/// Origin of a session. Stored, and so append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SessionLogin {
+    /// Login form, with the password of this [version](mailrook_store_api::meta::Credential::version).
+    Password(u64),
+    /// Single sign-on.
+    Provider(ProviderGrant),
+}
+
 #[derive(Clone, Serialize, Deserialize)]
-enum SessionRow {
-    V1 {
-        /// Version of the password ([`Credential::version`]).
-        password_version: u64,
-        device: String,
-        address: Option<IpAddr>,
-        created: Timestamp,
-        last_used: Timestamp,
-    },
+struct Row<Login = SessionLogin> {
+    login: Login,
+    device: String,
+    address: Option<IpAddr>,
+    created: Timestamp,
+    last_used: Timestamp,
+}
+
+/// Stored row format. Append-only: the variant index is the format version.
+#[derive(Serialize, Deserialize)]
+enum StoredRow {
+    /// Session with the version of its password.
+    V1(Row<u64>),
+    /// Any other session, from feature level 13.
+    V2(Row),
+}
+
+impl<Login> Row<Login> {
+    fn with_login<Other>(self, login: Other) -> Row<Other> {
+        Row {
+            login,
+            device: self.device,
+            address: self.address,
+            created: self.created,
+            last_used: self.last_used,
+        }
+    }
+}
+
+impl Row {
+    fn grant(&self) -> Option<&ProviderGrant> {
+        match &self.login {
+            SessionLogin::Password(_) => None,
+            SessionLogin::Provider(grant) => Some(grant),
+        }
+    }
+
+    fn expires(&self) -> Timestamp {
+        let idle = self.last_used.saturating_add(SESSION_IDLE_MAX);
+        self.grant().map_or(idle, |grant| grant.ends_at.min(idle))
+    }
+}
+
+impl RequestUser {
+    /// True if the request belongs to a session that began at the identity provider.
+    pub fn is_single_sign_on(&self) -> bool {
+        self.sign_on_ends_at.is_some()
+    }
 }
 
 impl BrowserSessionId {
@@ -127,6 +176,11 @@ impl BrowserSessionId {
     pub fn parse(text: &str) -> Option<BrowserSessionId> {
         let id = URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()?;
         Some(BrowserSessionId(id))
+    }
+
+    /// Returns the id of the session that a cookie names, whether or not it exists.
+    pub fn of_cookie(cookie: &str) -> Option<BrowserSessionId> {
+        session_key(cookie).map(|(_, id)| id)
     }
 
     fn of_secret(secret: &[u8; SECRET_LEN]) -> BrowserSessionId {
@@ -154,7 +208,7 @@ impl BrowserSessions {
         &self,
         tables: &dyn SharedTables,
         account: AccountId,
-        password: &Credential,
+        login: SessionLogin,
         device: &str,
         address: Option<IpAddr>,
     ) -> Result<String, StoreError> {
@@ -165,8 +219,8 @@ impl BrowserSessions {
         self.make_room(tables, account).await?;
         let now = Timestamp::now();
         let printable = device.chars().filter(|c| !c.is_control());
-        let row = SessionRow::V1 {
-            password_version: password.version,
+        let row = Row {
+            login,
             device: printable.take(DEVICE_CHARS_MAX).collect(),
             address,
             created: now,
@@ -174,7 +228,7 @@ impl BrowserSessions {
         };
         let put = SharedTableOp::Put {
             value: encode(&row),
-            expires: Some(now.saturating_add(SESSION_IDLE_MAX)),
+            expires: Some(row.expires()),
         };
         let key = row_key((account, BrowserSessionId::of_secret(&secret)));
         tables.update(vec![(BROWSER_SESSIONS, key, put)]).await?;
@@ -215,8 +269,8 @@ impl BrowserSessions {
         Ok(checked.map(|(user, _)| user))
     }
 
-    /// Reads a session from the store and returns its user and login time; `None` if the session is
-    /// no longer valid.
+    /// Reads a session from the store and returns its user and the time at which the user was
+    /// authenticated; `None` if the session is no longer valid.
     pub(crate) async fn check(
         &self,
         tables: &dyn SharedTables,
@@ -229,30 +283,26 @@ impl BrowserSessions {
             self.trusted.lock().remove(&key);
             return Ok(None);
         };
-        let Some(row) = decode(&stored) else {
+        let Some(mut row) = decode(&stored) else {
             return Ok(None);
         };
-        let SessionRow::V1 {
-            password_version,
-            created,
-            last_used,
-            ..
-        } = row;
         let record = directory.account_by_id(key.0).await?;
-        let Some(record) = record.filter(|record| allows(record, password_version)) else {
+        let Some(record) = record.filter(|record| allows(record, &row.login)) else {
             self.end(tables, key.0, key.1).await?;
             return Ok(None);
         };
         let now = Timestamp::now();
-        if now.distance(last_used) >= RECORD_INTERVAL {
-            let mut row = row;
-            let SessionRow::V1 { last_used, .. } = &mut row;
-            *last_used = now;
+        let is_changed = match &mut row.login {
+            SessionLogin::Password(_) => false,
+            SessionLogin::Provider(grant) => grant.catch_up(&record),
+        };
+        if is_changed || now.distance(row.last_used) >= RECORD_INTERVAL {
+            row.last_used = now;
             // Compare-and-put, so that a concurrently terminated session is not recreated.
             let put = SharedTableOp::CompareAndPut {
                 expected: Some(stored),
                 value: encode(&row),
-                expires: Some(now.saturating_add(SESSION_IDLE_MAX)),
+                expires: Some(row.expires()),
             };
             let change = (BROWSER_SESSIONS, row_key(key), put);
             // Do not fail the request; the next check retries the update.
@@ -265,9 +315,11 @@ impl BrowserSessions {
             address: record.address,
             session: Some(key.1),
             grant: None,
+            sign_on_ends_at: row.grant().map(|grant| grant.ends_at),
         };
         self.trust(key, &user, checked_at);
-        Ok(Some((user, created)))
+        let authenticated_at = row.grant().map(|grant| grant.authenticated_at);
+        Ok(Some((user, authenticated_at.unwrap_or(row.created))))
     }
 
     fn trusted_user(&self, key: SessionKey) -> Option<RequestUser> {
@@ -322,7 +374,7 @@ pub async fn list_browser_sessions(
     let is_truncated = rows.len() >= LISTED_MAX as usize;
     let valid = |session: BrowserSession| {
         let record = records.get(&session.account)?.as_ref()?;
-        allows(record, session.password_version).then(|| (record.address.clone(), session))
+        allows(record, &session.login).then(|| (record.address.clone(), session))
     };
     Ok(BrowserSessionList {
         sessions: rows.into_iter().filter_map(valid).collect(),
@@ -353,8 +405,8 @@ pub(crate) async fn scan(
     let rows = tables.scan(BROWSER_SESSIONS, prefix, LISTED_MAX).await?;
     let session = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (account, id) = key.split_first_chunk()?;
-        let SessionRow::V1 {
-            password_version,
+        let Row {
+            login,
             device,
             address,
             created,
@@ -367,7 +419,7 @@ pub(crate) async fn scan(
             created,
             last_used,
             account: AccountId(u64::from_be_bytes(*account)),
-            password_version,
+            login,
         })
     };
     let mut sessions: Vec<_> = rows.into_iter().filter_map(session).collect();
@@ -380,10 +432,14 @@ async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreE
     tables.update(vec![delete]).await.map(|_| ())
 }
 
-/// True if the account still allows a session that logged in with this password version.
-fn allows(record: &AccountRecord, password_version: u64) -> bool {
+/// True if the account still allows a session of this origin.
+fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
     let mut passwords = record.credentials.iter();
-    record.enabled && passwords.any(|password| password.version == password_version)
+    record.enabled
+        && match login {
+            SessionLogin::Password(version) => passwords.any(|known| known.version == *version),
+            SessionLogin::Provider(grant) => grant.is_valid(record),
+        }
 }
 
 /// Sets the session's login time to the Unix epoch.
@@ -392,8 +448,7 @@ pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
     let key = row_key((user.account, user.session.unwrap()));
     let stored = tables.get(BROWSER_SESSIONS, key.clone()).await.unwrap();
     let mut row = decode(&stored.unwrap()).unwrap();
-    let SessionRow::V1 { created, .. } = &mut row;
-    *created = Timestamp(0);
+    row.created = Timestamp(0);
     let put = SharedTableOp::Put {
         value: encode(&row),
         expires: Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX)),
@@ -404,13 +459,23 @@ pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
         .unwrap();
 }
 
-fn encode(row: &SessionRow) -> Vec<u8> {
-    postcard::to_stdvec(row).expect("serializing to memory cannot fail")
+fn encode(row: &Row) -> Vec<u8> {
+    let stored = match row.login {
+        SessionLogin::Password(version) => StoredRow::V1(row.clone().with_login(version)),
+        SessionLogin::Provider(_) => StoredRow::V2(row.clone()),
+    };
+    postcard::to_stdvec(&stored).expect("serializing to memory cannot fail")
 }
 
 /// Decodes a row. Returns `None` for a row written by a newer version.
-fn decode(row: &[u8]) -> Option<SessionRow> {
-    postcard::from_bytes(row).ok()
+fn decode(row: &[u8]) -> Option<Row> {
+    Some(match postcard::from_bytes(row).ok()? {
+        StoredRow::V1(row) => {
+            let login = SessionLogin::Password(row.login);
+            row.with_login(login)
+        }
+        StoredRow::V2(row) => row,
+    })
 }
 
 fn row_key((account, id): SessionKey) -> Vec<u8> {
@@ -422,4 +487,19 @@ pub(crate) fn session_key(cookie: &str) -> Option<SessionKey> {
     let account = u64::from_str_radix(account, 16).ok()?;
     let secret: [u8; SECRET_LEN] = URL_SAFE_NO_PAD.decode(secret).ok()?.try_into().ok()?;
     Some((AccountId(account), BrowserSessionId::of_secret(&secret)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_session_keeps_the_released_format() {
+        // V1: the password's version, the device, no address, and two times.
+        let released = [0, 7, 1, b'F', 0, 2, 4];
+        let row = decode(&released).unwrap();
+        assert_eq!(row.login, SessionLogin::Password(7));
+        assert_eq!((row.created, row.last_used), (Timestamp(1), Timestamp(2)));
+        assert_eq!(encode(&row), released);
+    }
 }

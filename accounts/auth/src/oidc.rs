@@ -1,0 +1,337 @@
+//! Single sign-on for the webmail: turns a user whom the OpenID provider has authenticated into a
+//! browser session.
+//!
+//! The provider enforces its own second factor, as for bearer tokens. Nothing is stored until it has
+//! authenticated the user of an enabled account. The table [`OIDC_SIGN_INS`] then gets these keys,
+//! with empty values:
+//!
+//! - `u`, state: the sign-in has been completed, and cannot be replayed
+//! - `n`, hash of `sub` or `sid`, account: the account has sessions that a logout token may name
+
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use mailrook_net::{LoginAttemptFacts, client_prefix_of};
+use mailrook_oauth::{
+    AuthorizationResponse, FlowSecret, OidcClient, OidcError, OidcIdentity, ProviderSession,
+};
+use mailrook_store_api::{
+    StoreError,
+    meta::{AccountRecord, CredentialScope, LEVEL_REVOCATIONS, LoginTarget},
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::OIDC_SIGN_INS,
+};
+use mailrook_types::{AccountId, Timestamp};
+
+use crate::{
+    BrowserLogins, BrowserSessionId, ForwardedLogin, LoginFailure,
+    browser_sessions::{self, SessionLogin},
+    directory_reads::feature_level,
+    forwarded_login::settled_target,
+    log_refused_login,
+    log_sampler::LogSampler,
+    login::log_unavailable,
+    oidc_grant::{ClaimHash, ProviderGrant, SeenCredentials},
+    refused_login_log::protocol,
+    revocation::recheck_sessions,
+    throttle_delay::wait_for_throttle,
+};
+
+/// Time that a user has for signing in at the provider. It exceeds the lifetime of a code, which is
+/// ten minutes at most (RFC 6749 §4.1.2).
+pub const SIGN_ON_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// Feature level from which all nodes can read the sessions.
+const LEVEL_SIGN_ON: u32 = LEVEL_REVOCATIONS;
+/// Maximum number of accounts that one logout token signs out. There are several only if the user's
+/// address has changed at the provider.
+const LOGOUT_ACCOUNTS_MAX: u32 = 100;
+const SCOPE: CredentialScope = CredentialScope::Browser;
+
+/// Rate limiter for logging refused logout tokens, which anybody can send.
+static REFUSED_LOGOUT_LOG: LogSampler = LogSampler::new();
+
+/// Sign-ins through an OpenID provider.
+pub struct SingleSignOn {
+    browsers: Arc<BrowserLogins>,
+    client: Arc<OidcClient>,
+    session_lifetime: Duration,
+}
+
+/// Return of a browser from the provider.
+#[derive(Clone, Copy)]
+pub struct SignOnReturn<'a> {
+    /// Secret that the browser has kept since [`SingleSignOn::start`].
+    pub flow: &'a FlowSecret,
+    /// Response of the provider.
+    pub response: &'a AuthorizationResponse,
+    /// Session that the browser had at the start. It ends if it belongs to the same account.
+    pub replaces: Option<BrowserSessionId>,
+    /// The browser's user agent string.
+    pub device: &'a str,
+    /// Client IP address.
+    pub address: Option<IpAddr>,
+}
+
+/// Result of a sign-in.
+pub struct SignOnSession {
+    /// Value of the session cookie.
+    pub cookie: String,
+    /// ID token, which the browser keeps for [`SingleSignOn::logout_url`].
+    pub id_token: String,
+}
+
+/// Reason why a sign-in failed, as far as the user may know it. The log has the details.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SignOnFailure {
+    /// The sign-in took too long, was already completed, or began in another browser.
+    Expired,
+    /// The user cancelled, or the provider does not admit the user.
+    Denied,
+    /// The provider reported another error, or its response is not valid.
+    Invalid,
+    /// The provider has not verified the user's address.
+    Unverified,
+    /// The user has no enabled account.
+    NoAccount,
+    /// The user lives at a back end.
+    HomeElsewhere,
+    /// Temporary failure of the provider or the store.
+    Unavailable,
+}
+
+impl From<StoreError> for SignOnFailure {
+    fn from(error: StoreError) -> SignOnFailure {
+        unavailable(&error)
+    }
+}
+
+impl SingleSignOn {
+    /// Creates the service. Its sessions end after `session_lifetime`.
+    pub fn new(
+        browsers: Arc<BrowserLogins>,
+        client: Arc<OidcClient>,
+        session_lifetime: Duration,
+    ) -> SingleSignOn {
+        SingleSignOn {
+            browsers,
+            client,
+            session_lifetime,
+        }
+    }
+
+    /// Starts a sign-in. Returns the secret that the browser must keep, and the URL to send it to.
+    ///
+    /// # Errors
+    /// Fails if the provider is unavailable.
+    pub async fn start(&self, reauthenticate: bool) -> Result<(FlowSecret, String), SignOnFailure> {
+        let flow = FlowSecret::random();
+        let flow = flow.ok_or_else(|| unavailable(&"cannot generate random bytes"))?;
+        let url = self.client.authorization_url(&flow, reauthenticate).await;
+        Ok((flow, url.map_err(|error| unavailable(&error))?))
+    }
+
+    /// Finishes a sign-in that any node has started, and starts a browser session.
+    ///
+    /// # Errors
+    /// Fails if the provider has not authenticated the user of an enabled account.
+    pub async fn finish(&self, back: SignOnReturn<'_>) -> Result<SignOnSession, SignOnFailure> {
+        let (browsers, address) = (&*self.browsers, back.address);
+        let identity = self.identify(back).await?;
+        let record = self.account_of(&identity.account, address).await?;
+        let level = feature_level(&*browsers.directory).await?;
+        if level < LEVEL_SIGN_ON {
+            return Err(unavailable(&format!(
+                "single sign-on needs feature level {LEVEL_SIGN_ON}, and the cluster is at \
+                 {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
+            )));
+        }
+        let now = Timestamp::now();
+        let grant = ProviderGrant {
+            seen: SeenCredentials::of(&record),
+            authenticated_at: identity.authenticated_at.unwrap_or(now),
+            ends_at: now.saturating_add(self.session_lifetime),
+            names: claim_hashes(&identity.session).collect(),
+        };
+        if !self.register(back.flow, record.id, &grant).await? {
+            self.refuse(&record, address, "single sign-on replayed");
+            return Err(SignOnFailure::Expired);
+        }
+        let (sessions, tables) = (&browsers.sessions, &*browsers.tables);
+        if let Some(old) = back.replaces {
+            sessions.end(tables, record.id, old).await?;
+        }
+        let login = SessionLogin::Provider(grant);
+        let cookie = sessions.begin(tables, record.id, login, back.device, address);
+        let cookie = cookie.await?;
+        let credential = || "single sign-on".to_owned();
+        (browsers.logins.history).record_login(record.id, protocol(SCOPE), address, credential);
+        tracing::info!(user = %record.address, "logged in by single sign-on");
+        let id_token = identity.id_token;
+        Ok(SignOnSession { cookie, id_token })
+    }
+
+    /// Returns the URL that ends the user's session at the provider, if there is one to visit.
+    pub async fn logout_url(&self, id_token: Option<&str>) -> Option<String> {
+        self.client.logout_url(id_token).await
+    }
+
+    /// Ends the sessions that a logout token names (OpenID Connect Back-Channel Logout §2.7), and
+    /// returns their number.
+    ///
+    /// # Errors
+    /// Fails if the token is not valid, or the sessions may not all have ended.
+    pub async fn end_sessions(&self, logout_token: &str) -> Result<usize, SignOnFailure> {
+        let named = match self.client.verify_logout_token(logout_token).await {
+            Ok(named) => named,
+            Err(error @ OidcError::Unavailable(_)) => return Err(unavailable(&error)),
+            Err(error) => {
+                if let Some(untold) = REFUSED_LOGOUT_LOG.sample(Instant::now()) {
+                    tracing::warn!(%error, untold, "logout token refused");
+                }
+                return Err(SignOnFailure::Invalid);
+            }
+        };
+        // `sid` names one session at the provider; `sub` alone names all of the user's.
+        let name = claim_hashes(&named).next().ok_or(SignOnFailure::Invalid)?;
+        let browsers = &*self.browsers;
+        let (tables, prefix) = (&*browsers.tables, name_prefix(&name));
+        let rows = tables.scan(OIDC_SIGN_INS, prefix, LOGOUT_ACCOUNTS_MAX);
+        let mut ended = 0;
+        for (key, _) in rows.await? {
+            let Some(account) = key.last_chunk() else {
+                continue;
+            };
+            let (account, before) = (AccountId(u64::from_be_bytes(*account)), ended);
+            for session in browser_sessions::scan(tables, Some(account)).await? {
+                if matches!(&session.login, SessionLogin::Provider(grant) if grant.names.contains(&name))
+                {
+                    browsers.sessions.end(tables, account, session.id).await?;
+                    ended += 1;
+                }
+            }
+            if ended > before {
+                recheck_sessions(&*browsers.directory, account).await?;
+                tracing::info!(%account, "browser session ended by the identity provider");
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Asks the provider who has signed in. Failures are throttled like wrong passwords.
+    async fn identify(&self, back: SignOnReturn<'_>) -> Result<OidcIdentity, SignOnFailure> {
+        let logins = &self.browsers.logins;
+        let code = back.response.code.as_deref().unwrap_or_default();
+        let secret = logins.cache.fingerprint(code.as_bytes());
+        let attempt = (back.address).map(|ip| LoginAttemptFacts::at(ip).with_secret(secret));
+        if let Some(attempt) = attempt {
+            wait_for_throttle(&logins.throttle, attempt, Instant::now()).await;
+        }
+        let from = (back.address).filter(|ip| !logins.throttle.is_trusted(*ip));
+        let from = from.map(client_prefix_of);
+        let error = match self.client.finish(back.flow, back.response, from).await {
+            Ok(identity) => return Ok(identity),
+            Err(error) => error,
+        };
+        let failure = match &error {
+            OidcError::Unavailable(_) => return Err(unavailable(&error)),
+            OidcError::Unverified(name) => {
+                let record = self.account_of(name, back.address).await;
+                if let Ok(record) = &record {
+                    self.refuse(record, back.address, &error.to_string());
+                }
+                // The same answer with and without an account: the address may be anybody's.
+                return Err(SignOnFailure::Unverified);
+            }
+            OidcError::WrongState | OidcError::CodeRefused(_) => SignOnFailure::Expired,
+            OidcError::Denied(_) => SignOnFailure::Denied,
+            OidcError::Provider(_) | OidcError::Refused(_) => SignOnFailure::Invalid,
+        };
+        if let (Some(attempt), OidcError::CodeRefused(_)) = (attempt, &error) {
+            logins.throttle.record_failure(attempt);
+        }
+        let reason = format!("single sign-on: {error}");
+        log_refused_login(SCOPE, back.address, None, &reason);
+        Err(failure)
+    }
+
+    /// Finds the enabled account that the provider names, and logs why there is none.
+    async fn account_of(
+        &self,
+        name: &str,
+        client: Option<IpAddr>,
+    ) -> Result<AccountRecord, SignOnFailure> {
+        let name = match &self.browsers.logins.default_domain {
+            Some(domain) if !name.contains('@') => format!("{name}@{domain}"),
+            _ => name.to_owned(),
+        };
+        let directory = &*self.browsers.directory;
+        let logged = |_: LoginFailure| SignOnFailure::Unavailable;
+        let target = settled_target(directory, &name, SCOPE).await;
+        let target = target.map_err(logged)?;
+        let forward = ForwardedLogin::prepare(&target, protocol(SCOPE), directory).await;
+        if forward.map_err(logged)?.is_some() {
+            log_refused_login(SCOPE, client, Some(&name), "lives at a back end");
+            return Err(SignOnFailure::HomeElsewhere);
+        }
+        match target {
+            LoginTarget::Account(account) if account.record.enabled => return Ok(account.record),
+            LoginTarget::Account(account) => {
+                self.refuse(&account.record, client, "account disabled");
+            }
+            _ => log_refused_login(SCOPE, client, Some(&name), "no such user"),
+        }
+        Err(SignOnFailure::NoAccount)
+    }
+
+    /// Marks the sign-in as completed, and indexes its names. Returns false if it already was.
+    async fn register(
+        &self,
+        flow: &FlowSecret,
+        account: AccountId,
+        grant: &ProviderGrant,
+    ) -> Result<bool, StoreError> {
+        let used = SharedTableOp::CompareAndPut {
+            expected: None,
+            value: Vec::new(),
+            expires: Some(Timestamp::now().saturating_add(SIGN_ON_TIMEOUT)),
+        };
+        let used_key = format!("u{}", flow.state()).into_bytes();
+        let mut changes = vec![(OIDC_SIGN_INS, used_key, used)];
+        changes.extend(grant.names.iter().map(|name| {
+            let key = [name_prefix(name).as_slice(), &account.0.to_be_bytes()].concat();
+            let (value, expires) = (Vec::new(), Some(grant.ends_at));
+            (OIDC_SIGN_INS, key, SharedTableOp::Put { value, expires })
+        }));
+        let replies = self.browsers.tables.update(changes).await?;
+        Ok(matches!(replies.first(), Some(SharedTableReply::Done(_))))
+    }
+
+    fn refuse(&self, record: &AccountRecord, client: Option<IpAddr>, reason: &str) {
+        log_refused_login(SCOPE, client, Some(&record.address.to_string()), reason);
+        let history = &self.browsers.logins.history;
+        history.record_failure(record.id, protocol(SCOPE), client, reason);
+    }
+}
+
+/// Hashes of the names of a session at the provider, the most specific first.
+fn claim_hashes(session: &ProviderSession) -> impl Iterator<Item = ClaimHash> + use<> {
+    let hash = |claim: &str, value: &Option<String>| {
+        let value = value.as_ref()?;
+        Some(*blake3::hash(format!("{claim} {value}").as_bytes()).as_bytes())
+    };
+    let hashes = [hash("sid", &session.id), hash("sub", &session.subject)];
+    hashes.into_iter().flatten()
+}
+
+fn name_prefix(name: &ClaimHash) -> Vec<u8> {
+    [b"n".as_slice(), name].concat()
+}
+
+fn unavailable(error: &dyn std::fmt::Display) -> SignOnFailure {
+    log_unavailable(error);
+    SignOnFailure::Unavailable
+}
