@@ -171,12 +171,15 @@ export class App {
       return;
     }
     await this.outbox.finish();
-    await fetchAnswer("/auth/logout", { method: "POST" }).catch(() => {});
+    // After single sign-on, the server names the page that signs the user out at the identity provider.
+    const next: { location: string } | null = await fetchAnswer("/auth/logout", { method: "POST" })
+      .then((response) => response.json())
+      .catch(() => null);
     // Leave no account data on the screen or in browser storage.
     this.stop();
     this.store.forget();
     await removeSnapshot().catch(() => {});
-    location.replace("./");
+    location.replace(next?.location ?? "./");
   }
 
   private followAddress(): void {

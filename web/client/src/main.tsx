@@ -10,11 +10,12 @@ import { settings } from "./mail/settings.ts";
 import { syncMailCache } from "./offline/mail-cache.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
 import { followPush } from "./push.ts";
-import { language } from "./texts/index.ts";
+import { language, t } from "./texts/index.ts";
 import { AppContext } from "./ui/context.ts";
 import { prefetchLazyChunk } from "./ui/lazy-loader.ts";
 import { Shell } from "./ui/shell.tsx";
 import { SignIn } from "./ui/sign-in.tsx";
+import { resumeAfterSignOn } from "./ui/single-sign-on.ts";
 import { WaitingLine } from "./ui/waiting-line.tsx";
 import "./styles/index.css";
 
@@ -31,6 +32,9 @@ const DRAWING_MS = 100;
 
 const place = signal<Place | null>(null);
 
+/** Reason why single sign-on has failed, until the user is signed in. */
+let signOnFailure = resumeAfterSignOn();
+
 /** Handles a missing or revoked session. The device may be lost, so only pending changes are kept in the browser. */
 function leave(isReturn: boolean): void {
   place.peek()?.app?.stop();
@@ -44,6 +48,9 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   const loaded = app.load();
   if (!hasKeptMail) await Promise.race([loaded, sleep(BLANK_MS_MAX)]);
   place.value = { app };
+  // A user who is still signed in has tried to confirm a change.
+  if (signOnFailure) app.notify(t(signOnFailure));
+  signOnFailure = undefined;
   const stop = app.start();
   listenForKeys(app, stop);
   if (!hasKeptMail) await Promise.race([loaded, sleep(ROWS_WAIT_MS_MAX)]);
@@ -76,6 +83,11 @@ async function enter(): Promise<void> {
   }
 }
 
+function enterAfterForm(): void {
+  signOnFailure = undefined;
+  void enter();
+}
+
 function Root() {
   useSignalEffect(() => {
     document.documentElement.lang = language.value;
@@ -89,7 +101,7 @@ function Root() {
           <Shell />
         </AppContext.Provider>
       )}
-      {here?.app === null && <SignIn isReturn={here.isReturn} onSignedIn={() => void enter()} />}
+      {here?.app === null && <SignIn isReturn={here.isReturn} failure={signOnFailure} onSignedIn={enterAfterForm} />}
     </>
   );
 }

@@ -9,6 +9,7 @@
 //! | `/.well-known/mta-sts.txt` at `mta-sts.DOMAIN` | mail servers that send to the domain (RFC 8461) |
 //! | `/jmap/…`, `/.well-known/jmap` | JMAP clients ([`jmap_router`]) |
 //! | `/auth/…` | users who log in in a browser ([`auth_router`]) |
+//! | `/auth/oidc/…`, `/.well-known/oauth-protected-resource` | single sign-on, and JMAP clients that look for the identity provider ([`with_oauth`]) |
 //! | `/image?url=…` | the webmail: proxy for remote images in messages ([`image_router`]) |
 //!
 //! A second port, for plain HTTP, serves ACME challenges and redirects browsers to the site. A
@@ -27,6 +28,7 @@ mod hsts;
 mod images;
 mod jmap;
 mod mta_sts;
+mod oauth;
 mod plain_http;
 mod probes;
 mod request_connection;
@@ -34,12 +36,16 @@ mod routes;
 mod site;
 mod usage;
 
-pub use auth::{AuthRefusal, ClientAddress, SignedInUser, auth_router};
+pub use auth::{
+    AuthRefusal, ClientAddress, SignedInUser, auth_router,
+    single_sign_on::{SIGN_ON_CALLBACK_PATH, WebmailSignOn},
+};
 pub use client_settings::{ConnectionSecurity, MailServer, MailServerProtocol};
 pub use connection::{connection_refusal_reply, serve_connection, serve_http};
 pub use images::{ImageFetcher, image_router};
 pub use jmap::{BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, jmap_router};
 pub use mta_sts::MtaStsMode;
+pub use oauth::{BearerTokenMetadata, with_oauth};
 pub use plain_http::{ChallengeAnswers, plain_http_router};
 pub use probes::{HealthSource, Readiness, serve_probes};
 pub use routes::router;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::{DefaultBodyLimit, Query, Request, State},
     handler::Handler,
     http::{HeaderMap, Method, StatusCode, header},
@@ -14,7 +14,7 @@ use mailrook_types::{Address, Domain};
 use serde::Deserialize;
 
 use crate::{
-    Site,
+    BearerTokenMetadata, Site,
     client_settings::{apple_profile, autoconfig, autodiscover},
     mta_sts,
 };
@@ -99,6 +99,7 @@ struct ThunderbirdQuery {
 async fn thunderbird_settings(
     State(site): SharedSite,
     Query(query): Query<ThunderbirdQuery>,
+    tokens: Option<Extension<Arc<BearerTokenMetadata>>>,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
     let address = query
@@ -110,9 +111,13 @@ async fn thunderbird_settings(
         .or_else(|| requested_host(&headers))
         .ok_or(Refusal::UnknownUser)?;
     require_domain(&*site, &domain).await?;
+    let oauth = match &tokens {
+        Some(tokens) => tokens.autoconfig().await,
+        None => None,
+    };
     Ok(document(
         XML,
-        autoconfig::document(&domain, &site.mail_servers()),
+        autoconfig::document(&domain, &site.mail_servers(), oauth.as_ref()),
     ))
 }
 
@@ -175,4 +180,4 @@ async fn mta_sts_policy(State(site): SharedSite, headers: HeaderMap) -> Result<R
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -20,6 +20,16 @@ export interface SecondFactor {
   recoveryCodesLeft: number;
 }
 
+/** The account's password and this browser's sign-in. */
+export interface LoginFacts {
+  hasPassword: boolean;
+  /** The password is kept in LDAP. */
+  isSynced: boolean;
+  isSingleSignOn: boolean;
+  /** Changes need no further proof for now. */
+  isRecent: boolean;
+}
+
 export async function readAuth<T>(path: string): Promise<T> {
   return (await fetchAnswer(`/auth/${path}`)).json();
 }

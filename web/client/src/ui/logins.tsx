@@ -2,14 +2,26 @@
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { renderSVG } from "uqr";
+import { RequestRefused } from "../jmap/http.ts";
 import { mediumDate, t } from "../texts/index.ts";
-import { type AppPassword, type BrowserSession, changeAuth, readAuth, type SecondFactor } from "./auth.ts";
+import {
+  type AppPassword,
+  type BrowserSession,
+  changeAuth,
+  type LoginFacts,
+  readAuth,
+  type SecondFactor,
+} from "./auth.ts";
 import { useApp } from "./context.ts";
 import { describeDevice } from "./device.ts";
 import { Group } from "./settings-group.tsx";
+import { startSignOn, useSignOnOffer } from "./single-sign-on.ts";
 
-/** Loads a resource under `/auth/`, and provides a function that changes and then reloads it. */
-function useAuth<T>(path: string, initial: T) {
+/**
+ * Loads a resource under `/auth/`, and provides a function that changes and then reloads it. `onProofNeeded` is called
+ * if the sign-in is too old for a change.
+ */
+function useAuth<T>(path: string, initial: T, onProofNeeded?: () => void) {
   const app = useApp();
   const value: Signal<T> = useSignal(initial);
   async function load() {
@@ -24,11 +36,12 @@ function useAuth<T>(path: string, initial: T) {
       await load();
       return answer;
     } catch (error) {
-      app.reportFailure(error);
+      if (onProofNeeded && error instanceof RequestRefused && error.type === "passwordRequired") onProofNeeded();
+      else app.reportFailure(error);
       return null;
     }
   }
-  return { value: value.value, change };
+  return { value: value.value, change, load };
 }
 
 function valuesOf(event: SubmitEvent): Record<string, string> {
@@ -46,6 +59,22 @@ function PasswordField() {
       {t("currentPassword")}
       <input name="password" type="password" autocomplete="current-password" required />
     </label>
+  );
+}
+
+/** After single sign-on, a new sign-in at the provider takes the place of the password. */
+function ConfirmAtProvider() {
+  const offer = useSignOnOffer();
+  if (!offer) return null;
+  return (
+    <>
+      <p role="status">{t("confirmHint")}</p>
+      <p class="buttons">
+        <button type="button" onClick={() => startSignOn(`${offer.url}?confirm`)}>
+          {t("confirmWith", { name: offer.name })}
+        </button>
+      </p>
+    </>
   );
 }
 
@@ -143,8 +172,8 @@ function SecondFactorSettings() {
   );
 }
 
-function AppPasswords() {
-  const { value, change } = useAuth<AppPassword[]>("app-passwords", []);
+function AppPasswords({ login, onProofNeeded }: { login: LoginFacts; onProofNeeded: () => void }) {
+  const { value, change } = useAuth<AppPassword[]>("app-passwords", [], onProofNeeded);
   const added = useSignal<string | null>(null);
   async function add(event: SubmitEvent) {
     const answer = await change<{ password: string }>("POST", "app-passwords", valuesOf(event));
@@ -178,14 +207,18 @@ function AppPasswords() {
           </li>
         ))}
       </ul>
-      <form class="identity" onSubmit={(event) => void add(event)}>
-        <label>
-          {t("deviceName")}
-          <input name="name" required maxLength={60} />
-        </label>
-        <PasswordField />
-        <button type="submit">{t("add")}</button>
-      </form>
+      {login.isSingleSignOn && !login.isRecent ? (
+        <ConfirmAtProvider />
+      ) : (
+        <form class="identity" onSubmit={(event) => void add(event)}>
+          <label>
+            {t("deviceName")}
+            <input name="name" required maxLength={60} />
+          </label>
+          {!login.isSingleSignOn && <PasswordField />}
+          <button type="submit">{t("add")}</button>
+        </form>
+      )}
     </Group>
   );
 }
@@ -227,12 +260,20 @@ function Sessions() {
   );
 }
 
+const PASSWORD_LOGIN: LoginFacts = { hasPassword: true, isSynced: false, isSingleSignOn: false, isRecent: false };
+
 export function Logins() {
+  const { value: login, load } = useAuth("login", PASSWORD_LOGIN);
   return (
     <>
-      <Password />
-      <SecondFactorSettings />
-      <AppPasswords />
+      {login.hasPassword && !login.isSynced && <Password />}
+      {login.isSynced && (
+        <Group title={t("password")}>
+          <p class="muted">{t("passwordElsewhere")}</p>
+        </Group>
+      )}
+      {login.hasPassword && <SecondFactorSettings />}
+      <AppPasswords login={login} onProofNeeded={() => void load().catch(() => {})} />
       <Sessions />
     </>
   );

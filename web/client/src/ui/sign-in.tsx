@@ -2,8 +2,10 @@
 import { useSignal } from "@preact/signals";
 import icon from "../icon.svg";
 import { fetchReply } from "../jmap/http.ts";
+import type { Texts } from "../texts/en.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
+import { startSignOn, useSignOnOffer } from "./single-sign-on.ts";
 
 type Refusal = { type: "credentials" | "codeRequired" | "wait" | "homeElsewhere"; retryAfter?: number };
 
@@ -24,8 +26,16 @@ async function signIn(form: FormData): Promise<Refusal | null> {
   return refusal;
 }
 
-export function SignIn({ isReturn, onSignedIn }: { isReturn: boolean; onSignedIn: () => void }) {
-  const message = useSignal("");
+interface Props {
+  isReturn: boolean;
+  /** Text for a failed single sign-on. */
+  failure: keyof Texts | undefined;
+  onSignedIn: () => void;
+}
+
+export function SignIn({ isReturn, failure, onSignedIn }: Props) {
+  const message = useSignal(failure ? t(failure) : "");
+  const offer = useSignOnOffer();
   const needsCode = useSignal(false);
   const isBusy = useSignal(false);
 
@@ -77,6 +87,14 @@ export function SignIn({ isReturn, onSignedIn }: { isReturn: boolean; onSignedIn
         <button type="submit" class="primary" disabled={isBusy.value}>
           {t("signIn")}
         </button>
+        {offer && (
+          <>
+            <p class="divider">{t("or")}</p>
+            <button type="button" onClick={() => startSignOn(offer.url)}>
+              {t("signInWith", { name: offer.name })}
+            </button>
+          </>
+        )}
       </form>
     </main>
   );

@@ -1,7 +1,7 @@
 /** A cluster of the real program whose nodes can die, behind an address that outlives them. */
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { readFile, statfs, writeFile } from "node:fs/promises";
+import { appendFile, readFile, statfs, writeFile } from "node:fs/promises";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
@@ -132,6 +132,21 @@ export class Cluster {
       await writeFile(node.config, (await readFile(node.config, "utf8")).replace(/disk_reserve = .*/, reserve));
       await this.kill(node);
     }
+  }
+
+  /** Starts the front ends anew with more tables in their configuration. */
+  async configureFronts(tables: string): Promise<void> {
+    for (const node of this.fronts) {
+      await appendFile(node.config, tables);
+      await this.kill(node);
+    }
+  }
+
+  /** Runs a command of the program at a node with copies, and returns what it prints. */
+  command(...args: string[]): string {
+    const all = ["--config", this.backs[0]?.config ?? "", ...args];
+    const { stdout, stderr } = spawnSync(this.program, all, { encoding: "utf8" });
+    return stdout + stderr;
   }
 
   /** Kills a node, and resolves when it is back. */

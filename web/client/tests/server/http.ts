@@ -114,7 +114,7 @@ export class WebServer {
     }
     const { pathname, searchParams } = new URL(request.url ?? "/", "http://localhost");
     if (pathname === "/unguarded") return response.writeHead(200, { "Content-Type": "text/html" }).end("<body>");
-    if (pathname === "/auth/login") return signIn(request, response);
+    if (pathname === "/auth/login" && request.method === "POST") return signIn(request, response);
     if (!/^\/(jmap\/|auth\/|image$)/.test(pathname)) return serveFile(response, pathname);
     const isKnown = request.headers["x-mailrook"] === "1" && request.headers.cookie?.includes("trial=1");
     if (!isKnown) return answer(response, 401);

@@ -105,8 +105,21 @@ impl UseItem {
 }
 
 /// JSON response that must not be cached.
-fn private(value: impl Serialize) -> Response {
+pub(super) fn private(value: impl Serialize) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], Json(value)).into_response()
+}
+
+pub(super) async fn login_facts(
+    State(logins): Logins,
+    SessionUser(user): SessionUser,
+) -> Result<Response, AuthRefusal> {
+    let facts = logins.login_facts(&user).await?;
+    Ok(private(serde_json::json!({
+        "hasPassword": facts.has_password,
+        "isSynced": facts.is_synced,
+        "isSingleSignOn": user.is_single_sign_on(),
+        "isRecent": facts.is_recent,
+    })))
 }
 
 pub(super) async fn sessions(

@@ -4,7 +4,9 @@
 //! | path | request | response |
 //! |---|---|---|
 //! | `POST /auth/login` | `{"username","password","code"?}` | 204 with the cookie; 401 `{"type":"credentials"\|"codeRequired"\|"wait","retryAfter"?}`; 403 `{"type":"homeElsewhere"}` |
-//! | `POST /auth/logout` | | 204 |
+//! | `POST /auth/logout` | | 204, or `{"location"}`, where the browser signs out at the identity provider |
+//! | `GET /auth/single-sign-on` | | `{"name","url"}`, or `null` if it is not offered |
+//! | `GET /auth/login` | | `{"hasPassword","isSynced","isSingleSignOn","isRecent"}` |
 //! | `POST /auth/password` | `{"password","newPassword"}` | 204 with a new cookie; the user's other sessions end |
 //! | `GET /auth/sessions` | | `[{"id","device","address","created","lastUsed","current"}]` |
 //! | `DELETE /auth/sessions/ID` | `all` in place of the id: all others | 204 |
@@ -16,7 +18,7 @@
 //! | `POST /auth/second-factor` | `{"key","code","password"?}` | `{"recoveryCodes"}`, which are shown once; the user's other sessions end |
 //! | `DELETE /auth/second-factor` | `{"code"}` | 204 |
 //!
-//! All endpoints except the first two require a session, not per-request credentials. Those that
+//! All endpoints except the first three require a session, not per-request credentials. Those that
 //! change state require the header `X-Mailrook: 1`, which forms and other origins cannot send. A
 //! refused change returns 409 `{"type":"refused","detail"}`, and an unreachable store returns 503.
 //! `"password"?` is the current password. It may be omitted for five minutes after login; after
@@ -24,6 +26,7 @@
 
 mod accounts;
 mod refusal;
+pub(crate) mod single_sign_on;
 mod user;
 
 #[cfg(test)]
@@ -32,16 +35,18 @@ pub(crate) mod tests;
 use std::{net::IpAddr, sync::Arc};
 
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     extract::{DefaultBodyLimit, State},
     http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response},
+    response::{AppendHeaders, IntoResponse, Response},
     routing::{delete, get, post},
 };
 use mailrook_auth::{BrowserLogin, BrowserLogins, RequestUser};
 use serde::Deserialize;
+use serde_json::json;
 
 pub use refusal::AuthRefusal;
+use single_sign_on::{WebmailSignOn, id_token_cookie};
 pub use user::{ClientAddress, SignedInUser};
 use user::{SESSION_COOKIE, SessionUser};
 pub(crate) use user::{require_own_page, session_cookie};
@@ -54,10 +59,14 @@ const COOKIE_MAX_AGE_SECONDS: u32 = 400 * 24 * 3600;
 /// State of the routes.
 pub(crate) type Logins = State<Arc<BrowserLogins>>;
 
+/// Single sign-on, which [`with_oauth`](crate::with_oauth) adds to the requests.
+type OptionalSignOn = Option<Extension<Arc<WebmailSignOn>>>;
+
 /// Builds the router for the paths below `/auth/`.
 pub fn auth_router(logins: Arc<BrowserLogins>) -> Router {
     Router::new()
-        .route("/auth/login", post(log_in))
+        .route("/auth/login", get(accounts::login_facts).post(log_in))
+        .route("/auth/single-sign-on", get(sign_on_offer))
         .route("/auth/logout", post(log_out))
         .route("/auth/password", post(change_password))
         .route("/auth/sessions", get(accounts::sessions))
@@ -140,28 +149,50 @@ fn device(headers: &HeaderMap) -> &str {
     name.and_then(|name| name.to_str().ok()).unwrap_or("")
 }
 
-async fn log_out(State(logins): Logins, headers: HeaderMap) -> Result<Response, AuthRefusal> {
-    require_own_page(&headers)?;
-    if let Some(cookie) = session_cookie(&headers) {
-        // An already expired session needs no logout.
-        if let Ok(user) = logins.user_of_cookie(cookie).await
-            && let Some(session) = user.session
-        {
-            logins.end_session(&user, session).await?;
-        }
-    }
-    Ok(with_cookie("", 0))
+async fn sign_on_offer(sign_on: OptionalSignOn) -> Response {
+    let offer = |sign_on: &WebmailSignOn| json!({"name": sign_on.name, "url": sign_on.start_url()});
+    accounts::private(sign_on.map(|Extension(sign_on)| offer(&sign_on)))
 }
 
-/// Builds a response that sets the session cookie. With the `__Host-` prefix and no domain, no
-/// other host can set or read it.
+async fn log_out(
+    State(logins): Logins,
+    sign_on: OptionalSignOn,
+    headers: HeaderMap,
+) -> Result<Response, AuthRefusal> {
+    require_own_page(&headers)?;
+    let mut location = None;
+    // An already expired session needs no logout.
+    if let Some(cookie) = session_cookie(&headers)
+        && let Ok(user) = logins.user_of_cookie(cookie).await
+        && let Some(session) = user.session
+    {
+        logins.end_session(&user, session).await?;
+        if let Some(sign_on) = sign_on.as_ref().filter(|_| user.is_single_sign_on()) {
+            location = sign_on.logout_url(&headers).await;
+        }
+    }
+    let mut response = with_cookie("", 0);
+    if let Some(location) = location {
+        let cookie = [(header::SET_COOKIE, session_cookie_header("", 0))];
+        response = (cookie, accounts::private(json!({"location": location}))).into_response();
+    }
+    let id_token = sign_on.map(|_| (header::SET_COOKIE, id_token_cookie("")));
+    Ok((AppendHeaders(id_token), response).into_response())
+}
+
+/// Builds a response that sets the session cookie.
 fn with_cookie(value: &str, max_age: u32) -> Response {
-    let cookie = format!(
-        "{SESSION_COOKIE}={value}; Path=/; Max-Age={max_age}; Secure; HttpOnly; SameSite=Strict"
-    );
     let headers = [
-        (header::SET_COOKIE, cookie),
+        (header::SET_COOKIE, session_cookie_header(value, max_age)),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
     (StatusCode::NO_CONTENT, headers).into_response()
+}
+
+/// Builds the session cookie. With the `__Host-` prefix and no domain, no other host can set or
+/// read it.
+fn session_cookie_header(value: &str, max_age: u32) -> String {
+    format!(
+        "{SESSION_COOKIE}={value}; Path=/; Max-Age={max_age}; Secure; HttpOnly; SameSite=Strict"
+    )
 }

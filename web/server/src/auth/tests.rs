@@ -77,13 +77,13 @@ impl FromRef<OtherState> for Arc<BrowserLogins> {
     }
 }
 
-struct Answer {
-    status: u16,
-    headers: HeaderMap,
-    body: String,
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: String,
 }
 
-async fn ask(site: &Router, line: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+pub(crate) async fn ask(site: &Router, line: &str, headers: &[(&str, &str)], body: &str) -> Answer {
     let (method, path) = line.split_once(' ').unwrap();
     let mut request = Request::builder().method(method).uri(path);
     request = request.header("content-type", "application/json");
@@ -101,11 +101,11 @@ async fn ask(site: &Router, line: &str, headers: &[(&str, &str)], body: &str) ->
     }
 }
 
-const OWN_PAGE: (&str, &str) = ("x-mailrook", "1");
+pub(crate) const OWN_PAGE: (&str, &str) = ("x-mailrook", "1");
 const FORM: &str = r#"{"username":"u@a.test","password":"secret"}"#;
 
 /// Logs in, and returns the cookie.
-async fn log_in(site: &Router) -> String {
+pub(crate) async fn log_in(site: &Router) -> String {
     let answer = ask(site, "POST /auth/login", &[OWN_PAGE], FORM).await;
     assert_eq!(answer.status, 204, "{}", answer.body);
     let cookie = answer.headers["set-cookie"].to_str().unwrap();

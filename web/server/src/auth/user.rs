@@ -117,12 +117,16 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials<'_>> {
 
 /// Value of the session's cookie.
 pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+    cookie(headers, SESSION_COOKIE)
+}
+
+pub(super) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
     let all = headers.get_all(header::COOKIE).into_iter();
     let mut pairs = all
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    let (_, value) = pairs.find(|(name, _)| *name == SESSION_COOKIE)?;
+    let (_, value) = pairs.find(|(name, _)| *name == wanted)?;
     Some(value)
 }
 

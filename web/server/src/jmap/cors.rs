@@ -34,7 +34,7 @@ pub(super) async fn allow_other_sites(request: Request, next: Next) -> Response 
     );
     headers.insert(
         header::ACCESS_CONTROL_EXPOSE_HEADERS,
-        HeaderValue::from_static("Retry-After"),
+        HeaderValue::from_static("Retry-After, WWW-Authenticate"),
     );
     response
 }

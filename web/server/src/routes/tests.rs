@@ -8,7 +8,7 @@ use tower::ServiceExt;
 use super::*;
 use crate::{ConnectionSecurity, MailServer, MailServerProtocol, MtaStsMode, SiteUnavailable};
 
-struct ExampleSite;
+pub(crate) struct ExampleSite;
 
 impl Site for ExampleSite {
     fn has_domain<'a>(

@@ -1,0 +1,150 @@
+//! Single sign-on for the webmail, its health, and the OAuth metadata for mail clients.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::Router;
+use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_auth::{BrowserLogins, SingleSignOn};
+use mailrook_config::{Config, OauthConfig, WebmailSignOnConfig};
+use mailrook_net::ShutdownSignal;
+use mailrook_oauth::{
+    JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClient, OidcClientSettings, ProviderDiscovery,
+    TokenVerificationMethod,
+};
+use mailrook_types::Domain;
+use mailrook_web::{BearerTokenMetadata, SIGN_ON_CALLBACK_PATH, WebmailSignOn, with_oauth};
+use tokio::task::JoinSet;
+
+use super::{running_server::RunningServer, settings, web::mail_host};
+
+/// Interval at which the provider is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Intervals for the keys of ID tokens if `[oauth]` uses introspection, and so sets none: the
+/// defaults of `jwks_refresh`, `jwks_keep` and `jwks_retry`.
+const DEFAULT_KEY_TIMES: KeyCacheTimes = KeyCacheTimes {
+    refresh: Duration::from_secs(3600),
+    keep: Duration::from_secs(86_400),
+    retry: Duration::from_secs(60),
+};
+
+/// Adds the routes that `[oauth]` calls for to the site, and starts probing the provider.
+pub(super) fn extend_site(
+    site: Router,
+    running: &RunningServer,
+    browsers: Arc<BrowserLogins>,
+    shutdown: &ShutdownSignal,
+    tasks: &mut JoinSet<()>,
+) -> Result<Router, String> {
+    let config = running.config.read();
+    let Some(oauth) = (config.oauth.as_ref()).filter(|_| !config.listen.https.is_empty()) else {
+        return Ok(site);
+    };
+    let mut sign_on = None;
+    if let (Some(webmail), Some(client)) = (&oauth.webmail, sign_on_client(&config)?) {
+        let client = Arc::new(client);
+        let _ = running.sign_on_client.set(Arc::clone(&client));
+        tasks.spawn(probe(Arc::clone(&client), shutdown.clone()));
+        let name = webmail.name.as_deref().unwrap_or(oauth.issuer.host());
+        sign_on = Some(WebmailSignOn {
+            service: SingleSignOn::new(browsers, client, webmail.session_lifetime.0),
+            name: name.to_owned(),
+            origin: origin(&config, webmail),
+        });
+    }
+    let tokens = oauth.accepts_tokens().then(|| token_metadata(oauth));
+    Ok(with_oauth(site, sign_on, tokens.transpose()?))
+}
+
+/// Creates the webmail's OpenID Connect client, which reads its files; `None` if this node needs
+/// none.
+pub fn sign_on_client(config: &Config) -> Result<Option<OidcClient>, String> {
+    let oauth = (config.oauth.as_ref()).filter(|_| !config.listen.https.is_empty());
+    let Some((oauth, Some(webmail))) = oauth.map(|oauth| (oauth, &oauth.webmail)) else {
+        return Ok(None);
+    };
+    let (keys, algorithms, key_times) = match settings::token_verifier(oauth).source {
+        TokenVerificationMethod::Keys {
+            from,
+            algorithms,
+            refresh,
+            keep,
+            retry,
+        } => {
+            let times = KeyCacheTimes {
+                refresh,
+                keep,
+                retry,
+            };
+            (from, algorithms, times)
+        }
+        TokenVerificationMethod::Introspection { .. } => {
+            let from = JwksSource::Discovery(oauth.issuer.clone());
+            (from, JwtAlgorithm::ALL.to_vec(), DEFAULT_KEY_TIMES)
+        }
+    };
+    let origin = origin(config, webmail);
+    let client = OidcClient::new(OidcClientSettings {
+        issuer: oauth.issuer.clone(),
+        client_id: webmail.client_id.clone(),
+        client_secret_file: webmail.client_secret_file.clone(),
+        scopes: webmail.scopes.clone(),
+        redirect_uri: format!("{origin}{SIGN_ON_CALLBACK_PATH}"),
+        post_logout_redirect_uri: webmail.provider_logout.then(|| format!("{origin}/")),
+        account_claim: oauth.account_claim.clone(),
+        trust_email: oauth.trust_email,
+        keys,
+        key_times,
+        algorithms,
+        timeout: oauth.timeout.0,
+        ca_file: oauth.ca_file.clone(),
+    });
+    client.map(Some).map_err(|error| error.to_string())
+}
+
+/// Reports a provider through which nobody can sign in at this node.
+pub(super) fn problem(running: &RunningServer, host: &Domain) -> Option<Finding> {
+    let reason = running.sign_on_client.get()?.problem()?;
+    let found = format!("Single sign-on for the webmail is failing: {reason}.");
+    let advice = "Check the identity provider, and the settings in [oauth]. Open sessions and \
+                  logins with a password are not affected.";
+    let finding = Finding::new(Severity::Warning, "node", host, found);
+    Some(finding.with_advice(advice).in_subsystem(Subsystem::Oauth))
+}
+
+fn origin(config: &Config, webmail: &WebmailSignOnConfig) -> String {
+    let default = || format!("https://{}", mail_host(config));
+    webmail.url.clone().unwrap_or_else(default)
+}
+
+fn token_metadata(oauth: &OauthConfig) -> Result<BearerTokenMetadata, String> {
+    let mut scopes = vec!["openid".to_owned()];
+    scopes.push(match oauth.account_claim.as_str() {
+        "email" => "email".to_owned(),
+        _ => "profile".to_owned(),
+    });
+    let required = oauth.scope.clone().filter(|scope| !scopes.contains(scope));
+    scopes.extend(required);
+    let mail_client = oauth.mail_client_id.clone().map(|id| {
+        let ca_file = oauth.ca_file.as_deref();
+        ProviderDiscovery::new(&oauth.issuer, ca_file, oauth.timeout.0).map(|found| (id, found))
+    });
+    Ok(BearerTokenMetadata {
+        issuer: oauth.issuer.clone(),
+        scopes,
+        mail_client: mail_client.transpose().map_err(|error| error.to_string())?,
+    })
+}
+
+async fn probe(client: Arc<OidcClient>, mut shutdown: ShutdownSignal) {
+    let probing = async {
+        loop {
+            client.probe().await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = probing => {}
+        () = shutdown.wait_for_request() => {}
+    }
+}

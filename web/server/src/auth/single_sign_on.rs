@@ -1,0 +1,178 @@
+//! Endpoints of single sign-on, below `/auth/oidc/`.
+//!
+//! | path | used by | response |
+//! |---|---|---|
+//! | `GET start`, `GET start?confirm` | the sign-in button; the button that confirms a change | redirect to the provider |
+//! | `GET callback` | the provider's redirect | redirect to `/` with the session cookie, or to `/?signOn=FAILURE` |
+//! | `POST backchannel-logout` | the provider | 200, or 400 |
+//!
+//! No redirect depends on the request: the provider's URLs come from its metadata, and ours from the
+//! configuration.
+
+use std::sync::Arc;
+
+use axum::{
+    Json, Router,
+    body::Bytes,
+    extract::{DefaultBodyLimit, Query, RawQuery, State},
+    http::{HeaderMap, StatusCode, header},
+    response::{AppendHeaders, IntoResponse, Response},
+    routing::{get, post},
+};
+use mailrook_auth::{BrowserSessionId, SIGN_ON_TIMEOUT, SignOnFailure, SignOnReturn, SingleSignOn};
+use mailrook_oauth::{AuthorizationResponse, FlowSecret};
+use serde_json::json;
+
+use super::{
+    COOKIE_MAX_AGE_SECONDS, ClientAddress, REQUEST_BYTES_MAX, device, session_cookie,
+    session_cookie_header, user::cookie,
+};
+
+/// Path of the redirect URI.
+pub const SIGN_ON_CALLBACK_PATH: &str = "/auth/oidc/callback";
+const START_PATH: &str = "/auth/oidc/start";
+
+/// Cookie with the secret of a sign-in, and the id of the session that it replaces. It is
+/// `SameSite=Lax`, because the provider's site starts the navigation that must carry it.
+const FLOW_COOKIE: &str = "__Host-mailrook-sign-on";
+/// Cookie with the ID token, which the provider wants back at logout. Keeping it in the browser
+/// keeps tokens out of the store and its backups.
+const ID_TOKEN_COOKIE: &str = "__Secure-mailrook-id";
+/// Maximum length of an ID token in that cookie; browsers keep 4,096 bytes (RFC 6265 §6.1).
+const ID_TOKEN_BYTES_MAX: usize = 3_900;
+
+/// Single sign-on as the webmail offers it.
+pub struct WebmailSignOn {
+    /// Service that signs users in.
+    pub service: SingleSignOn,
+    /// Name of the provider, as users know it.
+    pub name: String,
+    /// Origin of the redirect URI. A sign-in starts there too, whichever name or node has served
+    /// the page, because the browser returns its cookie only to the same host.
+    pub origin: String,
+}
+
+impl WebmailSignOn {
+    pub(super) fn start_url(&self) -> String {
+        format!("{}{START_PATH}", self.origin)
+    }
+
+    /// Returns the provider's logout URL for the browser that sent these headers.
+    pub(super) async fn logout_url(&self, headers: &HeaderMap) -> Option<String> {
+        let id_token = cookie(headers, ID_TOKEN_COOKIE).filter(|token| !token.is_empty());
+        self.service.logout_url(id_token).await
+    }
+}
+
+type SignOn = State<Arc<WebmailSignOn>>;
+
+pub(crate) fn router(sign_on: Arc<WebmailSignOn>) -> Router {
+    Router::new()
+        .route(START_PATH, get(start))
+        .route(SIGN_ON_CALLBACK_PATH, get(callback))
+        .route("/auth/oidc/backchannel-logout", post(backchannel_logout))
+        .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
+        .with_state(sign_on)
+}
+
+async fn start(State(sign_on): SignOn, RawQuery(query): RawQuery, headers: HeaderMap) -> Response {
+    let reauthenticate = query.as_deref() == Some("confirm");
+    let (flow, url) = match sign_on.service.start(reauthenticate).await {
+        Ok(started) => started,
+        Err(failure) => return failed(failure),
+    };
+    // The session cookie is `SameSite=Strict`, so it is not sent on the return.
+    let session = session_cookie(&headers).and_then(BrowserSessionId::of_cookie);
+    let session = session.map(|id| id.to_string()).unwrap_or_default();
+    let value = format!("{}.{session}", flow.reveal());
+    redirect(url, vec![flow_cookie(&value, SIGN_ON_TIMEOUT.as_secs())])
+}
+
+async fn callback(
+    State(sign_on): SignOn,
+    ClientAddress(address): ClientAddress,
+    Query(response): Query<AuthorizationResponse>,
+    headers: HeaderMap,
+) -> Response {
+    let kept = cookie(&headers, FLOW_COOKIE).and_then(|value| value.split_once('.'));
+    let (flow, session) = kept.unwrap_or_default();
+    // Not logged as a failed login: any page can make its visitors send this request.
+    let Some(flow) = FlowSecret::parse(flow) else {
+        return failed(SignOnFailure::Expired);
+    };
+    let back = SignOnReturn {
+        flow: &flow,
+        response: &response,
+        replaces: BrowserSessionId::parse(session),
+        device: device(&headers),
+        address,
+    };
+    match Box::pin(sign_on.service.finish(back)).await {
+        Ok(session) => {
+            let cookies = vec![
+                session_cookie_header(&session.cookie, COOKIE_MAX_AGE_SECONDS),
+                id_token_cookie(&session.id_token),
+                flow_cookie("", 0),
+            ];
+            redirect("/".to_owned(), cookies)
+        }
+        // The cookie stays: it may belong to a sign-in in another tab.
+        Err(failure) => failed(failure),
+    }
+}
+
+/// Answers a logout request (OpenID Connect Back-Channel Logout §2.5, §2.8).
+async fn backchannel_logout(State(sign_on): SignOn, form: Bytes) -> Response {
+    let token = url::form_urlencoded::parse(&form).find(|(name, _)| name == "logout_token");
+    let token = token.map(|(_, token)| token.into_owned());
+    let token = token.unwrap_or_default();
+    let no_store = [(header::CACHE_CONTROL, "no-store")];
+    let error = match Box::pin(sign_on.service.end_sessions(&token)).await {
+        Ok(_) => return (StatusCode::OK, no_store).into_response(),
+        Err(SignOnFailure::Unavailable) => "temporarily_unavailable",
+        Err(_) => "invalid_request",
+    };
+    let body = Json(json!({"error": error}));
+    (StatusCode::BAD_REQUEST, no_store, body).into_response()
+}
+
+/// Sends the browser to the webmail, which has a text for each failure. The provider's own words
+/// are only logged.
+fn failed(failure: SignOnFailure) -> Response {
+    let name = match failure {
+        SignOnFailure::Expired => "expired",
+        SignOnFailure::Denied => "denied",
+        SignOnFailure::Invalid => "invalid",
+        SignOnFailure::Unverified => "unverified",
+        SignOnFailure::NoAccount => "noAccount",
+        SignOnFailure::HomeElsewhere => "homeElsewhere",
+        SignOnFailure::Unavailable => "unavailable",
+    };
+    redirect(format!("/?signOn={name}"), Vec::new())
+}
+
+fn redirect(location: String, cookies: Vec<String>) -> Response {
+    let headers = [
+        (header::LOCATION, location),
+        (header::CACHE_CONTROL, "no-store".to_owned()),
+        (header::REFERRER_POLICY, "no-referrer".to_owned()),
+    ];
+    let cookies = cookies.into_iter().map(|text| (header::SET_COOKIE, text));
+    (StatusCode::SEE_OTHER, headers, AppendHeaders(cookies), ()).into_response()
+}
+
+fn flow_cookie(value: &str, max_age: u64) -> String {
+    format!("{FLOW_COOKIE}={value}; Path=/; Max-Age={max_age}; Secure; HttpOnly; SameSite=Lax")
+}
+
+/// Builds the cookie with an ID token. An empty or oversized token removes the cookie.
+pub(super) fn id_token_cookie(token: &str) -> String {
+    let (token, max_age) = match token.len() {
+        1..=ID_TOKEN_BYTES_MAX => (token, COOKIE_MAX_AGE_SECONDS),
+        _ => ("", 0),
+    };
+    format!(
+        "{ID_TOKEN_COOKIE}={token}; Path=/auth/logout; Max-Age={max_age}; Secure; HttpOnly; \
+         SameSite=Strict"
+    )
+}
