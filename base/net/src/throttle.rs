@@ -204,6 +204,12 @@ impl LoginThrottle {
         self.state.lock().is_trusted(address)
     }
 
+    /// True if the attempt's user is known to have logged in from its network before.
+    pub fn is_familiar(&self, attempt: LoginAttemptFacts) -> bool {
+        let locations = &self.state.lock().locations;
+        (attempt.account).is_some_and(|account| locations.contains(account, attempt.address))
+    }
+
     /// Records a failed login.
     pub fn record_failure(&self, attempt: LoginAttemptFacts) {
         self.record_failure_at(attempt, Instant::now());

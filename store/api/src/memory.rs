@@ -267,6 +267,17 @@ impl MemoryCluster {
                 let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
                 self.change_whole(record.id, change)?;
             }
+            (_, MetaReply::Transacted(outcomes)) => {
+                for effects in outcomes.iter().flatten() {
+                    for record in &effects.added {
+                        self.create_account(record)?;
+                    }
+                    for record in &effects.quota_changed {
+                        let change = AccountAdminOperation::SetQuota(self.quota_of(record)?);
+                        self.change_whole(record.id, change)?;
+                    }
+                }
+            }
             (_, MetaReply::Removed(record)) => {
                 self.change_whole(record.id, AccountAdminOperation::Delete)?;
                 self.meta_command(&MetaCommand::EndRemoval(record.id))?;

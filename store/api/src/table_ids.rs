@@ -63,3 +63,11 @@ pub const QUOTA_SWEEP: SharedTableId = SharedTableId(28);
 pub const RECEIVED_REPORTS: SharedTableId = SharedTableId(31);
 /// Progress of reading the accounts that receive those reports: `smtp/reports`.
 pub const REPORT_CURSORS: SharedTableId = SharedTableId(32);
+/// Lease and results of the LDAP sync: `accounts/sync`.
+pub const LDAP_SYNC: SharedTableId = SharedTableId(33);
+/// Login names of synced accounts that are not their address: `auth`.
+pub const LDAP_LOGIN_NAMES: SharedTableId = SharedTableId(34);
+/// Hashes of the passwords that LDAP last accepted or refused: `auth`.
+pub const LDAP_PASSWORDS: SharedTableId = SharedTableId::LDAP_PASSWORDS;
+/// OpenID Connect sign-ins: `auth`.
+pub const OIDC_SIGN_INS: SharedTableId = SharedTableId::OIDC_SIGN_INS;

@@ -3,8 +3,8 @@
 use futures::FutureExt;
 use mailrook_meta::{
     IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_DOMAIN_ALIASES,
-    LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-    RecipientResolution,
+    LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand,
+    MetaQuery, MetaReply, RecipientResolution,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -50,7 +50,7 @@ impl StoreClient {
         if command.concerns_foreign_password() && !self.is_at_level(LEVEL_FOREIGN_PASSWORDS).await?
         {
             return Err(StoreError::Unacceptable(format!(
-                "imported passwords need feature level {LEVEL_FOREIGN_PASSWORDS}, which the cluster has once all nodes run this version"
+                "imported passwords and LDAP accounts need feature level {LEVEL_FOREIGN_PASSWORDS}, which the cluster has once all nodes run this version"
             )));
         }
         if matches!(command, MetaCommand::PutSharedScript { .. }) {
@@ -71,6 +71,13 @@ impl StoreClient {
         {
             return Err(StoreError::Unacceptable(format!(
                 "this setting needs feature level {LEVEL_POLICIES}, which the cluster has once all nodes run this version"
+            )));
+        }
+        if matches!(command, MetaCommand::Transact { .. })
+            && !self.is_at_level(LEVEL_TRANSACTIONS).await?
+        {
+            return Err(StoreError::Unacceptable(format!(
+                "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all nodes run this version"
             )));
         }
         let mut sequence = self.borrow_operation_sequence().await?;
@@ -96,6 +103,7 @@ impl StoreClient {
             ) => {
                 self.follow_domain_quota(&from.domain, record).await;
             }
+            (_, MetaReply::Transacted(outcomes)) => self.follow_transactions(outcomes).await,
             (_, MetaReply::Removed(record)) => {
                 self.inner.placement.forget(record.id);
                 // The removal has taken effect: logins and deliveries fail, and the directory

@@ -285,6 +285,7 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::PutSetting { .. }
             | MetaCommand::PutSharedScript { .. }
             | MetaCommand::ChangePolicies(_)
+            | MetaCommand::Transact { .. }
             | MetaCommand::SetSecondFactor { .. }
             | MetaCommand::UseRecoveryCode { .. }
             | MetaCommand::RevokeSessions(_)

@@ -36,6 +36,7 @@ mod sieve;
 mod slot_map;
 mod stalled_calls;
 mod store_service;
+mod transactions;
 mod transmission_time;
 mod unrecorded_moves;
 mod upload;

@@ -15,6 +15,10 @@ impl SharedTableId {
     pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId(14);
     /// Submissions that can still be cancelled (undo send).
     pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId(17);
+    /// Hashes of the passwords that LDAP last accepted or refused.
+    pub const LDAP_PASSWORDS: SharedTableId = SharedTableId(35);
+    /// OpenID Connect sign-ins.
+    pub const OIDC_SIGN_INS: SharedTableId = SharedTableId(36);
 }
 
 /// Changes of table entries in the slots of one shard, applied atomically and exactly once: a retry
@@ -35,6 +39,8 @@ impl SharedTableCommand {
         let for_logins = [
             SharedTableId::BROWSER_SESSIONS,
             SharedTableId::SECOND_FACTOR_CODES,
+            SharedTableId::LDAP_PASSWORDS,
+            SharedTableId::OIDC_SIGN_INS,
         ];
         let mut ops = self.ops.iter();
         ops.all(|(table, _, op)| match (*table, op) {

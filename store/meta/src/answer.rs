@@ -8,7 +8,7 @@ use mailrook_types::{Address, Timestamp};
 use crate::{
     AccountRecord, LoginAccount, MetaAnswer, MetaQuery, NodeRecord, PolicyKind, PolicySubject, key,
     resolve::{
-        ExpansionError, FallbackRules, domain_backend_of, expand, resolve, traversed_aliases,
+        ExpansionError, FallbackRules, domain_backend_of, reaches_only, resolve, traversed_aliases,
     },
     revocations,
     tables::{NodeRow, ReferrerKind, Tables},
@@ -191,10 +191,10 @@ fn senders(tables: Tables<'_>, record: &AccountRecord) -> Result<Vec<Address>, K
                 catch_all: true,
                 settings: true,
             };
-            match expand(tables, std::slice::from_ref(&alias), rules) {
-                Ok(found) if found.reaches_only(record.id) => senders.push(alias),
+            match reaches_only(tables, &alias, rules, record.id) {
+                Ok(true) => senders.push(alias),
                 // With too many recipients to count, the account is not the only one.
-                Ok(_) | Err(ExpansionError::TooMany) => {}
+                Ok(false) | Err(ExpansionError::TooMany) => {}
                 Err(ExpansionError::Failed(error)) => return Err(error),
             }
         }

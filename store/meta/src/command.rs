@@ -425,6 +425,16 @@ pub enum MetaCommand {
         /// True makes the present address an alias of the new one.
         keep_old_address: bool,
     },
+    /// Applies transactions in order, unless another command of this kind was applied since the
+    /// epoch was read, and increments the epoch. A refused transaction does not stop the others.
+    /// Answered by [`MetaReply::Transacted`](crate::MetaReply::Transacted). Needs
+    /// [`LEVEL_TRANSACTIONS`](crate::LEVEL_TRANSACTIONS).
+    Transact {
+        /// [Epoch](crate::transaction_epoch) that was read before the records.
+        epoch_before: u64,
+        /// The transactions, at most [`TRANSACTIONS_MAX`](crate::TRANSACTIONS_MAX).
+        transactions: Vec<crate::Transaction>,
+    },
 }
 
 impl MetaCommand {
@@ -475,7 +485,7 @@ impl MetaCommand {
             | MetaCommand::AddAccount(NewAccount {
                 credential: Some(credential),
                 ..
-            }) => credential.is_inherited(),
+            }) => credential.is_inherited() || credential.ldap_id().is_some(),
             _ => false,
         }
     }

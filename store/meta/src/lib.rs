@@ -27,6 +27,7 @@ mod second_factor;
 mod shared_scripts;
 mod state_machine;
 mod tables;
+mod transaction;
 
 pub use account_move::{
     AccountCopyProgress, AccountMove, AccountMoveState, FINISHED_MOVES_KEPT, LEVEL_ACCOUNT_MOVES,
@@ -83,4 +84,8 @@ pub use state_machine::{
     NODE_NAME_BYTES_MAX, NODES_MAX, PEM_BYTES_MAX, RECOVERY_CODES_MAX, REPLICAS_MAX,
     REPLY_RETENTION, SETTING_BYTES_MAX, SETTING_NAME_BYTES_MAX, SHARDS_MAX, UNANSWERED_MAX,
     VERIFIER_BYTES_MAX, ZONE_BYTES_MAX,
+};
+pub use transaction::{
+    AliasTarget, DirectoryEdit, GROUP_MEMBERS_MAX, LEVEL_TRANSACTIONS, SETTING_TRANSACTION_EPOCH,
+    TRANSACTIONS_MAX, Transaction, TransactionEffects, transaction_epoch,
 };

@@ -51,6 +51,8 @@ impl PolicyKind {
     pub const REPORT_MAILBOX: PolicyKind = PolicyKind(12);
     /// Retention of trace events.
     pub const TRACE_SETTINGS: PolicyKind = PolicyKind(13);
+    /// Link of an account or an alias to the LDAP entry that it is synced from.
+    pub const LDAP_LINK: PolicyKind = PolicyKind(14);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.

@@ -36,6 +36,8 @@ pub enum MetaReply {
     PoliciesChanged(Vec<bool>),
     /// Work done by one step of a domain's rename.
     DomainRenamed(crate::DomainRenameStep),
+    /// Outcome of each transaction.
+    Transacted(Vec<Result<crate::TransactionEffects, MetaRefusal>>),
 }
 
 /// Reason why a command was refused. A refused command changes nothing.

@@ -214,6 +214,18 @@ pub(crate) fn reaches_anyone(
     Ok(!found.is_empty())
 }
 
+/// True if the account is the only recipient of the address; stops at the first other one.
+pub(crate) fn reaches_only(
+    tables: Tables<'_>,
+    from: &Address,
+    rules: FallbackRules,
+    id: AccountId,
+) -> Result<bool, ExpansionError> {
+    let another = |found: &ExpandedAddresses| !found.is_empty() && !found.reaches_only(id);
+    let found = expand_until(tables, std::slice::from_ref(from), rules, another)?;
+    Ok(found.reaches_only(id))
+}
+
 /// Follows aliases until none are left, or `enough` returns true.
 fn expand_until(
     tables: Tables<'_>,

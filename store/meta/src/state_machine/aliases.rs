@@ -164,7 +164,7 @@ impl CommandHandler<'_, '_> {
         put(self.view, key::alias(&alias.address), alias);
     }
 
-    fn link_target(&mut self, alias: &Address, target: &Address) {
+    pub(super) fn link_target(&mut self, alias: &Address, target: &Address) {
         let referrer = Referrer {
             target: target.clone(),
             from: ReferrerKind::Alias(alias.clone()),

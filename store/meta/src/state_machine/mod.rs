@@ -23,6 +23,7 @@ mod second_factor;
 mod settings;
 mod shared_scripts;
 mod slots;
+mod transactions;
 
 use mailrook_kv::{ApplyError, ApplyResult, KvError, StateMachine, StateView};
 use mailrook_types::{Address, Domain, Timestamp};
@@ -291,6 +292,10 @@ impl CommandHandler<'_, '_> {
                 keep_old_address,
             } => self.rename_account_with_alias(from, to, keep_old_address),
             MetaCommand::ChangePolicies(changes) => self.change_policies(changes),
+            MetaCommand::Transact {
+                epoch_before,
+                transactions,
+            } => self.transact(epoch_before, transactions),
         }
     }
 

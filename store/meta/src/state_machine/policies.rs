@@ -111,7 +111,10 @@ impl CommandHandler<'_, '_> {
             *added.entry(change.key.kind).or_default() += u64::from(now == 0);
         }
         for (kind, added) in added {
-            if self.tables().counter(&key::policy_count(kind))? + added > POLICIES_MAX {
+            // There is one link per account or alias, and front ends do not cache them.
+            if kind != PolicyKind::LDAP_LINK
+                && self.tables().counter(&key::policy_count(kind))? + added > POLICIES_MAX
+            {
                 return Err(limit(format!(
                     "the cluster has at most {POLICIES_MAX} policy records of one kind"
                 )));

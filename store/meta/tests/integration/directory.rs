@@ -5,6 +5,7 @@
 mod backends;
 mod domain_aliases;
 mod policies;
+mod transactions;
 
 use mailrook_kv::{KvStore, MemoryStore, ReadView, StateMachine, WriteOverlay};
 use mailrook_meta::{

@@ -5,8 +5,9 @@
 
 use mailrook_meta::{
     Credential, CredentialScope, DomainAliasRefusal, DomainRecord, DomainRenameStep,
-    IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply, NewAccount,
-    PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    ForeignPassword, IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal,
+    MetaReply, NewAccount, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
+    PolicySubject,
 };
 use mailrook_types::{
     AccountId, Address, Domain, NodeId, OperationId, ShardId, StoreClientId, Timestamp,
@@ -297,4 +298,93 @@ fn alias_domains_and_renames_keep_their_format() {
     let passed = MetaQuery::TraversedAliases(address("u@a.test"));
     assert_eq!(passed.encode()[1], 32);
     assert_eq!(MetaAnswer::Addresses(Vec::new()).encode()[1], 30);
+}
+
+#[test]
+fn transactions_keep_their_format() {
+    use mailrook_meta::{AccountHome, AliasTarget, DirectoryEdit as Edit, Transaction};
+    let (account, a) = (AccountId(7), || address("u@a.test"));
+    let targets = vec![AliasTarget::Account(account), AliasTarget::Address(a())];
+    let command = MetaCommand::Transact {
+        epoch_before: 2,
+        transactions: vec![Transaction(vec![Edit::AddAlias {
+            address: a(),
+            targets,
+        }])],
+    };
+    let golden = "003b02010109087540612e7465737402000701087540612e74657374";
+    assert_eq!(hex(&command.encode()), golden);
+    assert_eq!(MetaCommand::decode(&bytes(golden)), Ok(command));
+    let reply = MetaReply::Transacted(vec![Ok(Default::default()), Err(MetaRefusal::NoShards)]);
+    assert_eq!(hex(&reply.encode()), "000d020000000108");
+
+    let key = || PolicyKey::of(PolicyKind::LDAP_LINK, PolicySubject::Site);
+    let edits = [
+        Edit::ExpectAccount {
+            account,
+            credentials_version: 1,
+        },
+        Edit::ExpectPolicy {
+            key: key(),
+            value: None,
+        },
+        Edit::ChangePolicy(PolicyChange {
+            key: key(),
+            version_before: None,
+            value: None,
+        }),
+        Edit::AddAccount {
+            account: new_account(),
+            home: AccountHome::Here,
+            enabled: true,
+            policies: Vec::new(),
+        },
+        Edit::RenameAccount { account, to: a() },
+        Edit::SetEnabled {
+            account,
+            enabled: true,
+        },
+        Edit::SetStorageQuota {
+            account,
+            bytes: None,
+        },
+        Edit::PutCredential {
+            account,
+            credential: Credential::ldap("1"),
+        },
+        Edit::RemoveCredential {
+            account,
+            name: String::new(),
+        },
+        Edit::AddAlias {
+            address: a(),
+            targets: Vec::new(),
+        },
+        Edit::SetTargets {
+            address: a(),
+            targets: Vec::new(),
+        },
+        Edit::RenameAlias { from: a(), to: a() },
+        Edit::RemoveAlias {
+            address: a(),
+            successor: None,
+        },
+    ];
+    let tags = edits.map(|edit| mailrook_kv::encode(&edit)[0]);
+    assert_eq!(tags.to_vec(), Vec::from_iter(0..13));
+}
+
+#[test]
+fn ldap_credential() {
+    let credential = Credential::ldap("0a-1b");
+    let golden = "046d61696e0007362030612d31620000";
+    assert_eq!(hex(&mailrook_kv::encode(&credential)), golden);
+    assert_eq!(credential.ldap_id(), Some("0a-1b"));
+    assert!(credential.foreign() == Some(ForeignPassword::Ldap("0a-1b".to_owned())));
+    assert!(!credential.is_inherited());
+    let new = NewAccount {
+        credential: Some(credential),
+        ..new_account()
+    };
+    assert!(MetaCommand::AddAccount(new).concerns_foreign_password());
 }

@@ -1,0 +1,36 @@
+//! Updates of the shards after transactions in the directory.
+
+use futures::{FutureExt, StreamExt, stream};
+use mailrook_meta::{MetaRefusal, TransactionEffects};
+
+use crate::StoreClient;
+
+/// Number of shard commands in progress. They share log writes, and leave room for deliveries.
+const CONCURRENCY: usize = 32;
+
+impl StoreClient {
+    /// Creates new accounts on their shards, and sets changed quotas there. The transactions have
+    /// taken effect, so a failure is left to each account's first use and to the quota sweep.
+    pub(crate) async fn follow_transactions(
+        &self,
+        outcomes: &[Result<TransactionEffects, MetaRefusal>],
+    ) {
+        let mut updates = Vec::new();
+        for effects in outcomes.iter().flatten() {
+            for record in &effects.added {
+                let update = async move { self.create_on_shard(record).await.map(drop) };
+                updates.push(update.boxed());
+            }
+            for record in &effects.quota_changed {
+                updates.push(self.set_quota_on_shard(record).boxed());
+            }
+        }
+        let mut results = stream::iter(updates).buffer_unordered(CONCURRENCY);
+        while let Some(result) = results.next().await {
+            if let Err(error) = result {
+                tracing::warn!(%error, "new accounts and quotas reach their shards later");
+                return;
+            }
+        }
+    }
+}
