@@ -19,6 +19,7 @@ mod filter;
 mod former_keys;
 mod hooks;
 mod key_locations;
+mod ldap;
 mod listen;
 mod log;
 mod mail_access;
@@ -60,11 +61,13 @@ pub use former_keys::FORMER_KEYS;
 pub use hooks::{
     HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
 };
+pub use ldap::{LdapConfig, LdapPreset, LdapUrl};
 pub use listen::{CertificateConfig, ListenConfig, TlsConfig};
 pub use log::{LogConfig, LogFormat, LogLevel};
 pub use mail_access::{ImapConfig, Pop3Config};
 pub use oauth::{
     IntrospectionConfig, JwksConfig, JwksSourceConfig, OauthConfig, TokenVerificationConfig,
+    WebmailSignOnConfig,
 };
 pub use outgoing::{
     MailRouteConfig, MailRouteCredentials, MailRouteDomain, MailRouteHost, MailRouteTargetConfig,
@@ -144,6 +147,9 @@ pub struct Config {
     pub pop3: Pop3Config,
     /// Password authentication.
     pub login: LoginConfig,
+    /// Accounts and passwords from LDAP; `None` if disabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ldap: Option<LdapConfig>,
     /// OAuth authentication; `None` if disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oauth: Option<OauthConfig>,
@@ -295,6 +301,7 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
         imap: mail_access::read_imap(&imap),
         pop3: mail_access::read_pop3(&root.table("pop3")),
         login: connections::read_login(&login, &bounds),
+        ldap: ldap::read(&root.table("ldap")),
         oauth: oauth::read(&root.table("oauth")),
         web: web::read(&root.table("web")),
         connections: bounds,

@@ -39,6 +39,7 @@ fn the_example_shows_the_defaults() {
     default.acme = shown.acme.clone();
     // The table is missing by default; its content is checked below.
     default.oauth = shown.oauth.clone();
+    default.ldap = shown.ldap.clone();
     default.outgoing.route = shown.outgoing.route.clone();
     default.hook = shown.hook.clone();
     assert_eq!(shown.hook.len(), 1);
@@ -179,7 +180,9 @@ fn mistakes_about_tokens_are_named() {
         ),
         (
             issuer.to_owned(),
-            "F: oauth needs one of jwks_url, jwks_file and introspection_url to verify tokens",
+            "F: oauth.audience is missing: without it, tokens issued for other services would be \
+             accepted; set it to the \"aud\" claim of the provider's tokens, such as audience = \
+             [\"mail\"]",
         ),
         (
             format!("{whole}\njwks_url = \"https://id.test/k\""),

@@ -1,0 +1,138 @@
+//! Sends the steps of a plan to the directory, many per log entry, and records what took effect.
+
+use std::collections::HashMap;
+
+use futures::{StreamExt, stream};
+use mailrook_auth::forget_ldap_passwords;
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError,
+    meta::{
+        AliasTarget, DirectoryEdit, MetaCommand, MetaRefusal, MetaReply, TRANSACTIONS_MAX,
+        Transaction,
+    },
+    unexpected_reply,
+};
+use mailrook_types::AccountId;
+
+use crate::{Outcome, Problem, Progress, SyncReport, plan::Step};
+
+/// Cost at which a command is sent, in bytes. It keeps the time for which a command occupies the
+/// directory near 100 ms.
+const COMMAND_COST_MAX: usize = 64 << 10;
+/// Additional cost of a rename, which rewrites every alias that has the old address as a target.
+const RENAME_COST: usize = 2 << 10;
+/// Number of accounts whose password hashes are deleted at once.
+const CONCURRENCY: usize = 16;
+
+/// Executor of steps.
+pub(crate) struct Applier<'a> {
+    pub(crate) directory: &'a dyn AccountDirectory,
+    pub(crate) tables: &'a dyn SharedTables,
+    pub(crate) progress: &'a Progress,
+    pub(crate) report: &'a mut SyncReport,
+    /// Epoch that the directory has unless another run has written to it.
+    pub(crate) epoch: u64,
+    /// Accounts by entry ID, to which new ones are added.
+    pub(crate) account_ids: HashMap<String, AccountId>,
+}
+
+impl Applier<'_> {
+    /// Applies the steps in order. A refused step is reported, and does not stop the others.
+    pub(crate) async fn apply(&mut self, steps: Vec<Step>) -> Result<(), Outcome> {
+        let (mut batch, mut cost) = (Vec::new(), 0);
+        for mut step in steps {
+            self.add_new_members(&mut step);
+            let transaction = Transaction(std::mem::take(&mut step.edits));
+            let added = cost_of(&transaction);
+            if batch.len() == TRANSACTIONS_MAX || cost + added > COMMAND_COST_MAX {
+                self.send(std::mem::take(&mut batch)).await?;
+                cost = 0;
+            }
+            batch.push((step, transaction));
+            cost += added;
+        }
+        self.send(batch).await
+    }
+
+    fn add_new_members(&mut self, step: &mut Step) {
+        let Some(DirectoryEdit::SetTargets { targets, .. }) = step.edits.last_mut() else {
+            return;
+        };
+        let ids = step.new_members.iter();
+        let accounts = Vec::from_iter(ids.filter_map(|id| self.account_ids.get(id).copied()));
+        let missing = step.new_members.len() - accounts.len();
+        targets.extend(accounts.into_iter().map(AliasTarget::Account));
+        if missing > 0 {
+            let text = format!("lacks {missing} of its members, whose accounts were not created");
+            self.report.add_problem(Problem::new(&step.subject, text));
+        }
+    }
+
+    async fn send(&mut self, batch: Vec<(Step, Transaction)>) -> Result<(), Outcome> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let (steps, transactions): (Vec<Step>, _) = batch.into_iter().unzip();
+        let command = MetaCommand::Transact {
+            epoch_before: self.epoch,
+            transactions,
+        };
+        let outcomes = match self.directory.command(command).await {
+            Ok(MetaReply::Transacted(outcomes)) if outcomes.len() == steps.len() => {
+                self.epoch += 1;
+                outcomes
+            }
+            Ok(MetaReply::Refused(MetaRefusal::EpochChanged { .. })) => {
+                return Err(Outcome::Superseded);
+            }
+            Ok(other) => return Err(unexpected_reply(&other).into()),
+            // A step that is too large for the log has a command of its own.
+            Err(StoreError::Unacceptable(why)) if steps.len() == 1 => {
+                vec![Err(MetaRefusal::Invalid(why))]
+            }
+            Err(error) => return Err(error.into()),
+        };
+        self.progress.advance(steps.len());
+        let mut locked_out = Vec::new();
+        for (step, outcome) in steps.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(effects) => {
+                    if let Some(record) = effects.added.first() {
+                        self.account_ids.insert(step.entry, record.id);
+                    }
+                    locked_out.extend(step.locks_out);
+                    self.report.add_changes(step.changes);
+                }
+                Err(refusal) => {
+                    let text = format!("was not updated: {refusal}");
+                    self.report.add_problem(Problem::new(step.subject, text));
+                }
+            }
+        }
+        forget_passwords(self.tables, locked_out).await;
+        Ok(())
+    }
+}
+
+fn cost_of(transaction: &Transaction) -> usize {
+    let renames = transaction.0.iter().filter(|edit| {
+        matches!(
+            edit,
+            DirectoryEdit::RenameAccount { .. } | DirectoryEdit::RenameAlias { .. }
+        )
+    });
+    transaction.encoded_len() + renames.count() * RENAME_COST
+}
+
+/// Deletes stored password hashes. They are invalid already and expire, so a failure is harmless.
+async fn forget_passwords(tables: &dyn SharedTables, accounts: Vec<AccountId>) {
+    let mut deletions = stream::iter(accounts)
+        .map(|account| forget_ldap_passwords(tables, account))
+        .buffer_unordered(CONCURRENCY);
+    while let Some(result) = deletions.next().await {
+        if let Err(error) = result {
+            tracing::debug!(%error, "the password hashes of disabled accounts expire later");
+            return;
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Computes the steps that make the directory match a snapshot. This is a pure function.
+//!
+//! Each step is one transaction for one entry, and leaves a directory from which any later plan
+//! converges. A step that needs an address moves its holder out of the way itself, so a refused step
+//! frees nothing.
+
+mod accounts;
+mod addresses;
+mod adoption;
+mod claims;
+mod entries;
+mod groups;
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_ldap::Snapshot;
+use mailrook_store_api::{
+    meta::{DirectoryEdit, PolicySubject},
+    policies,
+};
+use mailrook_types::{AccountId, Address};
+
+use self::{
+    adoption::Adoption,
+    claims::Holder,
+    entries::{Entries, Entry},
+};
+use crate::{
+    Change, ChangeKind, Link, Problem, SyncOptions,
+    state::{DirectoryState, StoredLink},
+};
+
+/// Number of accounts that a run may disable whatever their share, so that a small site can lose a
+/// user. The same holds for emptied groups.
+const LOSSES_ALLOWED: u64 = 5;
+/// Maximum number of characters that are kept of a name.
+const NAME_CHARS_MAX: usize = 256;
+
+/// Work of one run.
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// Steps for accounts and vanished groups; those that end access come first.
+    pub(crate) accounts: Vec<Step>,
+    /// Steps for groups, which need the IDs of the new accounts.
+    pub(crate) groups: Vec<Step>,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) skipped: u64,
+    /// Existing accounts of listed users, by entry ID.
+    pub(crate) account_ids: HashMap<String, AccountId>,
+    /// Reason why the plan needs `force`.
+    pub(crate) objection: Option<String>,
+}
+
+/// Transaction for one entry, and its description.
+#[derive(Default)]
+pub(crate) struct Step {
+    /// ID of the entry.
+    pub(crate) entry: String,
+    /// Name of the entry in a problem.
+    pub(crate) subject: String,
+    pub(crate) edits: Vec<DirectoryEdit>,
+    pub(crate) changes: Vec<Change>,
+    /// Entry IDs of members whose accounts this run creates. They join the targets of the last edit.
+    pub(crate) new_members: Vec<String>,
+    /// Account whose stored password hashes become useless.
+    pub(crate) locks_out: Option<AccountId>,
+}
+
+impl Step {
+    fn of(entry: &Entry<'_>) -> Step {
+        Step {
+            entry: entry.id.to_owned(),
+            subject: entry.subject(),
+            ..Step::default()
+        }
+    }
+
+    pub(crate) fn note(&mut self, kind: ChangeKind, subject: &Address, detail: impl Into<String>) {
+        self.changes.push(Change {
+            kind,
+            subject: subject.clone(),
+            detail: detail.into(),
+        });
+    }
+
+    /// Makes the step depend on a link being as it was read, or still absent.
+    pub(crate) fn expect_link(&mut self, owner: PolicySubject, link: Option<&StoredLink>) {
+        self.edits.push(DirectoryEdit::ExpectPolicy {
+            key: Link::key(owner),
+            value: link.map(|link| link.bytes.clone()),
+        });
+    }
+
+    fn put_link(&mut self, owner: PolicySubject, link: &Link) {
+        let change = policies::put(Link::key(owner), link);
+        self.edits.push(DirectoryEdit::ChangePolicy(change));
+    }
+
+    /// Adds the step to a list, unless it only checks.
+    fn finish(self, steps: &mut Vec<Step>) {
+        if !self.changes.is_empty() {
+            steps.push(self);
+        }
+    }
+}
+
+/// Builder of a [`Plan`]. It tracks the directory as the steps so far will leave it.
+struct Planner<'a> {
+    state: &'a DirectoryState,
+    entries: &'a [Entry<'a>],
+    adoption: Adoption,
+    /// Keys of the addresses that listed entries get.
+    granted: HashSet<Address>,
+    holders: HashMap<Address, Holder<'a>>,
+    /// Main address of each entry.
+    mains: Vec<Option<Address>>,
+    /// Stored form of the account links that the plan changes.
+    new_links: HashMap<AccountId, Vec<u8>>,
+    disabled: Losses,
+    emptied: Losses,
+    plan: Plan,
+}
+
+/// Number of accounts or groups that a run takes out of use, and of those that were in use.
+#[derive(Default)]
+struct Losses {
+    lost: u64,
+    of: u64,
+}
+
+impl Losses {
+    fn count(&mut self, was_in_use: bool, stays_in_use: bool) {
+        self.of += u64::from(was_in_use);
+        self.lost += u64::from(was_in_use && !stays_in_use);
+    }
+
+    fn are_many(&self, percent_max: u64) -> bool {
+        let are_all = self.lost == self.of && self.lost > 1;
+        self.lost * 100 > self.of.saturating_mul(percent_max)
+            && (self.lost > LOSSES_ALLOWED || are_all)
+    }
+}
+
+/// Computes the plan.
+pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOptions) -> Plan {
+    let Entries {
+        all: mut entries,
+        skipped,
+        mut problems,
+        ..
+    } = Entries::collect(state, snapshot, options);
+    problems.extend((snapshot.problems.iter()).map(|one| Problem::new(&one.dn, one.text.clone())));
+    let adoption = Adoption::new(state, &options.adopt);
+    problems.extend(adoption.attach(state, &mut entries));
+    let holders = claims::holders(state, &entries);
+    let granted = claims::settle(state, &holders, &mut entries, &mut problems);
+    let planner = Planner {
+        state,
+        entries: &entries,
+        adoption,
+        granted,
+        holders,
+        mains: entries.iter().map(|one| one.present().cloned()).collect(),
+        new_links: HashMap::new(),
+        disabled: Losses::default(),
+        emptied: Losses::default(),
+        plan: Plan {
+            problems,
+            skipped,
+            ..Plan::default()
+        },
+    };
+    planner.run(options.disable_percent_max)
+}
+
+impl Planner<'_> {
+    fn run(mut self, percent_max: u64) -> Plan {
+        let entries = self.entries;
+        for entry in entries {
+            self.update_accounts(entry);
+        }
+        (self.plan.accounts).sort_by_key(|step| step.locks_out.is_none());
+        for (at, entry) in entries.iter().enumerate() {
+            let stays = entry.account.is_some()
+                || entry.wanted.is_some()
+                || entry.group.is_some() && entry.list.is_some();
+            if !stays {
+                self.retire(at);
+            }
+        }
+        for (at, entry) in entries.iter().enumerate() {
+            if let (Some(_), Some(account)) = (entry.user, entry.account) {
+                self.readdress_account(at, account);
+            }
+        }
+        for (at, entry) in entries.iter().enumerate() {
+            if let (Some(user), None, Some(address)) = (entry.user, entry.account, &entry.wanted) {
+                self.add_account(at, user, address);
+            }
+        }
+        for (at, entry) in entries.iter().enumerate() {
+            let main = entry.wanted.as_ref().or(entry.present());
+            if let (Some(group), Some(main)) = (entry.group, main) {
+                self.update_group(at, group, main);
+            }
+        }
+        self.plan.objection = self.objection(percent_max);
+        self.plan.problems.sort_unstable();
+        self.plan
+    }
+
+    fn objection(&self, percent_max: u64) -> Option<String> {
+        let mut losses = Vec::new();
+        for (verb, counted, noun) in [
+            ("disable", &self.disabled, "accounts"),
+            ("empty", &self.emptied, "groups"),
+        ] {
+            if counted.are_many(percent_max) {
+                let Losses { lost, of } = counted;
+                losses.push(format!("{verb} {lost} of {of} synced {noun}"));
+            }
+        }
+        (!losses.is_empty()).then(|| {
+            format!(
+                "the sync would {}, so it changed nothing; check the filters and the permissions of \
+                 the bind DN, and if this is intended, run `mailrook account sync --force`",
+                losses.join(" and ")
+            )
+        })
+    }
+}
+
+/// Bounds a name from the source, and drops its control characters.
+fn clean_name(name: &str) -> String {
+    let printable = name.trim().chars().filter(|c| !c.is_control());
+    printable.take(NAME_CHARS_MAX).collect()
+}

@@ -1,0 +1,243 @@
+//! Steps for accounts: creation, disabled state, passwords, quota and names.
+
+use mailrook_ldap::User;
+use mailrook_store_api::{
+    meta::{
+        AccountHome, AccountRecord, AliasTarget, Credential, DirectoryEdit, ExternalHome,
+        NewAccount, PolicySubject,
+    },
+    policies::Policy,
+    quota::UNLIMITED,
+};
+use mailrook_types::Address;
+
+use super::{Planner, Step, clean_name, entries::Entry};
+use crate::{ChangeKind, Link, Problem, state::Account};
+
+/// Maximum number of login names in a link.
+const LOGINS_MAX: usize = 16;
+
+impl<'a> Planner<'a> {
+    /// Plans all changes of an entry's accounts except their addresses. They are a step of their
+    /// own, so that no conflict can keep an account enabled.
+    pub(super) fn update_accounts(&mut self, entry: &Entry<'a>) {
+        if let (Some(_), Some(account)) = (entry.user, entry.account) {
+            let id = entry.id.to_owned();
+            self.plan.account_ids.insert(id, account.record.id);
+        }
+        for account in entry.account.iter().chain(&entry.duplicates) {
+            self.update_account(entry, account);
+        }
+        for duplicate in &entry.duplicates {
+            let address = &duplicate.record.address;
+            let text = format!(
+                "is a second account of {}; remove it, or run `mailrook account unlink {address}`",
+                entry.subject()
+            );
+            self.plan.problems.push(Problem::new(address, text));
+        }
+    }
+
+    fn update_account(&mut self, entry: &Entry<'a>, account: &Account) {
+        let record = &account.record;
+        let stored = account.link.as_ref().map(|link| &link.value);
+        let before = stored.filter(|link| link.id == entry.id);
+        let mut link = before.cloned().unwrap_or_else(|| Link::to(entry.id));
+        let mut step = Step::of(entry);
+        let owner = PolicySubject::Account(record.id);
+        step.expect_link(owner.clone(), account.link.as_ref());
+
+        // An offboarded account gets its password back only if it is named.
+        let has_password = record.ldap_id().is_some();
+        let is_named = entry.user.is_some() && self.adoption.names(&record.address);
+        let adopts = !has_password && (stored.is_none() || is_named);
+        let is_active = entry.user.is_some_and(|user| !user.disabled);
+        let enables = is_active && link.disabled && !record.enabled && has_password;
+        if adopts || enables {
+            step.edits.push(DirectoryEdit::ExpectAccount {
+                account: record.id,
+                credentials_version: record.credentials_version,
+            });
+        }
+        self.disabled.count(record.enabled, is_active);
+        link.disabled = !is_active && (link.disabled || record.enabled);
+        if !is_active {
+            lock_out(entry, record, &mut step);
+        }
+        if adopts {
+            step.edits.push(DirectoryEdit::PutCredential {
+                account: record.id,
+                credential: Credential::ldap(entry.id),
+            });
+            step.note(ChangeKind::AccountAdopted, &record.address, entry.dn);
+        }
+        if enables {
+            step.edits.push(DirectoryEdit::SetEnabled {
+                account: record.id,
+                enabled: true,
+            });
+            step.note(ChangeKind::AccountEnabled, &record.address, "");
+        }
+        let mut updates = match entry.user {
+            Some(user) => update_settings(user, record, &mut link, &mut step),
+            None => Vec::new(),
+        };
+        if stored != Some(&link) {
+            step.put_link(owner, &link);
+            self.new_links.insert(record.id, link.encode());
+            if updates.is_empty() && step.changes.is_empty() {
+                updates.push("link to the entry".to_owned());
+            }
+        }
+        if !updates.is_empty() {
+            let detail = updates.join(", ");
+            step.note(ChangeKind::AccountUpdated, &record.address, detail);
+        }
+        step.finish(&mut self.plan.accounts);
+    }
+
+    /// Plans the rename of a listed user's account, and its aliases.
+    pub(super) fn readdress_account(&mut self, at: usize, account: &Account) {
+        let entries = self.entries;
+        let (entry, record) = (&entries[at], &account.record);
+        let mut step = Step::of(entry);
+        self.expect_account(account, &mut step);
+        if let Some(to) = &entry.wanted
+            && self.mains[at].as_ref() != Some(to)
+        {
+            self.make_room(to, at, &mut step);
+            step.edits.push(DirectoryEdit::RenameAccount {
+                account: record.id,
+                to: to.clone(),
+            });
+            self.set_main(at, Some(to.clone()));
+            let detail = format!("was {}", record.address);
+            step.note(ChangeKind::AccountRenamed, to, detail);
+        }
+        self.update_aliases(at, &AliasTarget::Account(record.id), &mut step);
+        step.finish(&mut self.plan.accounts);
+    }
+
+    pub(super) fn add_account(&mut self, at: usize, user: &User, address: &Address) {
+        let mut step = Step::of(&self.entries[at]);
+        self.make_room(address, at, &mut step);
+        // The mail of the domain's unknown users is at its back end, and must stay reachable.
+        let domain = self.state.domains.get(&address.domain);
+        let backend = domain.and_then(|domain| domain.backend.clone());
+        let mut details = Vec::from_iter(user.disabled.then(|| "disabled".to_owned()));
+        details.extend(backend.as_ref().map(|name| format!("at back end {name}")));
+        let login = None;
+        let home = backend.map(|backend| AccountHome::Backend(ExternalHome { backend, login }));
+        let link = Link {
+            disabled: user.disabled,
+            ..link_of(user)
+        };
+        step.edits.push(DirectoryEdit::AddAccount {
+            account: NewAccount {
+                address: address.clone(),
+                credential: Some(Credential::ldap(&user.id.0)),
+                quota_storage_bytes: quota_of(user),
+                quota_messages: None,
+            },
+            home: home.unwrap_or_default(),
+            enabled: !user.disabled,
+            policies: vec![(Link::KIND, link.encode())],
+        });
+        self.set_main(at, Some(address.clone()));
+        step.note(ChangeKind::AccountAdded, address, details.join(", "));
+        self.update_aliases(at, &AliasTarget::Address(address.clone()), &mut step);
+        step.finish(&mut self.plan.accounts);
+    }
+
+    /// Makes a step depend on the account being linked as the earlier steps leave it.
+    pub(super) fn expect_account(&self, account: &Account, step: &mut Step) {
+        let stored = account.link.as_ref().map(|link| &link.bytes);
+        step.edits.push(DirectoryEdit::ExpectPolicy {
+            key: Link::key(PolicySubject::Account(account.record.id)),
+            value: self.new_links.get(&account.record.id).or(stored).cloned(),
+        });
+    }
+}
+
+/// Disables an account and removes every password that LDAP does not check.
+fn lock_out(entry: &Entry<'_>, record: &AccountRecord, step: &mut Step) {
+    let (account, mut details) = (record.id, Vec::new());
+    if record.enabled {
+        let enabled = false;
+        step.edits
+            .push(DirectoryEdit::SetEnabled { account, enabled });
+        details.push(match (entry.user, entry.dn) {
+            (Some(_), _) => "disabled in LDAP".to_owned(),
+            (None, "") => "no longer in LDAP".to_owned(),
+            (None, _) => "its entry has no local address".to_owned(),
+        });
+    }
+    let passwords = record.credentials.iter();
+    let local = Vec::from_iter(passwords.filter(|password| password.ldap_id().is_none()));
+    for password in &local {
+        let name = password.name.clone();
+        step.edits
+            .push(DirectoryEdit::RemoveCredential { account, name });
+    }
+    if !local.is_empty() {
+        details.push(format!("app passwords removed: {}", local.len()));
+    }
+    if !details.is_empty() {
+        let kind = match record.enabled {
+            true => ChangeKind::AccountDisabled,
+            false => ChangeKind::AccountUpdated,
+        };
+        step.note(kind, &record.address, details.join(", "));
+        step.locks_out = Some(account);
+    }
+}
+
+/// Brings the quota and the link up to date, and names what differs. A quota that was set here
+/// stays unless the entry has one.
+fn update_settings(
+    user: &User,
+    record: &AccountRecord,
+    link: &mut Link,
+    step: &mut Step,
+) -> Vec<String> {
+    let (wanted, bytes) = (link_of(user), quota_of(user));
+    let mut updates = Vec::new();
+    if wanted.name != link.name {
+        updates.push("name".to_owned());
+    }
+    if wanted.logins != link.logins {
+        updates.push("login names".to_owned());
+    }
+    if (wanted.has_quota || link.has_quota) && bytes != record.quota_storage_bytes {
+        let account = record.id;
+        step.edits
+            .push(DirectoryEdit::SetStorageQuota { account, bytes });
+        updates.push(match bytes {
+            None => "default quota".to_owned(),
+            Some(UNLIMITED) => "unlimited quota".to_owned(),
+            Some(bytes) => format!("quota of {bytes} bytes"),
+        });
+    }
+    *link = Link {
+        disabled: link.disabled,
+        ..wanted
+    };
+    updates
+}
+
+fn link_of(user: &User) -> Link {
+    let mut logins = Vec::from_iter(user.logins.iter().map(|login| clean_name(login)));
+    logins.sort_unstable();
+    logins.truncate(LOGINS_MAX);
+    Link {
+        name: user.name.as_deref().map(clean_name),
+        logins,
+        has_quota: user.quota_bytes.is_some(),
+        ..Link::to(&user.id.0)
+    }
+}
+
+/// Returns the entry's quota, in which 0 means unlimited, as it does in Dovecot.
+fn quota_of(user: &User) -> Option<u64> {
+    (user.quota_bytes).map(|bytes| if bytes == 0 { UNLIMITED } else { bytes })
+}

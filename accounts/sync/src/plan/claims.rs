@@ -1,0 +1,217 @@
+//! Decides which entry gets each address.
+//!
+//! The result depends only on the entries and on who holds an address now, and the winner of an
+//! address holds it afterwards. A second run therefore decides the same. The first match counts:
+//!
+//! 1. A local account or alias keeps its address.
+//! 2. An entry keeps an address that it has and still lists.
+//! 3. An entry that is denied a new main address keeps its old one.
+//! 4. A main address beats a further one, and for a main address, an enabled entry beats a disabled
+//!    one. In a tie nobody gets the address, because a guess would misdirect mail.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_types::Address;
+
+use super::entries::{Entry, same};
+use crate::{
+    Problem,
+    state::{Alias, DirectoryState},
+};
+
+/// Present user of an address, with the index of its entry.
+#[derive(Clone, Copy)]
+pub(super) enum Holder<'a> {
+    /// Account or alias that the sync does not move.
+    Local,
+    /// Account of a user, or alias of a group.
+    Main(usize),
+    /// Further address.
+    Further(usize, &'a Alias),
+}
+
+/// Lists the holders of all addresses, by key.
+pub(super) fn holders<'a>(
+    state: &DirectoryState,
+    entries: &[Entry<'a>],
+) -> HashMap<Address, Holder<'a>> {
+    let keys = state.account_ids.keys().chain(state.aliases.keys());
+    let mut holders = HashMap::from_iter(keys.map(|key| (key.clone(), Holder::Local)));
+    for (at, entry) in entries.iter().enumerate() {
+        holders.extend((entry.present()).map(|main| (main.to_lowercase(), Holder::Main(at))));
+        for alias in entry.aliases.iter().copied() {
+            holders.insert(alias.address.to_lowercase(), Holder::Further(at, alias));
+        }
+    }
+    holders
+}
+
+/// Takes from each entry the addresses that it is denied, and returns the keys of all granted ones.
+pub(super) fn settle(
+    state: &DirectoryState,
+    holders: &HashMap<Address, Holder<'_>>,
+    entries: &mut [Entry<'_>],
+    problems: &mut Vec<Problem>,
+) -> HashSet<Address> {
+    let mut claims = Claims {
+        state,
+        holders,
+        entries: &*entries,
+        main: HashMap::new(),
+        denied_main: HashMap::new(),
+    };
+    claims.settle_main();
+    let denied_further = claims.settle_further();
+    let denied_main = claims.denied_main;
+    for (at, cause) in denied_main {
+        let entry = &mut entries[at];
+        let effect = match (entry.present(), entry.user) {
+            (Some(present), _) => format!("keeps the address {present}"),
+            (None, Some(_)) => "gets no account".to_owned(),
+            (None, None) => "gets no alias".to_owned(),
+        };
+        problems.push(Problem::new(entry.dn, format!("{effect}: {cause}")));
+        entry.wanted = None;
+    }
+    for (at, key, cause) in denied_further {
+        let entry = &mut entries[at];
+        let text = format!("does not get an alias: {cause}");
+        problems.push(Problem::new(entry.dn, text));
+        entry.further.retain(|address| !same(address, &key));
+    }
+    let mut granted = HashSet::new();
+    for entry in entries {
+        match entry.wanted.as_ref().or(entry.present()).cloned() {
+            Some(main) => entry.further.retain(|address| !same(address, &main)),
+            None => entry.further.clear(),
+        }
+        granted.extend((entry.wanted.iter().chain(&entry.further)).map(Address::to_lowercase));
+    }
+    granted
+}
+
+struct Claims<'c, 'h, 'e> {
+    state: &'c DirectoryState,
+    holders: &'c HashMap<Address, Holder<'h>>,
+    entries: &'c [Entry<'e>],
+    /// Entries that want each main address.
+    main: HashMap<Address, Vec<usize>>,
+    /// Entries that are denied their main address, with the cause.
+    denied_main: HashMap<usize, String>,
+}
+
+impl Claims<'_, '_, '_> {
+    fn settle_main(&mut self) {
+        let entries = self.entries;
+        for (at, entry) in entries.iter().enumerate() {
+            if let Some(main) = &entry.wanted {
+                self.main.entry(main.to_lowercase()).or_default().push(at);
+            }
+        }
+        let is_disabled = |at: usize| entries[at].user.is_some_and(|user| user.disabled);
+        let mut waiting = Vec::new();
+        for (key, claimants) in &self.main {
+            let enabled = claimants.iter().copied().filter(|at| !is_disabled(*at));
+            let best = match Vec::from_iter(enabled) {
+                none if none.is_empty() => claimants.clone(),
+                enabled => enabled,
+            };
+            for at in claimants {
+                let verdict = self.by_holder(*at, key);
+                if let Err(cause) = verdict.unwrap_or_else(|| self.by_rivals(*at, key, &best)) {
+                    waiting.push((*at, cause));
+                }
+            }
+        }
+        // An entry that cannot move blocks those that want its address, and so on.
+        self.denied_main.extend(waiting.iter().cloned());
+        while let Some((at, _)) = waiting.pop() {
+            let Some(key) = entries[at].present().map(Address::to_lowercase) else {
+                continue;
+            };
+            for rival in self.main.get(&key).into_iter().flatten().copied() {
+                if !self.denied_main.contains_key(&rival) {
+                    let cause = self.belongs_to(&key, at);
+                    self.denied_main.insert(rival, cause.clone());
+                    waiting.push((rival, cause));
+                }
+            }
+        }
+    }
+
+    /// Returns the further addresses that are denied, with their entries and the causes.
+    fn settle_further(&self) -> Vec<(usize, Address, String)> {
+        let mut claims: HashMap<Address, Vec<usize>> = HashMap::new();
+        for (at, entry) in self.entries.iter().enumerate() {
+            let gets_main = entry.wanted.is_some() && !self.denied_main.contains_key(&at);
+            if gets_main || entry.present().is_some() {
+                for address in &entry.further {
+                    claims.entry(address.to_lowercase()).or_default().push(at);
+                }
+            }
+        }
+        let mut denied = Vec::new();
+        for (key, claimants) in &claims {
+            let rivals = self.main.get(key).unwrap_or(claimants);
+            for at in claimants {
+                let verdict = self.by_holder(*at, key);
+                if let Err(cause) = verdict.unwrap_or_else(|| self.by_rivals(*at, key, rivals)) {
+                    denied.push((*at, key.clone(), cause));
+                }
+            }
+        }
+        denied
+    }
+
+    /// Decides a claim if the holder of the address keeps it.
+    fn by_holder(&self, claimant: usize, key: &Address) -> Option<Result<(), String>> {
+        let (at, is_main) = match self.holders.get(key)? {
+            Holder::Local => return Some(Err(self.is_local(key))),
+            Holder::Main(at) => (*at, true),
+            Holder::Further(at, _) => (*at, false),
+        };
+        let holder = &self.entries[at];
+        let lists = (holder.wanted.iter().chain(&holder.further)).any(|one| same(one, key));
+        if lists && holder.present().is_some() || is_main && self.denied_main.contains_key(&at) {
+            return Some(match at == claimant {
+                true => Ok(()),
+                false => Err(self.belongs_to(key, at)),
+            });
+        }
+        // A rename here would leave the old mail under this address at the back end.
+        let home = holder.account?.record.home.external()?;
+        (is_main && !holder.is_listed()).then(|| {
+            Err(format!(
+                "{key} is the account of a vanished entry, with mail at back end {}; remove the \
+                 account",
+                home.backend
+            ))
+        })
+    }
+
+    /// Grants a claim that has no rival.
+    fn by_rivals(&self, claimant: usize, key: &Address, best: &[usize]) -> Result<(), String> {
+        match best.iter().find(|rival| **rival != claimant) {
+            Some(rival) => Err(format!("{} has {key} too", self.entries[*rival].dn)),
+            None => Ok(()),
+        }
+    }
+
+    fn belongs_to(&self, key: &Address, holder: usize) -> String {
+        format!("{key} belongs to {}", self.entries[holder].subject())
+    }
+
+    fn is_local(&self, key: &Address) -> String {
+        let kind = match self.state.account_at(key) {
+            Some(account) if account.entry_id().is_some() => {
+                return format!("{key} is a second account of an entry; rename or remove it");
+            }
+            Some(_) => "account",
+            None => "alias",
+        };
+        format!(
+            "{key} is a local {kind}; remove it, or if it has the same meaning, run `mailrook \
+             account sync --adopt {key}`"
+        )
+    }
+}

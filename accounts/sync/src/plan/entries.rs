@@ -1,0 +1,270 @@
+//! Pairs each LDAP entry with the account and the aliases that it has in the directory.
+
+use std::collections::{HashMap, HashSet};
+
+use mailrook_admin_api::RESTORE_STAGING_PREFIX;
+use mailrook_ldap::{Group, Snapshot, User};
+use mailrook_store_api::meta::{SETTING_ABUSE, SETTING_POSTMASTER};
+use mailrook_types::{Address, Domain, LocalPart};
+
+use crate::{
+    Problem, SyncOptions,
+    state::{Account, Alias, DirectoryState},
+};
+
+/// Maximum number of further addresses of an entry, which must all fit in one log entry.
+pub(crate) const ALIASES_MAX: usize = 500;
+
+/// One stable ID, known to the source, the directory or both.
+#[derive(Default)]
+pub(super) struct Entry<'a> {
+    pub(super) id: &'a str,
+    /// Distinguished name; empty if the source does not list the entry.
+    pub(super) dn: &'a str,
+    /// The user, if it is listed with a local address. Otherwise the entry counts as vanished.
+    pub(super) user: Option<&'a User>,
+    /// The group, under the same condition.
+    pub(super) group: Option<&'a Group>,
+    /// Main address, in its primary domain; `None` once the entry is denied it.
+    pub(super) wanted: Option<Address>,
+    /// Further addresses, likewise. Those that the entry is denied are removed.
+    pub(super) further: Vec<Address>,
+    /// Indexes of the users in a group, through all nested groups.
+    pub(super) members: Vec<usize>,
+    pub(super) account: Option<&'a Account>,
+    /// Other accounts with the same ID, such as restored copies.
+    pub(super) duplicates: Vec<&'a Account>,
+    /// Alias that lists a group's members.
+    pub(super) list: Option<&'a Alias>,
+    /// Aliases for further addresses.
+    pub(super) aliases: Vec<&'a Alias>,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) fn is_listed(&self) -> bool {
+        self.user.is_some() || self.group.is_some()
+    }
+
+    /// Main address that the entry has in the directory.
+    pub(super) fn present(&self) -> Option<&'a Address> {
+        let account = self.account.map(|account| &account.record.address);
+        account.or(self.list.map(|list| &list.address))
+    }
+
+    /// Name of the entry in problems.
+    pub(super) fn subject(&self) -> String {
+        match (self.dn, self.present()) {
+            ("", Some(address)) => address.to_string(),
+            ("", None) => self.id.to_owned(),
+            (dn, _) => dn.to_owned(),
+        }
+    }
+}
+
+/// All entries, with what was noticed while they were collected.
+pub(super) struct Entries<'a> {
+    pub(super) all: Vec<Entry<'a>>,
+    pub(super) skipped: u64,
+    pub(super) problems: Vec<Problem>,
+    state: &'a DirectoryState,
+    by_id: HashMap<&'a str, usize>,
+}
+
+impl<'a> Entries<'a> {
+    pub(super) fn collect(
+        state: &'a DirectoryState,
+        snapshot: &'a Snapshot,
+        options: &SyncOptions,
+    ) -> Entries<'a> {
+        let mut entries = Entries {
+            all: Vec::with_capacity(snapshot.users.len() + snapshot.groups.len()),
+            skipped: 0,
+            problems: Vec::new(),
+            state,
+            by_id: HashMap::new(),
+        };
+        // The plan must not depend on the order in which a server lists its entries.
+        let mut users = Vec::from_iter(&snapshot.users);
+        users.sort_unstable_by_key(|user| &user.dn);
+        for user in users {
+            if let Some(at) = entries.add(&user.id.0, &user.dn)
+                && entries.set_addresses(at, user.address.as_ref(), &user.aliases)
+            {
+                entries.all[at].user = Some(user);
+            }
+        }
+        entries.add_groups(&snapshot.groups, options.group_domain.as_ref());
+        entries.attach_accounts();
+        entries.attach_aliases();
+        entries
+    }
+
+    /// Adds an entry of the source, unless its ID is known.
+    fn add(&mut self, id: &'a str, dn: &'a str) -> Option<usize> {
+        let at = self.index_of(id);
+        match self.all[at].dn {
+            "" => {
+                self.all[at].dn = dn;
+                return Some(at);
+            }
+            first if first == dn => {}
+            first => {
+                let text = format!("is skipped, because it has the same ID as {first}");
+                self.problems.push(Problem::new(dn, text));
+            }
+        }
+        None
+    }
+
+    fn index_of(&mut self, id: &'a str) -> usize {
+        *self.by_id.entry(id).or_insert_with(|| {
+            self.all.push(Entry {
+                id,
+                ..Entry::default()
+            });
+            self.all.len() - 1
+        })
+    }
+
+    /// Stores the distinct local addresses of an entry. Returns false if the main one is not local.
+    fn set_addresses(&mut self, at: usize, main: Option<&Address>, further: &[Address]) -> bool {
+        let Some(main) = main.and_then(|main| self.usable(at, main)) else {
+            self.skipped += 1;
+            return false;
+        };
+        let mut seen = HashSet::from([main.to_lowercase()]);
+        let mut further = Vec::from_iter(further.iter().filter_map(|one| self.usable(at, one)));
+        further.retain(|address| seen.insert(address.to_lowercase()));
+        further.sort_unstable();
+        let entry = &mut self.all[at];
+        if further.len() > ALIASES_MAX {
+            let text = format!("has more than {ALIASES_MAX} aliases; the others are skipped");
+            self.problems.push(Problem::new(entry.dn, text));
+            further.truncate(ALIASES_MAX);
+        }
+        (entry.wanted, entry.further) = (Some(main), further);
+        true
+    }
+
+    fn usable(&mut self, at: usize, address: &Address) -> Option<Address> {
+        let address = self.state.localize(address)?;
+        if !address.local.is_strictly_valid() {
+            let text = format!("{address} is skipped: it has more than 64 bytes before the @");
+            self.problems.push(Problem::new(self.all[at].dn, text));
+            return None;
+        }
+        Some(address)
+    }
+
+    fn add_groups(&mut self, groups: &'a [Group], group_domain: Option<&Domain>) {
+        if let Some(domain) = group_domain.filter(|name| !self.state.domains.contains_key(*name)) {
+            let text = format!("is not a local domain; add it: mailrook domain add {domain}");
+            let subject = format!("ldap.group_domain {domain}");
+            self.problems.push(Problem::new(subject, text));
+        }
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_unstable_by_key(|group| &group.dn);
+        let mut added = Vec::new();
+        for group in groups {
+            added.extend(self.add(&group.id.0, &group.dn).map(|at| (at, group)));
+        }
+        let direct: HashMap<usize, Vec<usize>> = (added.iter())
+            .map(|(at, group)| {
+                let ids = group.members.iter();
+                let known = ids.filter_map(|id| self.by_id.get(id.0.as_str()).copied());
+                (*at, known.collect())
+            })
+            .collect();
+        for (at, group) in added {
+            let main = (group.address.clone()).or_else(|| address_for(group, group_domain?));
+            if !self.set_addresses(at, main.as_ref(), &group.aliases) {
+                continue;
+            }
+            let members = self.flatten(at, &direct);
+            let entry = &mut self.all[at];
+            // An alias without targets would make `postmaster` reject mail (RFC 5321 §4.5.1).
+            if members.is_empty() {
+                entry.wanted.take_if(|main| is_reserved(main));
+                entry.further.retain(|address| !is_reserved(address));
+            }
+            match entry.wanted {
+                Some(_) => (entry.group, entry.members) = (Some(group), members),
+                None => entry.further.clear(),
+            }
+        }
+    }
+
+    /// Lists the users below a group. Each group is visited once, so cycles end.
+    fn flatten(&self, group: usize, direct: &HashMap<usize, Vec<usize>>) -> Vec<usize> {
+        let (mut seen, mut waiting) = (HashSet::from([group]), vec![group]);
+        while let Some(next) = waiting.pop() {
+            let members = direct.get(&next).into_iter().flatten().copied();
+            waiting.extend(members.filter(|member| seen.insert(*member)));
+        }
+        let mut users = Vec::from_iter(seen.into_iter().filter(|at| self.all[*at].user.is_some()));
+        users.sort_unstable();
+        users
+    }
+
+    fn attach_accounts(&mut self) {
+        let state = self.state;
+        let mut restoring = Vec::new();
+        for account in state.accounts.values() {
+            let Some(id) = account.entry_id() else {
+                continue;
+            };
+            let (at, address) = (self.index_of(id), &account.record.address);
+            let entry = &mut self.all[at];
+            let is_wanted = (entry.wanted.as_ref()).is_some_and(|wanted| same(wanted, address));
+            if !is_wanted && address.local.as_str().starts_with(RESTORE_STAGING_PREFIX) {
+                restoring.push(at);
+            } else if entry.group.is_none() && (is_wanted || entry.account.is_none()) {
+                entry.duplicates.extend(entry.account.replace(account));
+            } else {
+                entry.duplicates.push(account);
+            }
+        }
+        // The restore gives its account the entry's address when it ends.
+        for at in restoring {
+            let entry = &mut self.all[at];
+            if entry.account.is_none() {
+                entry.wanted = None;
+            }
+        }
+    }
+
+    fn attach_aliases(&mut self) {
+        let state = self.state;
+        for alias in state.aliases.values() {
+            let Some(link) = &alias.link else { continue };
+            let at = self.index_of(&link.value.id);
+            let entry = &mut self.all[at];
+            match link.value.is_group && entry.user.is_none() && entry.present().is_none() {
+                true => entry.list = Some(alias),
+                false => entry.aliases.push(alias),
+            }
+        }
+    }
+}
+
+/// True for two spellings of one address.
+pub(super) fn same(one: &Address, other: &Address) -> bool {
+    one == other || one.to_lowercase() == other.to_lowercase()
+}
+
+/// True for the addresses that every domain has.
+pub(super) fn is_reserved(address: &Address) -> bool {
+    let is_named = |name| address.local.as_str().eq_ignore_ascii_case(name);
+    is_named(SETTING_POSTMASTER) || is_named(SETTING_ABUSE)
+}
+
+/// Forms an address from a group's name: `Sales & Support` becomes `sales-support`.
+fn address_for(group: &Group, domain: &Domain) -> Option<Address> {
+    let name = group.name.to_lowercase();
+    let words = name.split(|c: char| !c.is_alphanumeric() && c != '_');
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    Some(Address {
+        local: LocalPart::parse_lenient(&words.join("-")).ok()?,
+        domain: domain.clone(),
+    })
+}

@@ -1,0 +1,115 @@
+//! One run of the sync: read, plan, apply.
+
+use mailrook_auth::store_ldap_login_names;
+use mailrook_ldap::{EntryId, Snapshot, UserSource};
+use mailrook_store_api::{AccountDirectory, SharedTables};
+
+use crate::{
+    Outcome, Problem, Progress, SyncOptions, SyncReport,
+    apply::Applier,
+    plan::{Plan, plan},
+    state::{DirectoryState, read_epoch},
+};
+
+/// Makes the directory match the source, and reports what changed.
+///
+/// The future may be dropped at any time: the next run completes the work. Of two runs that overlap,
+/// the one that writes first continues, and the other ends as [`Outcome::Superseded`].
+pub async fn reconcile(
+    directory: &dyn AccountDirectory,
+    tables: &dyn SharedTables,
+    source: &dyn UserSource,
+    options: &SyncOptions,
+    progress: &Progress,
+) -> SyncReport {
+    let mut report = SyncReport::default();
+    let result: Result<(), Outcome> = async {
+        let (epoch, snapshot, plan) = prepare(directory, source, options, &mut report).await?;
+        for problem in plan.problems {
+            report.add_problem(problem);
+        }
+        let objection = plan.objection.filter(|_| !options.force);
+        if options.dry_run || objection.is_some() {
+            for step in plan.accounts.into_iter().chain(plan.groups) {
+                report.add_changes(step.changes);
+            }
+            return objection.map_or(Ok(()), |reason| Err(Outcome::Stopped(reason)));
+        }
+        progress.begin(plan.accounts.len() + plan.groups.len());
+        let mut applier = Applier {
+            directory,
+            tables,
+            progress,
+            report: &mut report,
+            epoch,
+            account_ids: plan.account_ids,
+        };
+        applier.apply(plan.accounts).await?;
+        applier.apply(plan.groups).await?;
+        let account_ids = applier.account_ids;
+        let account_of = |id: &EntryId| account_ids.get(&id.0).copied();
+        store_ldap_login_names(tables, &snapshot.users, account_of).await?;
+        Ok(())
+    }
+    .await;
+    report.ended(result)
+}
+
+/// Reports the changes that a run would make for one entry, and that entry's problems.
+pub async fn preview_entry(
+    directory: &dyn AccountDirectory,
+    source: &dyn UserSource,
+    options: &SyncOptions,
+    id: &EntryId,
+) -> SyncReport {
+    let mut report = SyncReport::default();
+    let (snapshot, plan) = match prepare(directory, source, options, &mut report).await {
+        Ok((_, snapshot, plan)) => (snapshot, plan),
+        Err(outcome) => return report.ended(Err(outcome)),
+    };
+    let has_account = plan.account_ids.contains_key(&id.0);
+    for step in plan.accounts.into_iter().chain(plan.groups) {
+        if step.entry == id.0 {
+            report.add_changes(step.changes);
+        }
+    }
+    if let Some(user) = snapshot.users.iter().find(|user| user.id == *id) {
+        for problem in plan.problems {
+            if problem.subject == user.dn {
+                report.add_problem(problem);
+            }
+        }
+        if !has_account && report.changes.is_empty() && report.problems.is_empty() {
+            let text = "is skipped: its main address is missing or not in a local domain";
+            report.add_problem(Problem::new(&user.dn, text));
+        }
+    }
+    let objection = plan.objection.filter(|_| !options.force);
+    report.ended(objection.map_or(Ok(()), |reason| Err(Outcome::Stopped(reason))))
+}
+
+/// Reads the epoch, the source and the directory, and computes the plan.
+async fn prepare(
+    directory: &dyn AccountDirectory,
+    source: &dyn UserSource,
+    options: &SyncOptions,
+    report: &mut SyncReport,
+) -> Result<(u64, Snapshot, Plan), Outcome> {
+    // The epoch is read first, so that a run with an older snapshot cannot undo a newer one.
+    let epoch = read_epoch(directory).await?;
+    let snapshot = source.snapshot().await;
+    let snapshot = snapshot.map_err(|error| Outcome::Failed(error.0))?;
+    report.server.clone_from(&snapshot.server);
+    (report.users, report.groups) = (snapshot.users.len() as u64, snapshot.groups.len() as u64);
+    let state = DirectoryState::read(directory).await?;
+    // A large plan takes long enough to delay the renewal of the caller's lease.
+    let options = options.clone();
+    let planning = tokio::task::spawn_blocking(move || {
+        let plan = plan(&state, &snapshot, &options);
+        (snapshot, plan)
+    });
+    let failed = |error| Outcome::Failed(format!("cannot compute the changes: {error}"));
+    let (snapshot, plan) = planning.await.map_err(failed)?;
+    report.skipped = plan.skipped;
+    Ok((epoch, snapshot, plan))
+}

@@ -1,0 +1,201 @@
+//! Results and progress of a run.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use mailrook_store_api::StoreError;
+use mailrook_types::Address;
+
+/// Maximum number of changes that a report lists. All are counted.
+pub const CHANGES_LISTED_MAX: usize = 1000;
+/// Maximum number of problems that a report lists. All are counted.
+pub const PROBLEMS_LISTED_MAX: usize = 1000;
+
+/// Result of a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SyncReport {
+    /// End of the run.
+    pub outcome: Outcome,
+    /// URL of the server that listed the entries.
+    pub server: String,
+    /// Number of users that the server listed.
+    pub users: u64,
+    /// Number of groups that the server listed.
+    pub groups: u64,
+    /// Number of entries whose main address is missing or not in a local domain.
+    pub skipped: u64,
+    /// Number of changes of each kind.
+    pub counts: BTreeMap<ChangeKind, u64>,
+    /// The first [`CHANGES_LISTED_MAX`] changes; disabled accounts come first.
+    pub changes: Vec<Change>,
+    /// Number of problems.
+    pub problem_count: u64,
+    /// The first [`PROBLEMS_LISTED_MAX`] problems.
+    pub problems: Vec<Problem>,
+}
+
+/// End of a run. Unless it is a dry run or was stopped, the report has only changes that were made.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Outcome {
+    /// All changes were made, except those reported as problems.
+    #[default]
+    Completed,
+    /// Nothing was changed, for this reason. The report has the changes that `force` would make.
+    Stopped(String),
+    /// The source or the store failed. The changes that were in progress may have been made too.
+    Failed(String),
+    /// The directory was changed meanwhile, usually by another run. A new run completes the work.
+    Superseded,
+}
+
+/// Change of an account or an alias.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// Type of the change.
+    pub kind: ChangeKind,
+    /// Address of the account or alias.
+    pub subject: Address,
+    /// Further facts; may be empty.
+    pub detail: String,
+}
+
+/// Type of a [`Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ChangeKind {
+    /// An account was created.
+    AccountAdded,
+    /// A local account was linked to an entry.
+    AccountAdopted,
+    /// An account got its entry's new address.
+    AccountRenamed,
+    /// The account of a vanished entry was renamed, because another entry has its address.
+    AccountDisplaced,
+    /// An account was disabled.
+    AccountDisabled,
+    /// An account was enabled again.
+    AccountEnabled,
+    /// An account's name, login names, quota or app passwords changed.
+    AccountUpdated,
+    /// A further address of an entry was created.
+    AliasAdded,
+    /// A local alias was linked to an entry.
+    AliasAdopted,
+    /// A further address was pointed back at its entry.
+    AliasUpdated,
+    /// A further address was removed.
+    AliasRemoved,
+    /// The alias of a group was created.
+    GroupAdded,
+    /// A local alias became the alias of a group.
+    GroupAdopted,
+    /// A group got its entry's new address.
+    GroupRenamed,
+    /// A group's members or name changed.
+    GroupUpdated,
+    /// A group lost its last member, and keeps its address.
+    GroupEmptied,
+    /// The alias of a vanished group was removed.
+    GroupRemoved,
+    /// An account or an alias became local.
+    Unlinked,
+}
+
+impl ChangeKind {
+    /// Returns the name for JSON and logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            ChangeKind::AccountAdded => "account_added",
+            ChangeKind::AccountAdopted => "account_adopted",
+            ChangeKind::AccountRenamed => "account_renamed",
+            ChangeKind::AccountDisplaced => "account_displaced",
+            ChangeKind::AccountDisabled => "account_disabled",
+            ChangeKind::AccountEnabled => "account_enabled",
+            ChangeKind::AccountUpdated => "account_updated",
+            ChangeKind::AliasAdded => "alias_added",
+            ChangeKind::AliasAdopted => "alias_adopted",
+            ChangeKind::AliasUpdated => "alias_updated",
+            ChangeKind::AliasRemoved => "alias_removed",
+            ChangeKind::GroupAdded => "group_added",
+            ChangeKind::GroupAdopted => "group_adopted",
+            ChangeKind::GroupRenamed => "group_renamed",
+            ChangeKind::GroupUpdated => "group_updated",
+            ChangeKind::GroupEmptied => "group_emptied",
+            ChangeKind::GroupRemoved => "group_removed",
+            ChangeKind::Unlinked => "unlinked",
+        }
+    }
+}
+
+/// Conflict, unusable entry or failed change.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Problem {
+    /// Distinguished name or address, unescaped.
+    pub subject: String,
+    /// Cause, and the remedy if there is one.
+    pub text: String,
+}
+
+impl Problem {
+    pub(crate) fn new(subject: impl ToString, text: impl Into<String>) -> Problem {
+        Problem {
+            subject: subject.to_string(),
+            text: text.into(),
+        }
+    }
+}
+
+impl SyncReport {
+    pub(crate) fn add_changes(&mut self, changes: Vec<Change>) {
+        for change in changes {
+            *self.counts.entry(change.kind).or_default() += 1;
+            if self.changes.len() < CHANGES_LISTED_MAX {
+                self.changes.push(change);
+            }
+        }
+    }
+
+    pub(crate) fn add_problem(&mut self, problem: Problem) {
+        self.problem_count += 1;
+        if self.problems.len() < PROBLEMS_LISTED_MAX {
+            self.problems.push(problem);
+        }
+    }
+
+    /// Records an early end, if there was one.
+    pub(crate) fn ended(mut self, result: Result<(), Outcome>) -> SyncReport {
+        self.outcome = result.err().unwrap_or_default();
+        self
+    }
+}
+
+impl From<StoreError> for Outcome {
+    fn from(error: StoreError) -> Outcome {
+        Outcome::Failed(error.to_string())
+    }
+}
+
+/// Progress of a run, which other tasks can read.
+#[derive(Debug, Default)]
+pub struct Progress {
+    done: AtomicU64,
+    planned: AtomicU64,
+}
+
+impl Progress {
+    /// Returns the number of steps that are done, and of all steps. Both are 0 until the plan exists.
+    pub fn get(&self) -> (u64, u64) {
+        let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        (load(&self.done), load(&self.planned))
+    }
+
+    pub(crate) fn begin(&self, planned: usize) {
+        self.done.store(0, Ordering::Relaxed);
+        self.planned.store(planned as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn advance(&self, steps: usize) {
+        self.done.fetch_add(steps as u64, Ordering::Relaxed);
+    }
+}

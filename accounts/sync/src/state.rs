@@ -1,0 +1,237 @@
+//! The directory's domains, accounts and aliases, as a run reads them.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{
+        AccountRecord, DomainRecord, LEVEL_TRANSACTIONS, LIST_MAX, MetaAnswer, MetaQuery,
+        PolicyKind, PolicySelection, PolicySubject, SETTING_TRANSACTION_EPOCH, transaction_epoch,
+    },
+    policies::{self, Policy, Stored},
+    unexpected_reply,
+};
+use mailrook_types::{AccountId, Address, Domain};
+
+use crate::{Link, Outcome};
+
+/// Kinds of policy records that a vanished group keeps for its return.
+const GRANT_KINDS: [PolicyKind; 3] = [
+    PolicyKind::ALIAS_SENDERS,
+    PolicyKind::SEND_AS,
+    PolicyKind::ACCOUNT_SHARE,
+];
+
+/// Contents of the directory. Addresses that are keys are in lower case.
+#[derive(Default)]
+pub(crate) struct DirectoryState {
+    pub(crate) domains: HashMap<Domain, DomainRecord>,
+    /// Accounts, oldest first.
+    pub(crate) accounts: BTreeMap<AccountId, Account>,
+    pub(crate) account_ids: HashMap<Address, AccountId>,
+    pub(crate) aliases: BTreeMap<Address, Alias>,
+    /// Aliases that grants or sender restrictions refer to.
+    pub(crate) with_grants: HashSet<Address>,
+    /// Names of the local aliases and catch-alls that point to each synced alias.
+    pub(crate) referrers: HashMap<Address, Vec<String>>,
+}
+
+pub(crate) struct Account {
+    pub(crate) record: AccountRecord,
+    pub(crate) link: Option<StoredLink>,
+}
+
+pub(crate) struct Alias {
+    pub(crate) address: Address,
+    pub(crate) targets: Vec<Address>,
+    pub(crate) link: Option<StoredLink>,
+}
+
+/// Link with its stored form, against which a transaction detects concurrent changes.
+pub(crate) struct StoredLink {
+    pub(crate) value: Link,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Account {
+    /// Returns the ID of the account's entry. An offboarded account has lost its LDAP password, but
+    /// not its link; a restored one may have only the password.
+    pub(crate) fn entry_id(&self) -> Option<&str> {
+        let mut passwords = self.record.credentials.iter();
+        let by_password = passwords.find_map(|password| password.ldap_id());
+        by_password.or(self.link.as_ref().map(|link| link.value.id.as_str()))
+    }
+}
+
+/// Reads the epoch that fences a run. It must be read before everything that the plan depends on.
+pub(crate) async fn read_epoch(directory: &dyn AccountDirectory) -> Result<u64, Outcome> {
+    match directory.query(MetaQuery::ClusterSettings).await? {
+        MetaAnswer::ClusterSettings(now) if now.feature_level >= LEVEL_TRANSACTIONS => {
+            let setting = directory.setting(SETTING_TRANSACTION_EPOCH).await?;
+            Ok(transaction_epoch(setting))
+        }
+        MetaAnswer::ClusterSettings(_) => Err(Outcome::Failed(format!(
+            "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all \
+             nodes run this version"
+        ))),
+        other => Err(unexpected_reply(&other).into()),
+    }
+}
+
+impl DirectoryState {
+    /// Reads the directory, with one query per thousand records.
+    pub(crate) async fn read(directory: &dyn AccountDirectory) -> Result<DirectoryState, Outcome> {
+        let mut state = DirectoryState::default();
+        state.read_domains(directory).await?;
+        let mut domains = state.domains.values();
+        let rename = domains.find_map(|to| Some((to.renaming_from.as_ref()?, &to.domain)));
+        if let Some((from, to)) = rename {
+            return Err(Outcome::Failed(format!(
+                "the rename of {from} is not finished; run `mailrook domain rename {from} {to}`"
+            )));
+        }
+        state.read_accounts(directory).await?;
+        state.read_aliases(directory).await?;
+        state.read_links(directory).await?;
+        state.read_grants(directory).await?;
+        state.referrers = state.find_referrers();
+        Ok(state)
+    }
+
+    /// Moves an address to its primary domain; `None` if the domain is not local.
+    pub(crate) fn localize(&self, address: &Address) -> Option<Address> {
+        let domain = self.domains.get(&address.domain)?;
+        Some(Address {
+            local: address.local.clone(),
+            domain: domain.alias_of.as_ref().unwrap_or(&domain.domain).clone(),
+        })
+    }
+
+    /// Returns the key of an address in any of its spellings and domains.
+    pub(crate) fn key(&self, address: &Address) -> Address {
+        let local = self.localize(address);
+        local.as_ref().unwrap_or(address).to_lowercase()
+    }
+
+    pub(crate) fn account_at(&self, key: &Address) -> Option<&Account> {
+        self.accounts.get(self.account_ids.get(key)?)
+    }
+
+    /// True if `main` is the only target of the alias.
+    pub(crate) fn points_only_to(&self, alias: &Alias, main: &Address) -> bool {
+        matches!(alias.targets.as_slice(), [only] if self.key(only) == main.to_lowercase())
+    }
+
+    async fn read_domains(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+        let (mut after, limit) = (None, LIST_MAX);
+        loop {
+            let page = match directory.query(MetaQuery::Domains { after, limit }).await? {
+                MetaAnswer::Domains(page) if page.is_empty() => return Ok(()),
+                MetaAnswer::Domains(page) => page,
+                other => return Err(unexpected_reply(&other)),
+            };
+            after = page.last().map(|last| last.domain.clone());
+            for record in page {
+                self.domains.insert(record.domain.clone(), record);
+            }
+        }
+    }
+
+    async fn read_accounts(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+        let mut after = None;
+        loop {
+            let query = MetaQuery::Accounts {
+                domain: None,
+                after,
+                limit: LIST_MAX,
+            };
+            let page = match directory.query(query).await? {
+                MetaAnswer::Accounts(page) if page.is_empty() => return Ok(()),
+                MetaAnswer::Accounts(page) => page,
+                other => return Err(unexpected_reply(&other)),
+            };
+            after = page.last().map(|last| last.address.clone());
+            for record in page {
+                let (id, link) = (record.id, None);
+                self.account_ids.insert(record.address.to_lowercase(), id);
+                self.accounts.insert(id, Account { record, link });
+            }
+        }
+    }
+
+    async fn read_aliases(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+        let mut after = None;
+        loop {
+            let query = MetaQuery::Aliases {
+                domain: None,
+                after,
+                limit: LIST_MAX,
+            };
+            let page = match directory.query(query).await? {
+                MetaAnswer::Aliases(page) if page.is_empty() => return Ok(()),
+                MetaAnswer::Aliases(page) => page,
+                other => return Err(unexpected_reply(&other)),
+            };
+            after = page.last().map(|last| last.address.clone());
+            for record in page {
+                let alias = Alias {
+                    address: record.address,
+                    targets: record.targets,
+                    link: None,
+                };
+                self.aliases.insert(alias.address.to_lowercase(), alias);
+            }
+        }
+    }
+
+    async fn read_links(&mut self, directory: &dyn AccountDirectory) -> Result<(), Outcome> {
+        for record in policies::records(directory, PolicySelection::Kind(Link::KIND)).await? {
+            let bytes = record.value.clone();
+            let Stored { key, value, .. } = Stored::<Link>::try_from(record)?;
+            let link = match &key.owner {
+                PolicySubject::Account(id) => self.accounts.get_mut(id).map(|of| &mut of.link),
+                PolicySubject::Alias(address) => {
+                    (self.aliases.get_mut(&address.to_lowercase())).map(|of| &mut of.link)
+                }
+                PolicySubject::Site | PolicySubject::Domain(_) => continue,
+            };
+            // The owner was added or renamed between two pages. Its entry must not get a second one.
+            *link.ok_or(Outcome::Superseded)? = Some(StoredLink { value, bytes });
+        }
+        Ok(())
+    }
+
+    async fn read_grants(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
+        for kind in GRANT_KINDS {
+            for record in policies::records(directory, PolicySelection::Kind(kind)).await? {
+                for subject in record.key.subjects() {
+                    if let PolicySubject::Alias(address) = subject {
+                        self.with_grants.insert(address.to_lowercase());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn find_referrers(&self) -> HashMap<Address, Vec<String>> {
+        let mut referrers: HashMap<Address, Vec<String>> = HashMap::new();
+        let mut add = |target: &Address, name: &dyn Fn() -> String| {
+            let key = self.key(target);
+            if (self.aliases.get(&key)).is_some_and(|alias| alias.link.is_some()) {
+                referrers.entry(key).or_default().push(name());
+            }
+        };
+        for alias in self.aliases.values().filter(|alias| alias.link.is_none()) {
+            for target in &alias.targets {
+                add(target, &|| alias.address.to_string());
+            }
+        }
+        for record in self.domains.values() {
+            if let Some(target) = &record.catch_all {
+                add(target, &|| format!("the catch-all of {}", record.domain));
+            }
+        }
+        referrers
+    }
+}

@@ -1,0 +1,381 @@
+//! Accounts: identity, addresses, disabled state, settings and the guard.
+
+use std::time::Duration;
+
+use mailrook_store_api::{
+    Mailstore,
+    meta::{PolicySubject, Revocations},
+    policies,
+};
+
+use super::*;
+
+#[tokio::test]
+async fn a_dry_run_reports_what_the_run_then_does() {
+    let rig = Rig::new().await;
+    let users = vec![person("1", "Ann ann.lee"), disabled(person("2", "bob"))];
+    rig.list(users, vec![team("g", "all", &["1", "2"])]);
+    let dry_run = true;
+    let preview = rig
+        .run(&SyncOptions {
+            dry_run,
+            ..forced()
+        })
+        .await;
+    assert_eq!(rig.commands.load(Ordering::SeqCst), 0);
+    let report = rig.settle(&forced()).await;
+    assert_eq!(preview, report);
+    let expected = [
+        "account_added Ann",
+        "alias_added ann.lee",
+        "account_added bob",
+        "group_added all",
+    ];
+    assert_eq!(changes(&report), expected);
+    let ann = rig.account("ann").await;
+    assert_eq!((ann.ldap_id().as_deref(), ann.enabled), (Some("1"), true));
+    assert!(!rig.account("bob").await.enabled);
+    assert_eq!(rig.recipients("ann.lee").await, [ann.id]);
+    let mailstore: Arc<dyn Mailstore> = Arc::new(rig.cluster.clone());
+    assert!(mailstore.mailboxes(ann.id).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn swaps_and_chains_of_addresses_keep_each_account() {
+    let rig = Rig::new().await;
+    let users = |addresses: [&str; 3]| {
+        let numbered = ["1", "2", "3"].into_iter().zip(addresses);
+        Vec::from_iter(numbered.map(|(id, addresses)| person(id, addresses)))
+    };
+    rig.sync(users(["a", "b", "c"]), Vec::new()).await;
+    let mut ids = Vec::new();
+    for address in ["a", "b", "c"] {
+        ids.push(rig.account(address).await.id);
+    }
+    for addresses in [
+        ["b", "a", "c"],
+        ["a", "c", "d"],
+        ["e a", "d", "c"],
+        ["a e", "d", "C"],
+    ] {
+        let report = rig.sync(users(addresses), Vec::new()).await;
+        assert_eq!(report.problems, []);
+        assert!(!report.counts.contains_key(&ChangeKind::AccountDisplaced));
+        for (addresses, id) in addresses.iter().zip(&ids) {
+            for address in addresses.split(' ') {
+                assert_eq!(rig.recipients(address).await, [*id], "{address}");
+            }
+        }
+    }
+    assert_eq!(rig.recipients("b").await, []);
+    assert_eq!(rig.account("c").await.address, at("C"));
+}
+
+#[tokio::test]
+async fn a_newcomer_gets_an_old_address_and_nothing_else() {
+    let rig = Rig::new().await;
+    rig.sync(vec![person("1", "ann boss spare")], Vec::new())
+        .await;
+    let old = rig.account("ann").await.id;
+    rig.add_local_alias("finance", "ann").await;
+    rig.add_local_alias("board", "boss").await;
+
+    let report = rig.sync(vec![person("2", "ann boss")], Vec::new()).await;
+    let expected = [
+        "account_disabled ann",
+        "account_displaced ann",
+        "account_added ann",
+        "alias_removed boss",
+        "alias_added boss",
+    ];
+    assert_eq!(changes(&report), expected);
+    assert!(
+        report.changes[3]
+            .detail
+            .ends_with("replaced in board@x.test")
+    );
+    let new = rig.account("ann").await;
+    assert!(new.enabled && new.id != old);
+    assert_eq!(rig.recipients("boss").await, [new.id]);
+    let former = format!("ann.former-{}", old.0);
+    for address in [former.as_str(), "finance", "board", "spare"] {
+        assert_eq!(rig.recipients(address).await, [old], "{address}");
+    }
+
+    let both = vec![person("1", "ann"), person("2", "ann")];
+    let report = rig.sync(both, Vec::new()).await;
+    let problem = format!("uid=1 keeps the address {former}@x.test: ann@x.test belongs to uid=2");
+    assert_eq!(problems(&report), [problem]);
+    assert!(rig.account(&former).await.enabled);
+}
+
+#[tokio::test]
+async fn disabling_ends_sessions_and_app_passwords_until_the_entry_returns() {
+    for gone in [
+        Vec::new(),
+        vec![disabled(person("1", "ann"))],
+        vec![person("1", "ann@else.test")],
+    ] {
+        let rig = Rig::new().await;
+        rig.sync(vec![person("1", "ann")], Vec::new()).await;
+        let (address, credential) = (at("ann"), password("phone"));
+        rig.change(MetaCommand::PutCredential {
+            address,
+            credential,
+        })
+        .await;
+        let before = last_revocation(&rig).await;
+
+        assert_eq!(
+            changes(&rig.sync(gone, Vec::new()).await),
+            ["account_disabled ann"]
+        );
+        let ann = rig.account("ann").await;
+        assert_eq!((ann.enabled, ann.credentials.len()), (false, 1));
+        assert!(last_revocation(&rig).await > before);
+        assert_eq!(rig.recipients("ann").await, [ann.id]);
+
+        let report = rig.sync(vec![person("1", "ann")], Vec::new()).await;
+        assert_eq!(changes(&report), ["account_enabled ann"]);
+        assert!(rig.account("ann").await.enabled);
+    }
+}
+
+async fn last_revocation(rig: &Rig) -> u64 {
+    match rig.query(MetaQuery::Revocations { after: None }).await {
+        Ok(MetaAnswer::Revocations(Revocations { last, .. })) => last,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn an_account_that_was_disabled_by_hand_stays_disabled() {
+    let rig = Rig::new().await;
+    let users = || {
+        vec![
+            person("1", "before"),
+            person("2", "after"),
+            person("3", "offboarded"),
+        ]
+    };
+    rig.sync(users(), Vec::new()).await;
+    rig.set_enabled("before", false).await;
+    rig.sync(Vec::new(), Vec::new()).await;
+    keep_disabled(&*rig, rig.account("after").await.id)
+        .await
+        .unwrap();
+    let (address, name) = (at("offboarded"), "main".to_owned());
+    rig.change(MetaCommand::RemoveCredential { address, name })
+        .await;
+
+    rig.list(users(), Vec::new());
+    let mut options = SyncOptions {
+        adopt: Selection::All,
+        ..forced()
+    };
+    assert_eq!(rig.settle(&options).await.problems, []);
+    for address in ["before", "after", "offboarded"] {
+        assert!(!rig.account(address).await.enabled, "{address}");
+    }
+    assert_eq!(rig.account("offboarded").await.credentials, []);
+    options.adopt = Selection::Only(vec![at("offboarded")]);
+    assert_eq!(
+        changes(&rig.settle(&options).await),
+        ["account_adopted offboarded"]
+    );
+}
+
+#[tokio::test]
+async fn the_quota_of_an_entry_wins_and_a_local_one_stays_otherwise() {
+    let rig = Rig::new().await;
+    let ann = |quota_bytes| {
+        let name = Some(" Ann\r\n Lee".to_owned());
+        vec![User {
+            quota_bytes,
+            name,
+            ..person("1", "ann")
+        }]
+    };
+    rig.sync(ann(None), Vec::new()).await;
+    let (address, storage_bytes, messages) = (at("ann"), Some(7), Some(9));
+    rig.change(MetaCommand::SetQuota {
+        address,
+        storage_bytes,
+        messages,
+    })
+    .await;
+    for (listed, stored) in [
+        (None, Some(7)),
+        (Some(500), Some(500)),
+        (Some(0), Some(u64::MAX)),
+        (None, None),
+    ] {
+        rig.sync(ann(listed), Vec::new()).await;
+        let record = rig.account("ann").await;
+        assert_eq!(
+            (record.quota_storage_bytes, record.quota_messages),
+            (stored, Some(9))
+        );
+    }
+    let key = Link::key(PolicySubject::Account(rig.account("ann").await.id));
+    let link = policies::get::<Link>(&*rig, key).await.unwrap().unwrap();
+    assert_eq!(link.value.name.as_deref(), Some("Ann Lee"));
+}
+
+#[test]
+fn links_keep_their_format() {
+    let link = Link {
+        id: "1".to_owned(),
+        name: Some("Ann".to_owned()),
+        logins: vec!["ann".to_owned()],
+        has_quota: true,
+        disabled: true,
+        is_group: true,
+    };
+    let golden = r#"{"id":"1","name":"Ann","logins":["ann"],"has_quota":true,"disabled":true,"is_group":true}"#;
+    assert_eq!(link.encode(), golden.as_bytes());
+    assert_eq!(serde_json::from_str::<Link>(golden).unwrap(), link);
+    assert_eq!(Link::to("1").encode(), br#"{"id":"1"}"#);
+}
+
+#[tokio::test]
+async fn many_losses_stop_the_run_before_any_change() {
+    let rig = Rig::new().await;
+    let users =
+        |count| Vec::from_iter((0..count).map(|n: u32| person(&n.to_string(), &format!("u{n}"))));
+    let groups = || vec![team("g", "g", &["0"]), team("h", "h", &["0"])];
+    rig.sync(users(20), groups()).await;
+    let commands = rig.commands.load(Ordering::SeqCst);
+    for (users, groups, expected) in [
+        (users(14), groups(), "disable 6 of 20 synced accounts,"),
+        (users(21), Vec::new(), "empty 2 of 2 synced groups,"),
+    ] {
+        rig.list(users, groups);
+        let outcome = rig.run(&SyncOptions::default()).await.outcome;
+        assert!(
+            matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)),
+            "{outcome:?}"
+        );
+    }
+    rig.source.set_outage(true);
+    assert!(matches!(
+        rig.run(&forced()).await.outcome,
+        Outcome::Failed(_)
+    ));
+    assert_eq!(rig.commands.load(Ordering::SeqCst), commands);
+
+    rig.source.set_outage(false);
+    rig.list(users(15), groups());
+    let report = rig.settle(&SyncOptions::default()).await;
+    assert_eq!(report.counts[&ChangeKind::AccountDisabled], 5);
+    rig.list(Vec::new(), Vec::new());
+    let never_stops = SyncOptions {
+        disable_percent_max: 100,
+        ..SyncOptions::default()
+    };
+    assert_eq!(
+        rig.settle(&never_stops).await.counts[&ChangeKind::AccountDisabled],
+        15
+    );
+}
+
+#[tokio::test]
+async fn conflicts_are_named_and_the_rest_is_synced() {
+    let rig = Rig::new().await;
+    rig.sync(
+        vec![person("1", "a"), person("2", "b"), person("3", "c")],
+        Vec::new(),
+    )
+    .await;
+    let users = vec![
+        person("1", "a shared"),
+        person("2", "a"),
+        person("3", "b"),
+        person("4", "tie"),
+        person("5", "tie"),
+        person("6", "f shared"),
+        disabled(person("7", "f")),
+        User {
+            dn: "uid=8".to_owned(),
+            ..person("6", "twin")
+        },
+    ];
+    let report = rig.sync(users, Vec::new()).await;
+    assert_eq!(changes(&report), ["account_added f"]);
+    assert_eq!(
+        problems(&report),
+        [
+            "uid=1 does not get an alias: uid=6 has shared@x.test too",
+            "uid=2 keeps the address b@x.test: a@x.test belongs to uid=1",
+            "uid=3 keeps the address c@x.test: b@x.test belongs to uid=2",
+            "uid=4 gets no account: uid=5 has tie@x.test too",
+            "uid=5 gets no account: uid=4 has tie@x.test too",
+            "uid=6 does not get an alias: uid=1 has shared@x.test too",
+            "uid=7 gets no account: uid=6 has f@x.test too",
+            "uid=8 is skipped, because it has the same ID as uid=6",
+        ]
+    );
+    let id = mailrook_ldap::EntryId("4".to_owned());
+    let preview = preview_entry(&*rig, &rig.source, &forced(), &id).await;
+    assert_eq!(
+        problems(&preview),
+        ["uid=4 gets no account: uid=5 has tie@x.test too"]
+    );
+}
+
+#[tokio::test]
+async fn a_refused_step_is_reported_and_leaves_nothing_behind() {
+    let rig = Rig::new().await;
+    let long = "9".repeat(2000);
+    let users = vec![
+        person("1", "ann"),
+        User {
+            dn: "uid=9".to_owned(),
+            ..person(&long, "bob rob")
+        },
+    ];
+    rig.list(users, vec![team("g", "all", &["1", &long])]);
+    let report = rig.run(&forced()).await;
+    assert_eq!(changes(&report), ["account_added ann", "group_added all"]);
+    assert!(problems(&report)[0].starts_with("uid=9 was not updated: limit reached"));
+    assert!(problems(&report)[1].contains("lacks 1 of its members"));
+    assert_eq!(rig.recipients("rob").await, []);
+    assert_eq!(rig.recipients("all").await, [rig.account("ann").await.id]);
+}
+
+#[tokio::test]
+async fn alias_domains_are_understood_and_other_domains_are_skipped() {
+    let rig = Rig::new().await;
+    let (alias, primary) = (domain("y.test"), domain("x.test"));
+    rig.change(MetaCommand::AddDomainAlias { alias, primary })
+        .await;
+    let ann = person("1", "ann@y.test ann lee@y.test ann@else.test");
+    let users = vec![ann, person("2", "bob@else.test bob")];
+    let report = rig.sync(users.clone(), Vec::new()).await;
+    assert_eq!(changes(&report), ["account_added ann", "alias_added lee"]);
+    assert_eq!((report.skipped, report.problem_count), (1, 0));
+    assert_eq!(rig.account("ann").await.address, at("ann@x.test"));
+
+    let (from, to) = (domain("x.test"), domain("z.test"));
+    rig.change(MetaCommand::RenameDomain { from, to }).await;
+    assert_eq!(rig.sync(users, Vec::new()).await.changes, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_another_has_overtaken_changes_nothing() {
+    let rig = Rig::new().await;
+    rig.list(vec![person("1", "old")], Vec::new());
+    rig.source.set_delay(Duration::from_secs(60));
+    let (newer, options, progress) = (MemorySource::new(), forced(), Progress::default());
+    newer.update(|snapshot| snapshot.users = vec![person("1", "new")]);
+    let (slow, fast) = tokio::join!(
+        rig.run(&options),
+        reconcile(&*rig, &rig.cluster, &newer, &options, &progress)
+    );
+    assert_eq!((fast.outcome, progress.get()), (Outcome::Completed, (1, 1)));
+    assert_eq!(
+        (slow.outcome, slow.changes),
+        (Outcome::Superseded, Vec::new())
+    );
+    assert_eq!(rig.account("new").await.ldap_id().as_deref(), Some("1"));
+}
