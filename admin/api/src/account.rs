@@ -69,6 +69,9 @@ pub struct AccountInfo {
     /// `at back end old`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_password: Option<String>,
+    /// Stable ID of the LDAP entry that the account is synced from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap_id: Option<String>,
     /// Creation time (RFC 3339).
     pub created: String,
 }

@@ -23,6 +23,7 @@ impl AdminRequest {
         match self {
             AdminRequest::Trace(request) => request.is_audited(),
             AdminRequest::Rule(request) => request.is_audited(),
+            AdminRequest::AccountSync(request) => request.is_audited(),
             AdminRequest::Delegation(request) => request.is_audited(),
             AdminRequest::Lifecycle(request) => request.is_audited(),
             AdminRequest::Report(request) => request.is_audited(),
@@ -115,9 +116,12 @@ impl AdminRequest {
 }
 
 impl AdminReply {
-    /// Describes for the audit log what the request could not name: the id of a new rule, and the
-    /// content of removed ones.
+    /// Describes for the audit log what the request could not name: the id of a new rule, the content
+    /// of removed ones, and the outcome of a sync.
     pub fn audit_detail(&self) -> Option<String> {
+        if let AdminReply::AccountSync { account_sync_reply } = self {
+            return account_sync_reply.audit_detail();
+        }
         let AdminReply::Rule { rule_reply } = self else {
             return None;
         };

@@ -59,10 +59,14 @@ pub enum Subsystem {
     Disk,
     /// Milters and rspamd.
     Filter,
+    /// LDAP servers, and the sync of accounts from them.
+    Ldap,
     /// Errors that were logged.
     Log,
     /// Migrations from external back ends.
     Migration,
+    /// Single sign-on through the identity provider.
+    Oauth,
     /// Outbound mail.
     Queue,
     /// Nodes, replicas and quorums.
@@ -76,7 +80,7 @@ pub enum Subsystem {
 
 impl Subsystem {
     /// All subsystems.
-    pub const ALL: [Subsystem; 14] = [
+    pub const ALL: [Subsystem; 16] = [
         Subsystem::Acme,
         Subsystem::Backend,
         Subsystem::Backup,
@@ -85,8 +89,10 @@ impl Subsystem {
         Subsystem::Configuration,
         Subsystem::Disk,
         Subsystem::Filter,
+        Subsystem::Ldap,
         Subsystem::Log,
         Subsystem::Migration,
+        Subsystem::Oauth,
         Subsystem::Queue,
         Subsystem::Replica,
         Subsystem::Sending,
@@ -104,8 +110,10 @@ impl Subsystem {
             Subsystem::Configuration => "configuration",
             Subsystem::Disk => "disk",
             Subsystem::Filter => "filter",
+            Subsystem::Ldap => "ldap",
             Subsystem::Log => "log",
             Subsystem::Migration => "migration",
+            Subsystem::Oauth => "oauth",
             Subsystem::Queue => "queue",
             Subsystem::Replica => "replica",
             Subsystem::Sending => "sending",

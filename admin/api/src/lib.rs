@@ -16,6 +16,7 @@
 
 mod account;
 mod account_import;
+mod account_sync;
 mod audit;
 mod backend;
 mod backup;
@@ -58,6 +59,11 @@ pub use account::{
 };
 pub use account_import::{
     IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount, ImportedSecret,
+};
+pub use account_sync::{
+    AccountSyncChange, AccountSyncOptions, AccountSyncOutcome, AccountSyncProblem,
+    AccountSyncReply, AccountSyncReport, AccountSyncRequest, AccountSyncRun, AccountSyncSelection,
+    AccountSyncStatus, AccountSyncStep,
 };
 pub use audit::{LOGIN_UID_HEADER, login_uid};
 pub use backend::{

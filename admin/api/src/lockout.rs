@@ -8,7 +8,7 @@ use crate::{AccountInfo, MailboxShare, SessionsEnded};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountLockout {
     /// The account after the lockout. An account without a password does not get one, and a
-    /// disabled account stays disabled.
+    /// disabled account stays disabled. A synced account keeps its LDAP password, and is disabled.
     pub account: AccountInfo,
     /// Names of the removed passwords, including app passwords.
     pub removed_passwords: Vec<String>,

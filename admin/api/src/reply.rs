@@ -51,6 +51,10 @@ pub enum AdminReply {
     },
     /// Access rules, or the senders of an alias.
     Rule { rule_reply: Box<crate::RuleReply> },
+    /// Progress or result of a sync from LDAP.
+    AccountSync {
+        account_sync_reply: Box<crate::AccountSyncReply>,
+    },
     /// Accounts.
     Accounts { accounts: Vec<AccountInfo> },
     /// Results of an import, one per account.

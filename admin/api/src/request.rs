@@ -6,9 +6,9 @@ use mailrook_types::{Address, Domain, TrainingLabel};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AccountMoveTarget, BackupDestination, BayesTrainingMessage, DkimKeyKind, PasswordScope,
-    QueueAction, QueueCursor, QueueFilter, QueuedJobName, QueuedMessageName, RestoreStep,
-    ScriptOwner, Secret, SessionProtocol, ShareGrantee, VacationInfo,
+    AccountMoveTarget, AccountSyncRequest, BackupDestination, BayesTrainingMessage, DkimKeyKind,
+    PasswordScope, QueueAction, QueueCursor, QueueFilter, QueuedJobName, QueuedMessageName,
+    RestoreStep, ScriptOwner, Secret, SessionProtocol, ShareGrantee, VacationInfo,
 };
 
 /// A request.
@@ -516,6 +516,8 @@ pub enum AdminRequest {
     Message(crate::MessageRequest),
     /// Manages access rules, and the senders who may write to an alias.
     Rule(crate::RuleRequest),
+    /// Syncs accounts from LDAP, explains a login, or unlinks accounts.
+    AccountSync(AccountSyncRequest),
 }
 
 impl AdminRequest {
@@ -567,6 +569,7 @@ impl AdminRequest {
             AdminRequest::Report(request) => request.name(),
             AdminRequest::DkimRotation(request) => request.name(),
             AdminRequest::Rule(request) => request.name(),
+            AdminRequest::AccountSync(request) => request.name(),
             AdminRequest::MailboxList { .. } => "mailbox-list",
             AdminRequest::MailboxWhere { .. } => "mailbox-where",
             AdminRequest::MailboxShare { rights, .. } if rights.is_empty() => "mailbox-unshare",
@@ -655,6 +658,10 @@ impl AdminRequest {
             | AdminRequest::EraseDeleted { .. }
             | AdminRequest::Rebalance { .. }
             | AdminRequest::BackupPrune { .. } => None,
+            // These read all entries, or all accounts.
+            AdminRequest::AccountSync(
+                AccountSyncRequest::Explain { .. } | AccountSyncRequest::Unlink { .. },
+            ) => None,
             // The checks make many DNS queries, each of which may be slow and has its own timeout.
             AdminRequest::Doctor { .. } => Some(Duration::from_secs(300)),
             _ => Some(Duration::from_secs(60)),

@@ -54,6 +54,9 @@ pub struct ServerStatus {
     /// Migrations from external back ends; `None` if all have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migrations: Option<crate::MigrationSummary>,
+    /// Sync of accounts from LDAP; `None` if the cluster has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account_sync: Option<crate::AccountSyncStatus>,
     /// Problems that cannot be derived from the other fields: logged errors, unresponsive filters,
     /// settings that differ between nodes, and the local problems of the other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

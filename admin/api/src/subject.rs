@@ -178,6 +178,7 @@ impl AdminRequest {
             AdminRequest::Message(request) => request.subject(),
             AdminRequest::Sending(request) => request.subject(),
             AdminRequest::Rule(request) => request.subject(),
+            AdminRequest::AccountSync(request) => request.subject(),
             AdminRequest::BackupRun { id } => Some(id.clone()),
             AdminRequest::Doctor { domain, .. } => domain.as_ref().map(ToString::to_string),
             AdminRequest::DomainList { .. }
@@ -211,7 +212,7 @@ impl AdminRequest {
 }
 
 /// Formats a truncated list, such as `a, b and 40 more`.
-fn some(all: &[impl Display]) -> String {
+pub(crate) fn some(all: &[impl Display]) -> String {
     let named: Vec<String> = all
         .iter()
         .take(NAMED_MAX)

@@ -11,6 +11,7 @@ use super::{
     CliError, Context,
     account_import::{self, ImportArguments},
     account_list::{self, ListArguments},
+    account_sync::{self, SyncArguments, UnlinkArguments},
     app_password,
     confirm::confirm,
     dependents::{Dependents, address_settings, settings_removal},
@@ -53,6 +54,21 @@ pub enum Command {
          --backend old\n\nThe import can be repeated. It exits with status 1 if any row failed."
     )]
     Import(ImportArguments),
+    /// Sync accounts and groups from LDAP or Active Directory now, or diagnose the sync
+    #[command(
+        after_help = "Examples:\n  mailrook account sync --dry-run\n  mailrook account sync\n  mailrook account sync \
+         --adopt alice@example.org\n  mailrook account sync --status\n  mailrook account sync --explain alice \
+         --password\n\nAfter the first sync, the server repeats it every ldap.sync_interval. Exits with status 1 if \
+         the sync failed,\nwas stopped, or had problems."
+    )]
+    Sync(SyncArguments),
+    /// Make a synced account or group local, so that the LDAP sync no longer changes it
+    #[command(
+        after_help = "Examples:\n  mailrook account unlink alice@example.org\n  mailrook account unlink --all \
+         --dry-run\n\nAn account keeps its mail and aliases, and needs a new password. `mailrook account sync \
+         --adopt` links it again."
+    )]
+    Unlink(UnlinkArguments),
     /// List the accounts with their usage
     #[command(
         after_help = "Examples:\n  mailrook account list\n  mailrook account list --fullest 10\n  mailrook account list --domain example.org --json"
@@ -197,6 +213,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             add(context, &request, chosen)
         }
         Command::Import(arguments) => account_import::run(&arguments, context),
+        Command::Sync(arguments) => account_sync::run(arguments, context),
+        Command::Unlink(arguments) => account_sync::unlink(arguments, context),
         Command::List(arguments) => account_list::run(&arguments, context),
         Command::Show { address } => show(address, context),
         Command::Remove { address, yes } => remove(address, yes, context),
@@ -259,7 +277,8 @@ fn remove(address: Address, yes: bool, context: &Context) -> Result<(), CliError
     let settings = address_settings(removed.cloned().collect(), true, context)?;
     let effects = dependents.account_removal()
         + &settings_removal(&settings)
-        + &super::queue::leftover_mail(&address, context);
+        + &super::queue::leftover_mail(&address, context)
+        + account_sync::removal_note(&address, context);
     if !yes {
         let separator = if effects.is_empty() { " " } else { "\n" };
         confirm(&format!(
@@ -352,6 +371,7 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
             ("since", account.created.clone()),
         ];
         rows.extend(account.home.as_ref().map(|home| ("home", home.to_string())));
+        rows.extend((account.ldap_id.iter()).map(|id| ("synced from", format!("LDAP entry {id}"))));
         if let Some(sieve) = &sieve {
             if sieve.vacation.enabled {
                 rows.push(("vacation", vacation::status(&sieve.vacation, &Local::now())));
@@ -404,10 +424,11 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Accou
     })
 }
 
-/// Number of passwords, with the form of one that no login has upgraded yet.
+/// Number of passwords, with the form of one that is in LDAP, or that no login has upgraded yet.
 pub(super) fn passwords(account: &AccountInfo) -> String {
     match &account.imported_password {
         Some(form) => format!("{} ({form})", account.passwords),
+        None if account.ldap_id.is_some() => format!("{} (LDAP)", account.passwords),
         None => account.passwords.to_string(),
     }
 }

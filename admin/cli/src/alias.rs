@@ -117,10 +117,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 
 fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), CliError> {
     let before = targets_of(alias, context)?;
-    context.ask(&AdminRequest::AliasAdd {
+    let reply = context.ask(&AdminRequest::AliasAdd {
         address: alias.clone(),
         targets,
     })?;
+    if let AdminReply::Noted { note, .. } = reply {
+        context.output.warn(&note);
+    }
     let after = targets_of(alias, context)?;
     let added = missing_from(&before, &after);
     let change = match added.is_empty() {

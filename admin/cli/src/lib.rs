@@ -6,6 +6,7 @@
 mod account;
 mod account_import;
 mod account_list;
+mod account_sync;
 mod alias;
 mod app_password;
 mod audit;

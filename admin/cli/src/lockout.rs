@@ -50,7 +50,8 @@ pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliErro
         AdminReply::Lockout { lockout } => lockout,
         other => return Err(unexpected_reply(&other)),
     };
-    let generated = chosen.generated().filter(|_| lockout.account.passwords > 0);
+    let is_replaced = lockout.account.passwords > 0 && lockout.account.ldap_id.is_none();
+    let generated = chosen.generated().filter(|_| is_replaced);
     let value = json!({"lockout": lockout, "password": generated});
     context
         .output
@@ -71,6 +72,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     )];
     lines.push(match lockout.account.passwords {
         0 => "The account had no main password, so none was set. Revoke any tokens at the identity provider.".to_owned(),
+        _ if lockout.account.ldap_id.is_some() => "The password is in LDAP, and was not replaced: change it there before you enable the account.".to_owned(),
         _ => "Replaced the password.".to_owned(),
     });
     if !lockout.removed_passwords.is_empty() {

@@ -173,6 +173,8 @@ fn own(status: &ServerStatus) -> String {
     let scrub = status.scrub.as_ref().map_or(String::new(), scrub_line);
     let backup = status.backup.as_ref().map_or(String::new(), backup_line);
     let migrations = (status.migrations.as_ref()).map_or(String::new(), migrations_line);
+    let sync =
+        (status.account_sync.as_ref()).map_or(String::new(), super::account_sync::status_line);
     let certificates = status.certificates.iter();
     let certificates: String = certificates
         .map(|certificate| {
@@ -183,7 +185,7 @@ fn own(status: &ServerStatus) -> String {
         })
         .collect();
     format!(
-        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{migrations}{certificates}program: mailrook {}, process {}, up {uptime}",
+        "{}store: {groups} groups, log {}, free disk {}\n{scrub}{backup}{migrations}{sync}{certificates}program: mailrook {}, process {}, up {uptime}",
         status.queue.as_ref().map_or(String::new(), queue_lines),
         number("log_bytes"),
         number("disk_free_bytes"),

@@ -9,6 +9,7 @@
 //! DNS, the web servers of MTA-STS policies, this site's own ports, and a host that the operator
 //! specifies.
 
+mod account_sync;
 mod block_lists;
 mod certificate;
 mod certificate_names;

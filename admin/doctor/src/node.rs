@@ -68,6 +68,11 @@ pub(super) fn judge(status: &ServerStatus) -> Vec<Finding> {
             super::migrations::judge(notes, summary)
         });
     }
+    if let Some(sync) = &status.account_sync {
+        notes.subsystem(Subsystem::Ldap, |notes| {
+            super::account_sync::judge(notes, sync)
+        });
+    }
     for failed in &status.failed_orders {
         notes.subsystem(Subsystem::Acme, |notes| judge_order(notes, failed));
     }

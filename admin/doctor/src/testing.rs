@@ -130,6 +130,7 @@ pub(super) fn status() -> ServerStatus {
         backup: None,
         scrub: None,
         migrations: None,
+        account_sync: None,
         reported_problems: Vec::new(),
     }
 }

@@ -11,7 +11,7 @@ use mailrook_admin_api::{
 use mailrook_auth::{import_hash, import_password};
 use mailrook_store_api::meta::{
     AccountHome, AccountRecord, Credential, ExternalHome, ForeignPassword, LEVEL_FOREIGN_PASSWORDS,
-    LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
+    LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount, PolicySubject,
 };
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
@@ -141,7 +141,14 @@ impl RequestHandler {
         } else if !account.disabled && !record.enabled {
             plan.note("stays disabled");
         }
-        let storage_bytes = limit(account.quota_bytes, record.quota_storage_bytes);
+        let mut storage_bytes = limit(account.quota_bytes, record.quota_storage_bytes);
+        if storage_bytes != record.quota_storage_bytes
+            && let Some(link) = self.ldap_link(PolicySubject::Account(record.id)).await?
+            && link.has_quota
+        {
+            storage_bytes = record.quota_storage_bytes;
+            plan.note("keeps its storage quota from LDAP");
+        }
         let messages = limit(account.quota_messages, record.quota_messages);
         if (storage_bytes, messages) != (record.quota_storage_bytes, record.quota_messages) {
             let command = MetaCommand::SetQuota {
@@ -170,6 +177,10 @@ impl RequestHandler {
         password: &ImportedSecret,
         plan: &mut ImportPlan,
     ) -> Result<(), AdminError> {
+        if record.ldap_id().is_some() {
+            plan.note("keeps its LDAP password");
+            return Ok(());
+        }
         let foreign = (record.credentials.iter()).find(|known| known.foreign().is_some());
         if foreign.is_none() && !record.credentials.is_empty() {
             plan.note("keeps its present password");
@@ -224,6 +235,7 @@ pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
     Some(
         match record.credentials.iter().find_map(Credential::foreign)? {
             ForeignPassword::AtBackend(home) => format!("at back end {}", home.backend),
+            ForeignPassword::Ldap(_) => return None,
             ForeignPassword::Hash(hash) => {
                 let hash = mailrook_foreign_hashes::ForeignHash::parse(&hash);
                 format!("{} hash", hash.map_or("unreadable", |hash| hash.scheme()))

@@ -286,7 +286,7 @@ fn reply(
     match &outcome {
         // Health checks arrive every second and would flood the log.
         Ok(AdminReply::Health { .. }) => {}
-        Ok(_) if matches!(name, "backup-run" | "migration-list") => {}
+        Ok(_) if matches!(name, "account-sync-poll" | "backup-run" | "migration-list") => {}
         Ok(_) => info!(command = name, about, %actor, "admin command completed"),
         Err(why) => info!(command = name, about, %why, %actor, "admin command failed"),
     }

@@ -6,6 +6,7 @@
 
 mod account_import;
 mod account_pins;
+mod account_sync;
 mod admin_listener;
 mod admin_service;
 mod app_passwords;

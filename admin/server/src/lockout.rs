@@ -2,7 +2,7 @@
 //!
 //! The account is disabled while its credentials are replaced, so that the intruder cannot add a
 //! new one in the meantime. An interrupted lockout therefore leaves the account disabled, never
-//! open to the intruder.
+//! open to the intruder. So does the lockout of a synced account, whose password only LDAP can change.
 
 use mailrook_admin_api::{
     AccountLockout, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, FIRST_PASSWORD,
@@ -63,14 +63,13 @@ impl RequestHandler {
         replaced.await.map_err(interrupted)?;
         // The new password is now in effect, so the caller must get the result even if later steps
         // fail.
-        if record.enabled
-            && let Err(error) = self.set_enabled(address, true).await
-        {
+        let reopens = record.enabled && record.ldap_id().is_none();
+        if reopens && let Err(error) = self.set_enabled(address, true).await {
             lockout
                 .failures
                 .push(format!("the account may still be disabled: {error}"));
         } else {
-            lockout.account.enabled = record.enabled;
+            lockout.account.enabled = reopens;
         }
         // A forwarding rule would keep sending the user's mail to the intruder.
         if let Err(error) = self.stop_sieve(record.id, &mut lockout.turned_off).await {
@@ -91,12 +90,6 @@ impl RequestHandler {
         }
         let lockout = Box::new(lockout);
         Ok(AdminReply::Lockout { lockout })
-    }
-
-    async fn set_enabled(&self, address: &Address, enabled: bool) -> AdminResult {
-        let address = address.clone();
-        self.change(MetaCommand::SetEnabled { address, enabled })
-            .await
     }
 
     async fn replace_credentials(
@@ -128,7 +121,7 @@ impl RequestHandler {
         let model = passwords()
             .find(|known| known.scopes.is_empty())
             .or_else(|| passwords().find(|known| known.name == FIRST_PASSWORD));
-        if let Some(model) = model {
+        if let Some(model) = model.filter(|_| record.ldap_id().is_none()) {
             let credential = Credential {
                 scopes: model.scopes.clone(),
                 ..credential

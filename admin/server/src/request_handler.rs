@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use mailrook_account_sync::service::SyncService;
 use mailrook_admin_api::{
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
     DomainInfo, ErasureReport, FIRST_PASSWORD, LocalClusterView, MailboxInfo, PasswordInfo,
@@ -106,6 +107,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn migrations(&self) -> Option<Arc<dyn crate::MigrationHost>> {
         None
     }
+    /// Returns the LDAP sync; `None` if this node has no `[ldap]`.
+    fn account_sync(&self) -> Option<Arc<SyncService>> {
+        None
+    }
     /// Returns the backup service; `None` once the store is closed.
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         None
@@ -197,6 +202,7 @@ pub(super) const DONE: AdminReply = AdminReply::Done { done: true };
 impl RequestHandler {
     /// Handles one request.
     pub async fn handle(&self, request: AdminRequest) -> AdminResult {
+        Box::pin(self.check_not_synced(&request)).await?;
         match request {
             AdminRequest::DomainAdd {
                 domain,
@@ -243,8 +249,7 @@ impl RequestHandler {
             | AdminRequest::DkimRetire { .. }
             | AdminRequest::DkimRemove { .. } => self.handle_dkim(request).await,
             AdminRequest::AliasAdd { address, targets } => {
-                self.change(MetaCommand::AddAlias { address, targets })
-                    .await
+                Box::pin(self.add_alias(address, targets)).await
             }
             AdminRequest::AliasRemove { address, targets } => {
                 self.change(MetaCommand::RemoveAlias { address, targets })
@@ -253,6 +258,7 @@ impl RequestHandler {
             AdminRequest::AliasList { domain, after } => self.aliases(domain, after).await,
             AdminRequest::Lifecycle(request) => Box::pin(self.handle_lifecycle(request)).await,
             AdminRequest::Delegation(request) => Box::pin(self.handle_delegation(request)).await,
+            AdminRequest::AccountSync(request) => Box::pin(self.handle_account_sync(request)).await,
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,
@@ -447,8 +453,7 @@ impl RequestHandler {
                 self.rename_account(from, to, command).await
             }
             AdminRequest::AccountEnable { address, enabled } => {
-                self.change(MetaCommand::SetEnabled { address, enabled })
-                    .await
+                Box::pin(self.set_enabled(&address, enabled)).await
             }
             AdminRequest::AccountLockout { address, password } => {
                 self.lock_out(&address, &password).await
@@ -724,6 +729,7 @@ pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {
         passwords: record.credentials.len(),
         home: super::backends::home_info(&record.home),
         imported_password: super::account_import::foreign_password(record),
+        ldap_id: record.ldap_id(),
         second_factor: (record.credentials.iter())
             .any(|password| password.scopes == [CredentialScope::Browser]),
         created: record.created.rfc3339(),

@@ -1,5 +1,6 @@
 //! Admin commands over the socket, against the in-memory twin.
 
+mod account_sync;
 mod app_passwords;
 mod auto_rebalance;
 mod backends;
@@ -59,6 +60,7 @@ fn status(not_ready_because: Vec<String>) -> ServerStatus {
         backup: None,
         scrub: None,
         migrations: None,
+        account_sync: None,
         reported_problems: Vec::new(),
     }
 }

@@ -17,6 +17,8 @@ pub(super) struct LiveDirectory {
     accounts: HashMap<Address, AccountInfo>,
     /// Keys of `accounts` by account id.
     addresses: HashMap<String, Address>,
+    /// Ids of the synced accounts, by the ID of their LDAP entry.
+    synced: HashMap<String, String>,
     aliases: HashMap<Address, Vec<Address>>,
     /// Domains with their catch-alls.
     domains: HashMap<Domain, Option<Address>>,
@@ -77,6 +79,10 @@ impl LiveDirectory {
                     });
                     self.addresses
                         .insert(info.id.clone(), info.user.to_lowercase());
+                    let entry = info.ldap_id.clone();
+                    let entry = entry.filter(|_| !is_staging_address(&info.user));
+                    self.synced
+                        .extend(entry.map(|entry| (entry, info.id.clone())));
                     self.accounts.insert(info.user.to_lowercase(), info);
                 }
             }
@@ -151,6 +157,11 @@ impl LiveDirectory {
         if let Some(account) = id.and_then(|id| self.account_by_id(&id))
             && account.user != staging_address(record)?
         {
+            return Ok(Some(account.user.clone()));
+        }
+        // The sync adds a removed account again, empty, while its entry exists.
+        let synced = record.ldap_id().and_then(|entry| self.synced.get(&entry));
+        if let Some(account) = synced.and_then(|id| self.account_by_id(id)) {
             return Ok(Some(account.user.clone()));
         }
         if let Some(account) = self.account(address) {

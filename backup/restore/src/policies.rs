@@ -138,6 +138,10 @@ impl PolicyTransfer<'_> {
         if key.kind == PolicyKind::ACCOUNT_SHARE && !key.name.is_empty() && parties[0].was_absent {
             return Ok(());
         }
+        // The sync keeps the link of an existing account or alias up to date.
+        if key.kind == PolicyKind::LDAP_LINK && !is_recreated {
+            return Ok(());
+        }
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
         let what = describe(key.kind, &key.name, &names);
         if is_recreated && self.restore.dry_run {
@@ -247,6 +251,7 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::SENDING_HOLD => "sending hold",
         PolicyKind::JOURNAL => "journal",
         PolicyKind::REPORT_MAILBOX => "report mailbox",
+        PolicyKind::LDAP_LINK => "LDAP link",
         _ => "setting",
     };
     let gap = if name.is_empty() { "" } else { " " };

@@ -118,6 +118,21 @@ tests:
             exp_annotations:
               summary: "No backup has passed verification for 35 days; run `mailrook backup verify`"
 
+  - name: the LDAP sync is stale
+    interval: 1m
+    input_series:
+      - series: 'mailrook_ldap_sync_stale{job="mailrook", instance="n1"}'
+        values: 0x10 1x20
+    alert_rule_test:
+      - alertname: MailrookLdapSyncStale
+        eval_time: 15m
+      - alertname: MailrookLdapSyncStale
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { job: mailrook, severity: warning }
+            exp_annotations:
+              summary: "Changes in LDAP do not reach the mail accounts; run `mailrook account sync --status`"
+
   - name: spam checks keep failing
     interval: 1m
     input_series:

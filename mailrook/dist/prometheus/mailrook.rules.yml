@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "No backup has passed verification for 35 days; run `mailrook backup verify`"
 
+      - alert: MailrookLdapSyncStale
+        expr: max by (job) (mailrook_ldap_sync_stale) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes in LDAP do not reach the mail accounts; run `mailrook account sync --status`"
+
       - alert: MailrookFilterFailingOpen
         expr: rate(mailrook_filter_failed_open_total[15m]) > 0
         for: 20m

@@ -85,6 +85,10 @@ fn check_files(config: &Config) -> Result<(), String> {
     if !config.tls.certificate.is_empty() {
         tls::load(config).map_err(|error| error.to_string())?;
     }
+    crate::server::sign_on_client(config)?;
+    if let Some(ldap) = &config.ldap {
+        mailrook_ldap::LdapClient::new(ldap)?;
+    }
     if let Some(acme) = &config.acme {
         tls::external_account(acme)?;
     }

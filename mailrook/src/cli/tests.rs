@@ -58,6 +58,12 @@ fn takes_what_the_manual_shows() {
         "mailrook account rename a@example.org b@example.org",
         "mailrook account disable a@example.org",
         "mailrook account lockout a@example.org --yes",
+        "mailrook account sync --dry-run --force --adopt --json",
+        "mailrook account sync --adopt a@example.org b@example.org",
+        "mailrook account sync --status",
+        "mailrook account sync --explain alice --password-stdin",
+        "mailrook account unlink a@example.org",
+        "mailrook account unlink --all --dry-run",
         "mailrook account quota a@example.org none",
         "mailrook account list --fullest",
         "mailrook quota default --domain example.org 5G --messages none",
@@ -216,6 +222,18 @@ fn refuses_what_makes_no_sense() {
         ),
         (
             "mailrook domain catch-all example.org",
+            ErrorKind::MissingRequiredArgument,
+        ),
+        (
+            "mailrook account sync --password",
+            ErrorKind::MissingRequiredArgument,
+        ),
+        (
+            "mailrook account sync --explain a --force",
+            ErrorKind::ArgumentConflict,
+        ),
+        (
+            "mailrook account unlink",
             ErrorKind::MissingRequiredArgument,
         ),
         ("mailrook session kill", ErrorKind::MissingRequiredArgument),

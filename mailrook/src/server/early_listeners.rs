@@ -97,6 +97,7 @@ impl EarlyListeners {
             backup: None,
             scrub: None,
             migrations: None,
+            account_sync: None,
             reported_problems: Vec::new(),
         }
     }

@@ -18,7 +18,9 @@ mod former_metrics;
 mod health;
 mod housekeeping;
 mod jmap;
+mod ldap;
 mod listen;
+mod oauth;
 mod observed_directory;
 mod outgoing;
 mod peer_requests;
@@ -40,6 +42,7 @@ use std::{
 
 use accept::SessionAcceptors;
 use early_listeners::EarlyListeners;
+use ldap::Ldap;
 use listen::ListeningSocket;
 use mailrook_admin_cluster::{ClusterSessions, NetworkPeers, ScrubService, ShardLeaderHints};
 use mailrook_admin_server::{AdminEntryPoint, AdminListener, RequestHandler};
@@ -84,6 +87,7 @@ use web::NodeSite;
 
 use crate::{logging::LogHandle, tls};
 
+pub use oauth::sign_on_client;
 pub use running_server::RunningServer;
 pub use store::member;
 
@@ -140,6 +144,7 @@ impl Server {
             warn!("{doubt}");
         }
         let OpenedResources { tls, sockets, door } = open_doors(&config, keep_root)?;
+        let ldap = Ldap::open(&config)?;
         let (ports, listening) = accept::count_all(&config, sockets);
         let (shell, mut stop_asked) = EarlyListeners::new(config.hostname.clone(), listening);
         let starting = StartupStatus::new(Arc::clone(&shell));
@@ -157,7 +162,7 @@ impl Server {
         let backends = Arc::<ExternalBackends>::default();
         let opening = async {
             let store = StoreServices::open(&config, plant, levels, &starting).await?;
-            let logins = logins(&config, &store.client, &backends).await?;
+            let logins = logins(&config, &store.client, &backends, ldap.as_ref()).await?;
             let (tables, directory) = (store.client.clone(), store.client.cached_directory());
             let recorder =
                 Recorder::start(&config.cluster.name, Arc::new(tables), Arc::new(directory));
@@ -239,11 +244,15 @@ impl Server {
         };
         let (name, backends) = (config.cluster.name.clone(), Arc::clone(&acceptors.backends));
         let migrations = MigrationService::new(name, stores, backends, Arc::clone(&sessions) as _);
+        let account_sync =
+            ldap.map(|ldap| ldap.start_sync(&config.cluster.name, &client, &shutdown, &mut tasks));
         let running = Arc::new(RunningServer {
             sessions,
             stories,
             backups: Arc::clone(&backups),
             migrations: Arc::clone(&migrations),
+            account_sync,
+            foreign_passwords: Arc::clone(&logins.foreign_passwords),
             scrub,
             config: RwLock::new(config),
             config_path,
@@ -251,6 +260,7 @@ impl Server {
             log,
             tls,
             certificate_orders: OnceLock::new(),
+            sign_on_client: OnceLock::new(),
             store: RwLock::new(Some(store)),
             acceptors,
             throttle: Arc::clone(&logins.throttle),
@@ -350,10 +360,11 @@ impl Server {
             .merge(jmap::router(
                 &running,
                 &store_client,
-                users,
+                Arc::clone(&users),
                 Arc::clone(&admin.bayes),
                 admin.sieve.clone(),
             ));
+        let site = oauth::extend_site(site, &running, users, &shutdown, &mut tasks)?;
         let routers = accept::HttpRouters {
             https: site,
             acme: acme::port_router(&running.config.read(), orders),
@@ -548,8 +559,9 @@ fn cores() -> usize {
 
 async fn logins(
     config: &Config,
-    directory: &dyn AccountDirectory,
+    directory: &StoreClient,
     backends: &Arc<ExternalBackends>,
+    ldap: Option<&Ldap>,
 ) -> Result<LoginServices, String> {
     let entries = usize::try_from(config.login.cache_entries).unwrap_or(usize::MAX);
     let cache = PasswordCache::new(entries, config.login.cache_lifetime.0)
@@ -558,7 +570,11 @@ async fn logins(
         trusted: settings::networks(&config.login.trusted),
         ..LoginThrottleSettings::default()
     };
-    let foreign_passwords = Arc::new(ForeignPasswords::new(Arc::clone(backends) as _));
+    let foreign_passwords = ForeignPasswords::new(Arc::clone(backends) as _);
+    let foreign_passwords = Arc::new(match ldap {
+        Some(ldap) => foreign_passwords.with_ldap(ldap.logins(directory)),
+        None => foreign_passwords,
+    });
     foreign_passwords.refresh(directory).await;
     Ok(LoginServices {
         cache: Arc::new(cache),
@@ -576,7 +592,7 @@ async fn logins(
 
 /// Verifier of OAuth tokens, if an issuer is configured.
 fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
-    let Some(oauth) = &config.oauth else {
+    let Some(oauth) = config.oauth.as_ref().filter(|oauth| oauth.accepts_tokens()) else {
         return Ok(None);
     };
     let verifier =

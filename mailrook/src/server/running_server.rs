@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, FutureExt};
+use mailrook_account_sync::service::SyncService;
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{ErasureReport, ReloadResult, ServerHealth, ServerStatus};
 use mailrook_admin_cluster::{
@@ -64,6 +65,8 @@ pub struct RunningServer {
     pub(super) tls: Option<TlsAcceptor>,
     /// ACME certificate manager; unset if `[acme]` is not configured.
     pub(super) certificate_orders: OnceLock<Arc<CertificateManager>>,
+    /// Client of the webmail's identity provider; unset without single sign-on.
+    pub(super) sign_on_client: OnceLock<Arc<mailrook_oauth::OidcClient>>,
     /// Handles of the store; `None` once the server stops.
     pub(super) store: RwLock<Option<Arc<StoreServices>>>,
     pub(super) acceptors: SessionAcceptors,
@@ -84,6 +87,10 @@ pub struct RunningServer {
     pub(super) backups: Arc<BackupService>,
     /// Migrations from external back ends.
     pub(super) migrations: Arc<MigrationService>,
+    /// Sync of accounts from LDAP; `None` without `[ldap]`.
+    pub(super) account_sync: Option<Arc<SyncService>>,
+    /// Checks of the passwords that LDAP or a back end holds.
+    pub(super) foreign_passwords: Arc<mailrook_auth::ForeignPasswords>,
     /// Scrub of this node's replicas.
     pub(super) scrub: Arc<ScrubService>,
     pub(super) stopping: AtomicBool,
@@ -188,6 +195,10 @@ impl RunningServer {
         self.stories.add_figures(page, door.registry());
         self.backups.add_metrics(page);
         self.migrations.add_metrics(page);
+        if let Some(sync) = &self.account_sync {
+            sync.add_metrics(page);
+        }
+        super::ldap::add_login_metrics(page, &self.foreign_passwords);
         self.scrub.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
@@ -441,6 +452,10 @@ impl ServerHost for RunningServer {
     fn migrations(&self) -> Option<Arc<dyn MigrationHost>> {
         let is_open = self.store.read().is_some();
         is_open.then(|| Arc::clone(&self.migrations) as _)
+    }
+
+    fn account_sync(&self) -> Option<Arc<SyncService>> {
+        self.account_sync.clone()
     }
 
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {

@@ -214,6 +214,7 @@ pub fn token_verifier(oauth: &OauthConfig) -> TokenVerifierSettings {
         TokenVerificationConfig::Keys(keys) => TokenVerificationMethod::Keys {
             from: match &keys.source {
                 JwksSourceConfig::File { jwks_file } => JwksSource::File(jwks_file.clone()),
+                JwksSourceConfig::Discovery {} => JwksSource::Discovery(oauth.issuer.clone()),
                 JwksSourceConfig::Url { jwks_url } => JwksSource::Url(jwks_url.clone()),
             },
             algorithms: keys.algorithms.clone(),

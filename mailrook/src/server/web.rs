@@ -70,7 +70,7 @@ pub(super) fn image_router(
 }
 
 /// Host name that mail clients connect to.
-fn mail_host(config: &Config) -> &Domain {
+pub(super) fn mail_host(config: &Config) -> &Domain {
     config.web.mail_host.as_ref().unwrap_or(&config.hostname)
 }
 

@@ -233,6 +233,24 @@ fn use_expired_certificate(cluster: &mut Cluster) {
     });
 }
 
+fn use_unreachable_identity_provider(cluster: &mut Cluster) {
+    let made = rcgen::generate_simple_self_signed(["n3.example.test".to_owned()]).unwrap();
+    let file = cluster.path("webmail.pem");
+    fs::write(
+        &file,
+        made.cert.pem() + made.signing_key.serialize_pem().as_str(),
+    )
+    .unwrap();
+    fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+    cluster.restart_with(|config| {
+        let config = config.replace("[listen]\n", "[listen]\nhttps = [\"127.0.0.1:0\"]\n");
+        format!(
+            "{config}[[tls.certificate]]\nchain = {file:?}\nkey = {file:?}\n\
+             [oauth]\nissuer = \"http://127.0.0.1:1\"\n[oauth.webmail]\nclient_id = \"webmail\"\n"
+        )
+    });
+}
+
 fn deliver_with_site_script(cluster: &Cluster, commands: &str) {
     let script = format!("require \"fileinto\"; {commands}");
     let put = ["sieve", "put", "site", "before"];
@@ -360,6 +378,12 @@ fn each_failure_of_a_node_shows_everywhere() {
             repair: Cluster::restart_healthy,
         },
         Failure {
+            subsystem: "oauth",
+            says: "Single sign-on for the webmail is failing",
+            cause: use_unreachable_identity_provider,
+            repair: Cluster::restart_healthy,
+        },
+        Failure {
             subsystem: "acme",
             says: "There is no certificate for n3.example.test",
             cause: |cluster| {
@@ -472,4 +496,34 @@ fn each_failure_of_mail_intake_shows_everywhere() {
             },
         },
     ]);
+}
+
+#[test]
+fn an_unusable_ldap_server_and_a_failed_sync_show_everywhere() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = server.local_addr().unwrap();
+    // It hangs up on every client.
+    std::thread::spawn(move || server.incoming().for_each(drop));
+    let cluster = Cluster::start(|folder| {
+        let file = folder.join("ldap-password");
+        fs::write(&file, PASSWORD).unwrap();
+        fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+        format!(
+            "[ldap]\nurls = [\"ldap://{address}\"]\npreset = \"openldap\"\nbind_dn = \"cn=mail,dc=test\"\n\
+             bind_password_file = {file:?}\nbase_dn = \"dc=test\"\nsync_interval = \"1d\"\n"
+        )
+    });
+    let (code, _, said) = cluster.machines.nodes[2].run(&["account", "sync"]);
+    assert!(code == 1 && said.contains("the sync failed"), "{said}");
+    for says in ["n3 cannot use the LDAP server", "The last LDAP sync failed"] {
+        cluster.expect_problem(&Failure {
+            subsystem: "ldap",
+            says,
+            cause: |_| {},
+            repair: |_| {},
+        });
+    }
+    let metrics = http(cluster.observer().port("http"), "/metrics").1;
+    assert!(metrics.contains("mailrook_ldap_server_up{"), "{metrics}");
+    assert!(metrics.contains("mailrook_ldap_sync_failing "), "{metrics}");
 }

@@ -14,6 +14,9 @@ use toml::{Table, Value};
 
 use crate::{Note, Translation, config_dir::Setting};
 
+/// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
+pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
+
 /// Settings without which no configuration is valid.
 const MINIMAL_CONFIG: &str = r#"
 hostname = "mail.example.org"

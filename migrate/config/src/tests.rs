@@ -377,3 +377,19 @@ fn dkim_ports_inline_tables_and_shared_mailboxes_get_one_note_each() {
         ["smtpd_milters", "virtual_mailbox_domains", "b@a.test"]
     );
 }
+
+#[test]
+fn ldap_maps_and_databases_point_to_the_ldap_section() {
+    let map = "virtual_alias_maps = proxy:ldap:/etc/postfix/ldap.cf\n";
+    let passdb = "passdb {\n  driver = ldap\n  args = /etc/dovecot/ldap.conf\n}\n";
+    for translation in [
+        postfix(map, &[]),
+        translate_files(&[("dovecot.conf", passdb)]),
+    ] {
+        let mut notes = translation.not_translated.iter();
+        assert!(
+            notes.any(|note| note.reason.contains("[ldap]")),
+            "{translation:#?}"
+        );
+    }
+}

@@ -243,6 +243,8 @@ impl Directory {
                 .collect());
         }
         match client.call(request).await {
+            // The next sync from LDAP undoes the change.
+            Ok(AdminReply::Noted { note, .. }) => Ok(vec![note]),
             Ok(_) => Ok(Vec::new()),
             Err(AdminClientError::Refused(reason)) => Ok(vec![reason]),
             Err(error) => Err(error.into()),

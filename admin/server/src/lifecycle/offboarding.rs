@@ -146,11 +146,7 @@ impl Offboarder<'_> {
         if !result.differs {
             return Ok(result);
         }
-        let disable = MetaCommand::SetEnabled {
-            address: address.clone(),
-            enabled: false,
-        };
-        handler.change(disable).await?;
+        handler.set_enabled(address, false).await?;
         // Requests in flight could still add a password or a script.
         tokio::time::sleep(REVOCATION_DELAY_MAX).await;
         sessions.unreached = end_sessions().await?.unreached;

@@ -171,6 +171,7 @@ impl RequestHandler {
                 PolicyKind::AUTOEXPUNGE => "the autoexpunge setting",
                 PolicyKind::SENDING_LIMITS => "the sending limits",
                 PolicyKind::DKIM_ROTATION => "the DKIM key rotation",
+                PolicyKind::LDAP_LINK => "the LDAP link",
                 _ => "a setting",
             };
             return Ok(format!("{setting} of {owner}"));

@@ -54,6 +54,8 @@ impl RunningServer {
         let failure = sieve.and_then(|sieve| sieve.shared_script_failure());
         problems.extend(failure.map(|failure| failing_script(host, &failure)));
         problems.extend(self.acceptors.backends.problems(host));
+        problems.extend((self.account_sync.iter()).flat_map(|sync| sync.problems(host)));
+        problems.extend(crate::server::oauth::problem(self, host));
         let transport = self.backend_transport.iter();
         let denials = transport.flat_map(BackendTransport::relay_denials);
         let denials = denials.filter(|denial| self.acceptors.backends.is_watched(&denial.backend));

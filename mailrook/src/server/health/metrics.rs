@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mailrook_account_sync::service::add_status_metrics;
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::QueueOverviewCache;
 use mailrook_metrics::{MetricKind, MetricsPage};
@@ -58,6 +59,9 @@ impl HealthMetrics {
         add_problems(page, &mailrook_doctor::problems(status));
         running.acceptors.backends.add_metrics(page);
         add_summary_metrics(page, status.migrations.as_ref());
+        if let Some(sync) = &status.account_sync {
+            add_status_metrics(page, sync);
+        }
         if let Some(cluster) = &status.cluster {
             add_cluster(page, cluster);
         }

@@ -9,6 +9,7 @@ mod metrics;
 
 use std::time::Duration;
 
+use mailrook_account_sync::service::fetch_status;
 use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::refused_mail;
 use mailrook_admin_server::{
@@ -45,7 +46,7 @@ impl RunningServer {
             configured => configured,
         };
         let own = HealthReport::of(&status, &self.config.read());
-        let (queue, cluster, backup, unfinished, migrations, reports) = futures::join!(
+        let (queue, cluster, backup, unfinished, migrations, sync, reports) = futures::join!(
             async {
                 let cache = &self.health_metrics.queue;
                 if let Some(recent) = cache.recent().filter(|_| freshness == Freshness::Cached) {
@@ -76,9 +77,15 @@ impl RunningServer {
                 let client = &store.as_ref()?.looking;
                 fetch_summary(client, client).await.ok().flatten()
             },
+            async {
+                let client = &store.as_ref()?.looking;
+                let status = fetch_status(client, client, self.account_sync.is_some());
+                status.await.ok().flatten()
+            },
             fetch_reports(store.as_ref()),
         );
         (status.queue, status.backup, status.migrations) = (queue, backup, migrations);
+        status.account_sync = sync;
         match cluster {
             Some(Ok(cluster)) => {
                 status.refuses = refused_mail(&cluster);

@@ -236,6 +236,8 @@ fn password_databases(dir: &ConfigDir, settings: &mut Settings, plan: &mut Plan)
                 &driver,
                 "not imported: see login.masters and `mailrook account disable`",
             );
+        } else if driver.value == "ldap" {
+            plan.note(&driver, crate::plan::USE_LDAP);
         } else if let Some(args) = args.filter(|_| driver.value == "passwd-file") {
             passwd_file(dir, &args, plan);
         } else {

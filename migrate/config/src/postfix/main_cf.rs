@@ -125,6 +125,10 @@ impl<'a> MainCf<'a> {
         let table = table.strip_prefix("proxy:").unwrap_or(table);
         // The rest of an inline or static table may be a password.
         let (kind, path) = table.split_once(':').unwrap_or(("unknown", ""));
+        if matches!(kind, "ldap" | "ldaps" | "ldapi") {
+            plan.note(list, crate::plan::USE_LDAP);
+            return Vec::new();
+        }
         if !TEXT_TABLES.contains(&kind) || !path.starts_with('/') {
             let kind = kind.split(|c: char| !c.is_ascii_alphabetic()).next();
             let reason = format!(

@@ -1,0 +1,269 @@
+//! Requests and replies of `mailrook account sync` and `mailrook account unlink`.
+
+use std::collections::BTreeMap;
+
+use mailrook_types::Address;
+use serde::{Deserialize, Serialize};
+
+use crate::{Secret, subject::some};
+
+/// Request about the sync of accounts from LDAP.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum AccountSyncRequest {
+    /// Starts a sync on this node, and waits a few seconds for its result.
+    Start(AccountSyncOptions),
+    /// Waits a few seconds for the result of a sync that was started on this node.
+    Poll { id: String },
+    /// Shows the last result.
+    Status,
+    /// Follows a login name through LDAP and the directory, and binds if a password is given.
+    Explain {
+        login: String,
+        #[serde(default)]
+        password: Option<Secret>,
+    },
+    /// Makes synced accounts and groups local.
+    Unlink {
+        select: AccountSyncSelection,
+        #[serde(default)]
+        dry_run: bool,
+    },
+}
+
+/// Options of one sync.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AccountSyncOptions {
+    pub dry_run: bool,
+    /// True to proceed even if many accounts would be disabled.
+    pub force: bool,
+    /// Local accounts and aliases to link to the entries that have their addresses.
+    pub adopt: Option<AccountSyncSelection>,
+}
+
+/// Accounts, aliases and groups that a request applies to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AccountSyncSelection {
+    All,
+    Only(Vec<Address>),
+}
+
+/// Reply to an [`AccountSyncRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AccountSyncReply {
+    /// The sync is waiting for another one, or running: poll for its result.
+    Pending {
+        id: String,
+        done: u64,
+        planned: u64,
+    },
+    Run(AccountSyncRun),
+    Status(AccountSyncStatus),
+    Explanation(Vec<AccountSyncStep>),
+    Unlinked(AccountSyncReport),
+}
+
+/// Finished sync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountSyncRun {
+    pub id: String,
+    pub node: String,
+    /// Start time (RFC 3339).
+    pub started: String,
+    /// End time (RFC 3339).
+    pub finished: String,
+    pub dry_run: bool,
+    #[serde(flatten)]
+    pub report: AccountSyncReport,
+}
+
+/// Changes and problems of a sync or an unlink.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AccountSyncReport {
+    pub outcome: AccountSyncOutcome,
+    /// Cause of any outcome other than `completed`.
+    pub error: Option<String>,
+    /// URL of the server that listed the entries.
+    pub server: String,
+    pub users: u64,
+    pub groups: u64,
+    /// Number of entries without an address in a local domain.
+    pub skipped: u64,
+    /// Number of changes by kind. After a dry or stopped run, none of them was made.
+    pub counts: BTreeMap<String, u64>,
+    /// The first changes.
+    pub changes: Vec<AccountSyncChange>,
+    pub problem_count: u64,
+    /// The first conflicts, unusable entries and failed changes.
+    pub problems: Vec<AccountSyncProblem>,
+}
+
+/// End of a sync.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AccountSyncOutcome {
+    /// All entries were handled, except those with problems.
+    Completed,
+    /// Nothing was changed, because too many accounts would have been disabled.
+    Stopped,
+    /// An error ended the sync, or the outcome is unknown to this version.
+    #[default]
+    #[serde(other)]
+    Failed,
+}
+
+/// Change of an account, an alias or a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountSyncChange {
+    /// Kind, such as `account_added`.
+    pub kind: String,
+    pub subject: Address,
+    pub detail: String,
+}
+
+/// Entry or address that could not be synced. Both texts may come from LDAP, unescaped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountSyncProblem {
+    /// Distinguished name or address.
+    pub subject: String,
+    pub text: String,
+}
+
+/// State of the cluster's sync.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AccountSyncStatus {
+    /// Node that is syncing now.
+    pub running_on: Option<String>,
+    /// End of the last completed sync (RFC 3339).
+    pub last_success: Option<String>,
+    /// The same as Unix time.
+    pub last_success_timestamp_seconds: Option<i64>,
+    /// True if no sync has completed for three intervals.
+    pub is_stale: bool,
+    /// Last sync that was not a dry run. In a server's status, it lists no changes and only one
+    /// problem.
+    pub last_run: Option<AccountSyncRun>,
+}
+
+/// Step of an explanation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountSyncStep {
+    pub action: String,
+    pub ok: bool,
+    /// Result, or the cause of the failure with its remedy.
+    pub result: String,
+}
+
+impl AccountSyncRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            AccountSyncRequest::Start(_) => "account-sync",
+            AccountSyncRequest::Poll { .. } => "account-sync-poll",
+            AccountSyncRequest::Status => "account-sync-status",
+            AccountSyncRequest::Explain { .. } => "account-sync-explain",
+            AccountSyncRequest::Unlink { .. } => "account-unlink",
+        }
+    }
+
+    /// Describes the request for the log.
+    pub fn subject(&self) -> Option<String> {
+        let describe = |selection: &AccountSyncSelection| match selection {
+            AccountSyncSelection::All => "all".to_owned(),
+            AccountSyncSelection::Only(addresses) => some(addresses),
+        };
+        match self {
+            AccountSyncRequest::Start(options) => {
+                let mut parts = vec!["from LDAP".to_owned()];
+                parts.extend(options.force.then(|| "forced".to_owned()));
+                let adopted = options.adopt.iter().map(describe);
+                parts.extend(adopted.map(|adopted| format!("adopting {adopted}")));
+                parts.extend(options.dry_run.then(|| "dry run".to_owned()));
+                Some(parts.join(", "))
+            }
+            AccountSyncRequest::Explain { login, .. } => Some(format!("{login:?}")),
+            AccountSyncRequest::Unlink { select, .. } => Some(describe(select)),
+            AccountSyncRequest::Poll { .. } | AccountSyncRequest::Status => None,
+        }
+    }
+
+    /// True if the request may change something, or tries a user's password.
+    pub fn is_audited(&self) -> bool {
+        match self {
+            AccountSyncRequest::Start(AccountSyncOptions { dry_run, .. })
+            | AccountSyncRequest::Unlink { dry_run, .. } => !dry_run,
+            AccountSyncRequest::Explain { password, .. } => password.is_some(),
+            AccountSyncRequest::Poll { .. } | AccountSyncRequest::Status => false,
+        }
+    }
+}
+
+impl AccountSyncReply {
+    /// Describes the result for the audit log.
+    pub(crate) fn audit_detail(&self) -> Option<String> {
+        match self {
+            AccountSyncReply::Pending { id, .. } => Some(format!("started as {id}")),
+            AccountSyncReply::Run(AccountSyncRun { report, .. })
+            | AccountSyncReply::Unlinked(report) => Some(report.summary()),
+            AccountSyncReply::Status(_) | AccountSyncReply::Explanation(_) => None,
+        }
+    }
+}
+
+impl AccountSyncReport {
+    /// Returns the number of changes.
+    pub fn change_count(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    /// Describes the outcome in a few words, without text from LDAP.
+    pub fn summary(&self) -> String {
+        let (changes, problems) = (self.change_count(), self.problem_count);
+        match self.outcome {
+            AccountSyncOutcome::Completed => {
+                format!("completed; changes: {changes}, problems: {problems}")
+            }
+            AccountSyncOutcome::Stopped => "stopped without changes".to_owned(),
+            AccountSyncOutcome::Failed => format!("failed; changes: {changes}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::{AdminReply, AdminRequest};
+
+    #[test]
+    fn syncs_and_password_checks_are_audited_without_the_password() {
+        let audited = |mut request: serde_json::Value| {
+            request["command"] = json!("account-sync");
+            let request: AdminRequest = serde_json::from_value(request).unwrap();
+            request.audit_subject().filter(|_| request.is_audited())
+        };
+        let start = json!({"operation": "start", "force": true, "adopt": "all"});
+        assert_eq!(audited(start).unwrap(), "from LDAP, forced, adopting all");
+        let explain = json!({"operation": "explain", "login": "a\n", "password": "secret"});
+        assert_eq!(audited(explain).unwrap(), "\"a\\n\"");
+        assert_eq!(
+            audited(json!({"operation": "start", "dry_run": true})),
+            None
+        );
+    }
+
+    #[test]
+    fn a_run_is_read_back_with_its_outcome() {
+        let run = json!({"id": "1", "node": "n1", "started": "", "finished": "", "dry_run": false,
+            "outcome": "completed", "counts": {"account_added": 2, "group_added": 1}});
+        let reply = json!({"account_sync_reply": {"run": run}});
+        let reply: AdminReply = serde_json::from_value(reply).unwrap();
+        let detail = reply.audit_detail().unwrap();
+        assert_eq!(detail, "completed; changes: 3, problems: 0");
+    }
+}

@@ -1,0 +1,81 @@
+//! `[ldap]`: the client that logins and the sync share.
+
+use std::sync::Arc;
+
+use mailrook_account_sync::service::SyncService;
+use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins};
+use mailrook_config::{Config, LdapConfig};
+use mailrook_ldap::LdapClient;
+use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_net::ShutdownSignal;
+use mailrook_store_client::StoreClient;
+use tokio::task::JoinSet;
+
+/// LDAP client with its settings.
+pub(super) struct Ldap {
+    client: Arc<LdapClient>,
+    config: LdapConfig,
+}
+
+impl Ldap {
+    /// Reads the files that `[ldap]` names, without connecting; `None` without that section.
+    pub fn open(config: &Config) -> Result<Option<Ldap>, String> {
+        let Some(config) = config.ldap.clone() else {
+            return Ok(None);
+        };
+        let client = Arc::new(LdapClient::new(&config)?);
+        Ok(Some(Ldap { client, config }))
+    }
+
+    /// Creates the password checks for synced accounts.
+    pub fn logins(&self, store: &StoreClient) -> LdapLogins {
+        let settings = LdapLoginSettings {
+            cache_lifetime: self.config.password_cache_lifetime.0,
+            outage_lifetime: self.config.outage_password_lifetime.0,
+            failed_binds_max: self.config.failed_binds_max,
+            failed_binds_window: self.config.failed_binds_window.0,
+        };
+        let source = Arc::clone(&self.client);
+        LdapLogins::new(source, Arc::new(store.clone()), settings)
+    }
+
+    /// Starts the sync and the probes in the background.
+    pub fn start_sync(
+        &self,
+        node: &str,
+        store: &StoreClient,
+        shutdown: &ShutdownSignal,
+        tasks: &mut JoinSet<()>,
+    ) -> Arc<SyncService> {
+        let service = Arc::new(SyncService::new(
+            node.to_owned(),
+            (&self.config).into(),
+            Arc::clone(&self.client) as _,
+            Arc::new(store.clone()),
+            Arc::new(store.clone()),
+        ));
+        tasks.spawn(Arc::clone(&service).run(shutdown.clone()));
+        tasks.spawn(Arc::clone(&service).probe(Arc::clone(&self.client), shutdown.clone()));
+        service
+    }
+}
+
+/// Adds this node's password checks of synced accounts.
+pub(super) fn add_login_metrics(page: &mut MetricsPage, passwords: &ForeignPasswords) {
+    let Some(stats) = passwords.ldap_stats() else {
+        return;
+    };
+    let series = |(result, count): (&str, u64)| (vec![("result", result.to_owned())], count);
+    page.add(
+        MetricKind::Counter,
+        "ldap_binds_total",
+        "Passwords that this node has sent to LDAP.",
+        stats.binds().map(series),
+    );
+    page.add(
+        MetricKind::Counter,
+        "ldap_logins_total",
+        "Password checks of synced accounts on this node.",
+        stats.logins().map(series),
+    );
+}
