@@ -8,6 +8,7 @@ mod comes_back;
 mod import_export;
 mod jmap;
 mod kill9;
+mod ldap;
 mod migration;
 mod moves;
 mod outgoing;
