@@ -21,7 +21,8 @@ use mailrook_tests::cluster::{
     Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, Probe, Rounds, Seen,
     Service, is_excused, run_rounds,
 };
-use mailrook_tests::harness::is_long;
+use mailrook_tests::harness::{is_long, wait_until};
+use mailrook_tests::worker::Job;
 
 /// Longest interruption by a silent failure: twice the target. Checked in long runs only, which
 /// need a quiet machine; the benchmark measures it.
@@ -722,12 +723,17 @@ fn a_planted_acknowledgement_before_fsync_is_caught() {
     options.environment.extend([plant]);
     let mut cluster = Cluster::start(options).unwrap();
     let mut clients = Clients::new(cluster.accounts(), 1, &cluster.spaces()).unwrap();
+    let deliveries = clients.counter(Job::Lmtp).unwrap();
     let caught = (0..POWER_CUTS_MAX).any(|_| {
         let (stop, spaces, begun) = (AtomicBool::new(false), cluster.spaces(), clients.begun());
         thread::scope(|scope| {
             let load = scope.spawn(|| clients.work(&spaces, &stop));
             begun.wait().unwrap();
-            thread::sleep(Duration::from_millis(500));
+            // A message is at risk only just after its acknowledgement. On a busy machine there are
+            // few of them, and a cut at an arbitrary time would miss them all.
+            let before = deliveries.load(Ordering::Relaxed);
+            let delivered = || deliveries.load(Ordering::Relaxed) > before;
+            wait_until(TIMEOUT, "a delivery", delivered).unwrap();
             Fault::PowerCut.begin(&mut cluster).unwrap();
             stop.store(true, Ordering::Relaxed);
             load.join().unwrap().unwrap();

@@ -164,6 +164,12 @@ impl Clients {
         )
     }
 
+    /// Counter of the acknowledged commands of the client with this job.
+    pub fn counter(&self, job: Job) -> Option<Arc<AtomicUsize>> {
+        let client = self.0.iter().find(|c| c.worker.work().0 == job)?;
+        Some(client.worker.counter())
+    }
+
     /// Numbers of messages sent, and of those kept or deleted as requested.
     pub fn counts(&self) -> (usize, usize) {
         let counts = self.0.iter().map(|client| client.worker.counts());
