@@ -725,13 +725,12 @@ fn a_planted_acknowledgement_before_fsync_is_caught() {
     let mut clients = Clients::new(cluster.accounts(), 1, &cluster.spaces()).unwrap();
     let deliveries = clients.counter(Job::Lmtp).unwrap();
     let caught = (0..POWER_CUTS_MAX).any(|_| {
-        let (stop, spaces, begun) = (AtomicBool::new(false), cluster.spaces(), clients.begun());
+        let (stop, spaces) = (AtomicBool::new(false), cluster.spaces());
+        let before = deliveries.load(Ordering::Relaxed);
         thread::scope(|scope| {
             let load = scope.spawn(|| clients.work(&spaces, &stop));
-            begun.wait().unwrap();
             // A message is at risk only just after its acknowledgement. On a busy machine there are
             // few of them, and a cut at an arbitrary time would miss them all.
-            let before = deliveries.load(Ordering::Relaxed);
             let delivered = || deliveries.load(Ordering::Relaxed) > before;
             wait_until(TIMEOUT, "a delivery", delivered).unwrap();
             Fault::PowerCut.begin(&mut cluster).unwrap();
