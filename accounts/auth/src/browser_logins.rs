@@ -10,7 +10,7 @@ use mailrook_store_api::{
     meta::{Credential, CredentialScope, MetaCommand, MetaReply},
     unexpected_reply,
 };
-use mailrook_types::Timestamp;
+use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
     AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, LoggedInUser,
@@ -219,7 +219,7 @@ impl BrowserLogins {
     }
 
     /// Changes the password that the session logged in with, and returns the cookie of a new
-    /// session. All other sessions that used the old password are terminated.
+    /// session. The sessions that used the old password or single sign-on are terminated.
     ///
     /// # Errors
     /// Fails if the current password is incorrect or the new one is too weak.
@@ -263,6 +263,9 @@ impl BrowserLogins {
         let mut passwords = changed.credentials.iter();
         let new = passwords.find(|password| password.name == old.name);
         let new = new.ok_or_else(|| refused("the password was removed concurrently"))?;
+        // The new password's version ends only the sessions that have a password.
+        let by_provider = |session: &BrowserSession| session.login.grant().is_some();
+        self.end_sessions_where(record.id, by_provider).await?;
         let tables = &*self.tables;
         let new = SessionLogin::Password(new.version);
         let session = self.sessions.begin(tables, record.id, new, device, address);
@@ -453,13 +456,37 @@ impl BrowserLogins {
     /// # Errors
     /// Fails if the store is unavailable. Some sessions may already have been terminated.
     pub async fn end_other_sessions(&self, user: &RequestUser) -> Result<(), StoreError> {
-        let tables = &*self.tables;
-        for session in browser_sessions::scan(tables, Some(user.account)).await? {
-            if Some(session.id) != user.session {
-                self.sessions.end(tables, user.account, session.id).await?;
-            }
-        }
+        let is_other = |session: &BrowserSession| Some(session.id) != user.session;
+        self.delete_sessions_where(user.account, is_other).await?;
         recheck_sessions(&*self.directory, user.account).await
+    }
+
+    /// Terminates the matching sessions of an account and their event streams, and returns their
+    /// number. Without a match, the directory is not written.
+    pub(crate) async fn end_sessions_where(
+        &self,
+        account: AccountId,
+        matches: impl Fn(&BrowserSession) -> bool,
+    ) -> Result<usize, StoreError> {
+        let ended = self.delete_sessions_where(account, matches).await?;
+        if ended > 0 {
+            recheck_sessions(&*self.directory, account).await?;
+        }
+        Ok(ended)
+    }
+
+    async fn delete_sessions_where(
+        &self,
+        account: AccountId,
+        matches: impl Fn(&BrowserSession) -> bool,
+    ) -> Result<usize, StoreError> {
+        let tables = &*self.tables;
+        let mut sessions = browser_sessions::scan(tables, Some(account)).await?;
+        sessions.retain(matches);
+        for session in &sessions {
+            self.sessions.end(tables, account, session.id).await?;
+        }
+        Ok(sessions.len())
     }
 
     /// Lists the user's app passwords.

@@ -150,17 +150,19 @@ impl<Login> Row<Login> {
     }
 }
 
-impl Row {
-    fn grant(&self) -> Option<&ProviderGrant> {
-        match &self.login {
+impl SessionLogin {
+    pub(crate) fn grant(&self) -> Option<&ProviderGrant> {
+        match self {
             SessionLogin::Password(_) => None,
             SessionLogin::Provider(grant) => Some(grant),
         }
     }
+}
 
+impl Row {
     fn expires(&self) -> Timestamp {
         let idle = self.last_used.saturating_add(SESSION_IDLE_MAX);
-        self.grant().map_or(idle, |grant| grant.ends_at.min(idle))
+        (self.login.grant()).map_or(idle, |grant| grant.ends_at.min(idle))
     }
 }
 
@@ -315,10 +317,10 @@ impl BrowserSessions {
             address: record.address,
             session: Some(key.1),
             grant: None,
-            sign_on_ends_at: row.grant().map(|grant| grant.ends_at),
+            sign_on_ends_at: row.login.grant().map(|grant| grant.ends_at),
         };
         self.trust(key, &user, checked_at);
-        let authenticated_at = row.grant().map(|grant| grant.authenticated_at);
+        let authenticated_at = row.login.grant().map(|grant| grant.authenticated_at);
         Ok(Some((user, authenticated_at.unwrap_or(row.created))))
     }
 

@@ -27,8 +27,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
-    BrowserLogins, BrowserSessionId, ForwardedLogin, LoginFailure,
-    browser_sessions::{self, SessionLogin},
+    BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LoginFailure,
+    browser_sessions::SessionLogin,
     directory_reads::feature_level,
     forwarded_login::settled_target,
     log_refused_login,
@@ -36,7 +36,6 @@ use crate::{
     login::log_unavailable,
     oidc_grant::{ClaimHash, ProviderGrant, SeenCredentials},
     refused_login_log::protocol,
-    revocation::recheck_sessions,
     throttle_delay::wait_for_throttle,
 };
 
@@ -205,18 +204,15 @@ impl SingleSignOn {
             let Some(account) = key.last_chunk() else {
                 continue;
             };
-            let (account, before) = (AccountId(u64::from_be_bytes(*account)), ended);
-            for session in browser_sessions::scan(tables, Some(account)).await? {
-                if matches!(&session.login, SessionLogin::Provider(grant) if grant.names.contains(&name))
-                {
-                    browsers.sessions.end(tables, account, session.id).await?;
-                    ended += 1;
-                }
-            }
-            if ended > before {
-                recheck_sessions(&*browsers.directory, account).await?;
+            let account = AccountId(u64::from_be_bytes(*account));
+            let is_named = |session: &BrowserSession| {
+                (session.login.grant()).is_some_and(|grant| grant.names.contains(&name))
+            };
+            let count = browsers.end_sessions_where(account, is_named).await?;
+            if count > 0 {
                 tracing::info!(%account, "browser session ended by the identity provider");
             }
+            ended += count;
         }
         Ok(ended)
     }

@@ -160,6 +160,19 @@ async fn oidc_session_ends_for_good_with_or_without_passwords() {
 }
 
 #[tokio::test]
+async fn oidc_sessions_end_when_the_user_changes_the_password() {
+    let rig = Rig::new().await;
+    let logins = &rig.front.logins;
+    let own = rig.sign_in(json!({})).await.unwrap();
+    let other = rig.sign_in(json!({"sid": "second"})).await.unwrap();
+    let changed = logins.change_password(&own, "secret", "long enough", "", None);
+    let cookie = changed.await.unwrap();
+    assert!(!rig.is_signed_in(&other).await);
+    let user = logins.user_of_cookie(&cookie).await.unwrap();
+    assert_eq!(logins.sessions(&user).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn oidc_session_and_its_streams_end_after_the_lifetime() {
     let mut rig = Rig::new().await;
     rig.lifetime = Duration::from_secs(3);

@@ -164,8 +164,10 @@ impl OidcClient {
         });
         let (ca_file, limit) = (settings.ca_file.as_deref(), settings.timeout);
         let keys = KeyCache::new(&settings.keys, ca_file, limit, settings.key_times)?;
+        // Providers generate secrets without spaces, so any around it come from pasting.
+        let trim = |secret: Zeroizing<String>| Zeroizing::new(secret.trim().to_owned());
         Ok(OidcClient {
-            secret: secret.transpose()?,
+            secret: secret.transpose()?.map(trim),
             discovery: ProviderDiscovery::new(&settings.issuer, ca_file, limit)?,
             keys: Arc::new(keys),
             request_slots: RequestSlots::new(),

@@ -149,7 +149,7 @@ async fn oidc_client_secret_is_sent_as_the_provider_wants_it() {
     let mut rig = Rig::new().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
-    std::fs::write(&file, "s3cret\n").unwrap();
+    std::fs::write(&file, "s3cret \n").unwrap();
     rig.reconfigure(|settings| settings.client_secret_file = Some(file.clone()));
     rig.issuer.require_client_secret("another");
     let result = rig.sign_in(json!({})).await;
