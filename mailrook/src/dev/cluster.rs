@@ -418,8 +418,8 @@ fn is_whole(status: &ClusterStatus, members: &[ClusterProcess]) -> bool {
     let all_led = status.groups.iter().all(|group| group.leader.is_some());
     let everywhere =
         (status.groups.iter()).all(|group| group.voters.len() + group.learners.len() == nodes);
-    // Two nodes cannot hold the target of three replicas per shard.
-    all_here && all_led && (status.under_replicated.is_empty() || nodes == 2 && everywhere)
+    // One or two nodes cannot hold the target of three replicas per shard.
+    all_here && all_led && (status.under_replicated.is_empty() || nodes < 3 && everywhere)
 }
 
 /// Reports nodes that exit and restarts them after a delay, like a service manager. With JSON

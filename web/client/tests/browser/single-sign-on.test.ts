@@ -35,7 +35,7 @@ before(async () => {
   browser = await launchChromium("--ignore-certificate-errors");
   ben = cluster.accounts[0] as Account;
   for (const name of ["anna", "clara"]) {
-    assert.match(cluster.command("account", "add", `${name}@example.test`, "--no-password"), /added/i);
+    assert.match(cluster.command("account", "add", `${name}@example.test`, "--no-password"), /can receive mail/);
     await provider.addUser(name, PROVIDER_PASSWORD, `${name}@example.test`);
   }
   await provider.addUser("ben", PROVIDER_PASSWORD, ben.user);
