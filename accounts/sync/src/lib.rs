@@ -11,6 +11,7 @@ mod link;
 mod options;
 mod plan;
 mod reconcile;
+mod rename;
 mod report;
 pub mod service;
 mod state;
@@ -21,6 +22,7 @@ mod unlink;
 pub use link::{Link, keep_disabled};
 pub use options::{Selection, SyncOptions};
 pub use reconcile::{preview_entry, reconcile};
+pub use rename::RenameServices;
 pub use report::{
     CHANGES_LISTED_MAX, Change, ChangeKind, Outcome, PROBLEMS_LISTED_MAX, Problem, Progress,
     SyncReport,

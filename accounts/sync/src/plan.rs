@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Number of accounts that a run may disable whatever their share, so that a small site can lose a
-/// user. The same holds for emptied groups.
+/// user. The same holds for emptied groups and removed aliases.
 const LOSSES_ALLOWED: u64 = 5;
 /// Maximum number of characters that are kept of a name.
 const NAME_CHARS_MAX: usize = 256;
@@ -43,6 +43,8 @@ pub(crate) struct Plan {
     pub(crate) accounts: Vec<Step>,
     /// Steps for groups, which need the IDs of the new accounts.
     pub(crate) groups: Vec<Step>,
+    /// Accounts that are renamed into another domain.
+    pub(crate) leaving_domain: Vec<AccountId>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) skipped: u64,
     /// Existing accounts of listed users, by entry ID.
@@ -118,10 +120,11 @@ struct Planner<'a> {
     new_links: HashMap<AccountId, Vec<u8>>,
     disabled: Losses,
     emptied: Losses,
+    removed_aliases: Losses,
     plan: Plan,
 }
 
-/// Number of accounts or groups that a run takes out of use, and of those that were in use.
+/// Number of accounts, groups or aliases that a run takes out of use, and of those that were in use.
 #[derive(Default)]
 struct Losses {
     lost: u64,
@@ -152,6 +155,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
     problems.extend((snapshot.problems.iter()).map(|one| Problem::new(&one.dn, one.text.clone())));
     let adoption = Adoption::new(state, &options.adopt);
     problems.extend(adoption.attach(state, &mut entries));
+    problems.extend(claims::defer_renames(state, &mut entries));
     let holders = claims::holders(state, &entries);
     let granted = claims::settle(state, &holders, &mut entries, &mut problems);
     let planner = Planner {
@@ -164,6 +168,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
         new_links: HashMap::new(),
         disabled: Losses::default(),
         emptied: Losses::default(),
+        removed_aliases: Losses::default(),
         plan: Plan {
             problems,
             skipped,
@@ -219,6 +224,11 @@ impl Planner<'_> {
                 let Losses { lost, of } = counted;
                 losses.push(format!("{verb} {lost} of {of} synced {noun}"));
             }
+        }
+        // All aliases of a small site may belong to one user.
+        let Losses { lost, of } = self.removed_aliases;
+        if lost > LOSSES_ALLOWED && self.removed_aliases.are_many(percent_max) {
+            losses.push(format!("remove {lost} of {of} synced aliases"));
         }
         (!losses.is_empty()).then(|| {
             format!(

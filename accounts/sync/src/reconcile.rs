@@ -5,7 +5,7 @@ use mailrook_ldap::{EntryId, Snapshot, UserSource};
 use mailrook_store_api::{AccountDirectory, SharedTables};
 
 use crate::{
-    Outcome, Problem, Progress, SyncOptions, SyncReport,
+    Outcome, Problem, Progress, RenameServices, SyncOptions, SyncReport,
     apply::Applier,
     plan::{Plan, plan},
     state::{DirectoryState, read_epoch},
@@ -18,13 +18,15 @@ use crate::{
 pub async fn reconcile(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
+    renames: &RenameServices,
     source: &dyn UserSource,
     options: &SyncOptions,
     progress: &Progress,
 ) -> SyncReport {
     let mut report = SyncReport::default();
     let result: Result<(), Outcome> = async {
-        let (epoch, snapshot, plan) = prepare(directory, source, options, &mut report).await?;
+        let prepared = prepare(directory, renames, source, options, &mut report);
+        let (epoch, snapshot, mut plan) = prepared.await?;
         for problem in plan.problems {
             report.add_problem(problem);
         }
@@ -44,6 +46,13 @@ pub async fn reconcile(
             epoch,
             account_ids: plan.account_ids,
         };
+        if !plan.leaving_domain.is_empty() {
+            // A shard that is down must not keep leavers enabled.
+            let lockouts = (plan.accounts).partition_point(|step| step.locks_out.is_some());
+            let lockouts = Vec::from_iter(plan.accounts.drain(..lockouts));
+            applier.apply(lockouts).await?;
+            renames.revoke_domain_shares(&plan.leaving_domain).await?;
+        }
         applier.apply(plan.accounts).await?;
         applier.apply(plan.groups).await?;
         let account_ids = applier.account_ids;
@@ -58,12 +67,13 @@ pub async fn reconcile(
 /// Reports the changes that a run would make for one entry, and that entry's problems.
 pub async fn preview_entry(
     directory: &dyn AccountDirectory,
+    renames: &RenameServices,
     source: &dyn UserSource,
     options: &SyncOptions,
     id: &EntryId,
 ) -> SyncReport {
     let mut report = SyncReport::default();
-    let (snapshot, plan) = match prepare(directory, source, options, &mut report).await {
+    let (snapshot, plan) = match prepare(directory, renames, source, options, &mut report).await {
         Ok((_, snapshot, plan)) => (snapshot, plan),
         Err(outcome) => return report.ended(Err(outcome)),
     };
@@ -91,6 +101,7 @@ pub async fn preview_entry(
 /// Reads the epoch, the source and the directory, and computes the plan.
 async fn prepare(
     directory: &dyn AccountDirectory,
+    renames: &RenameServices,
     source: &dyn UserSource,
     options: &SyncOptions,
     report: &mut SyncReport,
@@ -101,7 +112,11 @@ async fn prepare(
     let snapshot = snapshot.map_err(|error| Outcome::Failed(error.0))?;
     report.server.clone_from(&snapshot.server);
     (report.users, report.groups) = (snapshot.users.len() as u64, snapshot.groups.len() as u64);
-    let state = DirectoryState::read(directory).await?;
+    let mut state = DirectoryState::read(directory).await?;
+    // Only an account that has had another home can be migrating.
+    if (state.accounts.values()).any(|account| account.record.home_epoch != 0) {
+        state.migrating.extend(renames.migrating().await?);
+    }
     // A large plan takes long enough to delay the renewal of the caller's lease.
     let options = options.clone();
     let planning = tokio::task::spawn_blocking(move || {

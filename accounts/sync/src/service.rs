@@ -35,7 +35,7 @@ pub use self::{
     schedule::SyncSettings,
     state::{fetch_last_result, fetch_status},
 };
-use crate::{Progress, Selection, SyncOptions};
+use crate::{Progress, RenameServices, Selection, SyncOptions};
 
 /// Maximum number of requested syncs that wait on one node.
 const WAITING_MAX: usize = 4;
@@ -53,6 +53,7 @@ pub struct SyncService {
     source: Arc<dyn UserSource>,
     directory: Arc<dyn AccountDirectory>,
     tables: Arc<dyn SharedTables>,
+    renames: RenameServices,
     clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     jobs: mpsc::Sender<Job>,
     /// Other end of `jobs`, until [`SyncService::run`] takes it.
@@ -99,6 +100,7 @@ impl SyncService {
         source: Arc<dyn UserSource>,
         directory: Arc<dyn AccountDirectory>,
         tables: Arc<dyn SharedTables>,
+        renames: RenameServices,
     ) -> SyncService {
         let (jobs, receiver) = mpsc::channel(WAITING_MAX);
         SyncService {
@@ -107,6 +109,7 @@ impl SyncService {
             source,
             directory,
             tables,
+            renames,
             clock: Box::new(Timestamp::now),
             jobs,
             receiver: Mutex::new(Some(receiver)),

@@ -34,6 +34,8 @@ pub(crate) struct DirectoryState {
     pub(crate) with_grants: HashSet<Address>,
     /// Names of the local aliases and catch-alls that point to each synced alias.
     pub(crate) referrers: HashMap<Address, Vec<String>>,
+    /// Accounts whose migration has not ended.
+    pub(crate) migrating: HashSet<AccountId>,
 }
 
 pub(crate) struct Account {

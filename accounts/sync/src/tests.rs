@@ -4,6 +4,7 @@ mod accounts;
 mod groups;
 mod histories;
 mod local;
+mod renames;
 
 use std::sync::{
     Arc,
@@ -30,6 +31,7 @@ use crate::*;
 struct Rig {
     cluster: MemoryCluster,
     source: MemorySource,
+    migrating: parking_lot::Mutex<Vec<AccountId>>,
     commands: AtomicUsize,
     queries: AtomicUsize,
     /// Number of transactions after which a run is cut off.
@@ -123,6 +125,7 @@ impl Rig {
         let rig = Rig {
             cluster: MemoryCluster::new(),
             source: MemorySource::new(),
+            migrating: parking_lot::Mutex::default(),
             commands: AtomicUsize::new(0),
             queries: AtomicUsize::new(0),
             budget: AtomicUsize::new(usize::MAX),
@@ -139,9 +142,17 @@ impl Rig {
         });
     }
 
+    fn renames(&self) -> RenameServices {
+        let migrating = self.migrating.lock().clone();
+        RenameServices::new(Arc::new(self.cluster.clone()), move || {
+            Box::pin(std::future::ready(Ok(migrating.clone())))
+        })
+    }
+
     async fn run(&self, options: &SyncOptions) -> SyncReport {
-        let progress = Progress::default();
-        reconcile(self, &self.cluster, &self.source, options, &progress).await
+        let (renames, progress) = (self.renames(), Progress::default());
+        let (tables, source) = (&self.cluster, &self.source);
+        reconcile(self, tables, &renames, source, options, &progress).await
     }
 
     /// Runs to completion, and checks that a second run sends no command and has the same problems.

@@ -143,11 +143,11 @@ impl RequestHandler {
         address: &Address,
     ) -> Result<Option<(Box<AccountRecord>, Option<Link>)>, AdminError> {
         let is_staged = address.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
-        let record = self.directory.account_by_address(address).await?;
-        let Some(record) = record.filter(|_| !is_staged) else {
+        let Some(record) = self.directory.account_by_address(address).await? else {
             return Ok(None);
         };
         let link = self.ldap_link(PolicySubject::Account(record.id)).await?;
-        Ok((link.is_some() || record.ldap_id().is_some()).then_some((record, link)))
+        let is_synced = link.is_some() || !is_staged && record.ldap_id().is_some();
+        Ok(is_synced.then_some((record, link)))
     }
 }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use mailrook_account_sync::service::SyncService;
+use mailrook_account_sync::{RenameServices, service::SyncService};
 use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins};
 use mailrook_config::{Config, LdapConfig};
 use mailrook_ldap::LdapClient;
 use mailrook_metrics::{MetricKind, MetricsPage};
+use mailrook_migrate_service::MigrationService;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
 use tokio::task::JoinSet;
@@ -44,15 +45,21 @@ impl Ldap {
         &self,
         node: &str,
         store: &StoreClient,
+        migrations: Arc<MigrationService>,
         shutdown: &ShutdownSignal,
         tasks: &mut JoinSet<()>,
     ) -> Arc<SyncService> {
+        let renames = RenameServices::new(Arc::new(store.clone()), move || {
+            let migrations = Arc::clone(&migrations);
+            Box::pin(async move { migrations.migrating().await })
+        });
         let service = Arc::new(SyncService::new(
             node.to_owned(),
             (&self.config).into(),
             Arc::clone(&self.client) as _,
             Arc::new(store.clone()),
             Arc::new(store.clone()),
+            renames,
         ));
         tasks.spawn(Arc::clone(&service).run(shutdown.clone()));
         tasks.spawn(Arc::clone(&service).probe(Arc::clone(&self.client), shutdown.clone()));

@@ -244,8 +244,10 @@ impl Server {
         };
         let (name, backends) = (config.cluster.name.clone(), Arc::clone(&acceptors.backends));
         let migrations = MigrationService::new(name, stores, backends, Arc::clone(&sessions) as _);
-        let account_sync =
-            ldap.map(|ldap| ldap.start_sync(&config.cluster.name, &client, &shutdown, &mut tasks));
+        let account_sync = ldap.map(|ldap| {
+            let (node, migrations) = (&config.cluster.name, Arc::clone(&migrations));
+            ldap.start_sync(node, &client, migrations, &shutdown, &mut tasks)
+        });
         let running = Arc::new(RunningServer {
             sessions,
             stories,

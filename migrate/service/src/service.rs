@@ -58,6 +58,16 @@ impl MigrationService {
         Arc::new(Self::with(node, directory, tables, engine, sessions))
     }
 
+    /// Lists the accounts whose migration has not ended.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn migrating(&self) -> Result<Vec<AccountId>, StoreError> {
+        let mut all = self.table.all().await?;
+        all.retain(|migration| !migration.has_ended());
+        Ok(all.iter().map(|migration| migration.account).collect())
+    }
+
     pub(crate) fn with(
         node: String,
         directory: Arc<dyn AccountDirectory>,

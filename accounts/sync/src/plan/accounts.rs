@@ -111,7 +111,11 @@ impl<'a> Planner<'a> {
                 to: to.clone(),
             });
             self.set_main(at, Some(to.clone()));
-            let detail = format!("was {}", record.address);
+            let mut detail = format!("was {}", record.address);
+            if to.domain != record.address.domain {
+                self.plan.leaving_domain.push(record.id);
+                detail += "; shares with anyone in that domain end";
+            }
             step.note(ChangeKind::AccountRenamed, to, detail);
         }
         self.update_aliases(at, &AliasTarget::Account(record.id), &mut step);
@@ -122,8 +126,11 @@ impl<'a> Planner<'a> {
         let mut step = Step::of(&self.entries[at]);
         self.make_room(address, at, &mut step);
         // The mail of the domain's unknown users is at its back end, and must stay reachable.
+        // Under the address of another account, though, it is that account's mail.
+        let is_reused = self.state.account_at(&address.to_lowercase()).is_some();
         let domain = self.state.domains.get(&address.domain);
-        let backend = domain.and_then(|domain| domain.backend.clone());
+        let backend = domain.filter(|_| !is_reused);
+        let backend = backend.and_then(|domain| domain.backend.clone());
         let mut details = Vec::from_iter(user.disabled.then(|| "disabled".to_owned()));
         details.extend(backend.as_ref().map(|name| format!("at back end {name}")));
         let login = None;

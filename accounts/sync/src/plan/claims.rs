@@ -30,6 +30,37 @@ pub(super) enum Holder<'a> {
     Further(usize, &'a Alias),
 }
 
+/// Keeps the address of each account that a back end knows by it: after a rename, its sessions and
+/// its migration would reach another user's mail there. The new address becomes a further one.
+pub(super) fn defer_renames(state: &DirectoryState, entries: &mut [Entry<'_>]) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for entry in entries {
+        let Some(record) = entry.account.map(|account| &account.record) else {
+            continue;
+        };
+        let address = &record.address;
+        if (entry.wanted.as_ref()).is_none_or(|wanted| same(wanted, address)) {
+            continue;
+        }
+        let cause = match record.home.external() {
+            _ if state.migrating.contains(&record.id) => {
+                "it is being migrated, and is renamed after `mailrook migrate finish`".to_owned()
+            }
+            Some(home) if home.login.is_none() => format!(
+                "back end {0} knows the user by this address; set the login name there: mailrook \
+                 backend assign {0} {address} --login NAME",
+                home.backend
+            ),
+            _ => continue,
+        };
+        let text = format!("keeps the address {address}: {cause}");
+        problems.push(Problem::new(entry.dn, text));
+        entry.further.retain(|further| !same(further, address));
+        entry.further.extend(entry.wanted.replace(address.clone()));
+    }
+    problems
+}
+
 /// Lists the holders of all addresses, by key.
 pub(super) fn holders<'a>(
     state: &DirectoryState,
@@ -179,14 +210,20 @@ impl Claims<'_, '_, '_> {
             });
         }
         // A rename here would leave the old mail under this address at the back end.
-        let home = holder.account?.record.home.external()?;
-        (is_main && !holder.is_listed()).then(|| {
-            Err(format!(
-                "{key} is the account of a vanished entry, with mail at back end {}; remove the \
-                 account",
-                home.backend
-            ))
-        })
+        let record = &holder.account?.record;
+        if !is_main || holder.is_listed() {
+            return None;
+        }
+        let obstacle = match record.home.external() {
+            Some(home) => format!("with mail at back end {}; remove the account", home.backend),
+            None if self.state.migrating.contains(&record.id) => {
+                "and is being migrated; run `mailrook migrate finish`".to_owned()
+            }
+            None => return None,
+        };
+        Some(Err(format!(
+            "{key} is the account of a vanished entry, {obstacle}"
+        )))
     }
 
     /// Grants a claim that has no rival.

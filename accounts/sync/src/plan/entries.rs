@@ -216,7 +216,10 @@ impl<'a> Entries<'a> {
             let (at, address) = (self.index_of(id), &account.record.address);
             let entry = &mut self.all[at];
             let is_wanted = (entry.wanted.as_ref()).is_some_and(|wanted| same(wanted, address));
-            if !is_wanted && address.local.as_str().starts_with(RESTORE_STAGING_PREFIX) {
+            // A restore adds the link last, so an account that has one only has a similar name.
+            let is_staged = account.link.is_none()
+                && address.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
+            if is_staged && !is_wanted {
                 restoring.push(at);
             } else if entry.group.is_none() && (is_wanted || entry.account.is_none()) {
                 entry.duplicates.extend(entry.account.replace(account));

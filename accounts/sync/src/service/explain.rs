@@ -35,7 +35,8 @@ impl SyncService {
                 dry_run: true,
                 ..AccountSyncOptions::default()
             });
-            let report = preview_entry(&*self.directory, &*self.source, &options, &id).await;
+            let (directory, source) = (&*self.directory, &*self.source);
+            let report = preview_entry(directory, &self.renames, source, &options, &id).await;
             let verdicts = preview(&report.into()).into_iter();
             steps.extend(verdicts.map(|verdict| step("preview the next sync", verdict)));
         }

@@ -114,11 +114,13 @@ impl<'a> Runner<'a> {
         let started = service.now().rfc3339();
         let (directory, tables) = (Arc::clone(&service.directory), Arc::clone(&service.tables));
         let (source, options) = (Arc::clone(&service.source), service.options(options));
+        let renames = service.renames.clone();
         // In its own task, so that it neither delays renewals nor ends the schedule by a panic.
         let mut task = JoinSet::new();
-        task.spawn(
-            async move { reconcile(&*directory, &*tables, &*source, &options, &progress).await },
-        );
+        task.spawn(async move {
+            let (directory, tables) = (&*directory, &*tables);
+            reconcile(directory, tables, &renames, &*source, &options, &progress).await
+        });
         let report = tokio::select! {
             Some(ended) = task.join_next() => match ended {
                 Ok(report) => report.into(),

@@ -59,7 +59,8 @@ impl Site {
             settings,
             Arc::clone(&source) as _,
             Arc::clone(&store) as _,
-            store,
+            Arc::clone(&store) as _,
+            RenameServices::without_migrations(store),
         );
         let (base, since) = self.epoch;
         service.clock = Box::new(move || base.saturating_add(since.elapsed()));

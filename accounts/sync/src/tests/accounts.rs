@@ -280,6 +280,35 @@ async fn many_losses_stop_the_run_before_any_change() {
 }
 
 #[tokio::test]
+async fn the_loss_of_many_aliases_stops_the_run() {
+    let rig = Rig::new().await;
+    rig.sync(vec![person("1", "ann a b c d e f")], Vec::new())
+        .await;
+    rig.list(vec![person("1", "ann")], Vec::new());
+    let outcome = rig.run(&SyncOptions::default()).await.outcome;
+    let expected = "remove 6 of 6 synced aliases";
+    assert!(
+        matches!(&outcome, Outcome::Stopped(why) if why.contains(expected)),
+        "{outcome:?}"
+    );
+    assert_eq!(rig.recipients("a").await, [rig.account("ann").await.id]);
+    for (addresses, removed) in [("ann a b", 4), ("ann", 2)] {
+        rig.list(vec![person("1", addresses)], Vec::new());
+        let report = rig.settle(&SyncOptions::default()).await;
+        assert_eq!(report.counts[&ChangeKind::AliasRemoved], removed);
+    }
+}
+
+#[tokio::test]
+async fn a_leaver_whose_address_resembles_that_of_a_restore_is_disabled() {
+    let rig = Rig::new().await;
+    rig.sync(vec![person("1", "restoring-team")], Vec::new())
+        .await;
+    let report = rig.sync(Vec::new(), Vec::new()).await;
+    assert_eq!(changes(&report), ["account_disabled restoring-team"]);
+}
+
+#[tokio::test]
 async fn conflicts_are_named_and_the_rest_is_synced() {
     let rig = Rig::new().await;
     rig.sync(
@@ -316,7 +345,7 @@ async fn conflicts_are_named_and_the_rest_is_synced() {
         ]
     );
     let id = mailrook_ldap::EntryId("4".to_owned());
-    let preview = preview_entry(&*rig, &rig.source, &forced(), &id).await;
+    let preview = preview_entry(&*rig, &rig.renames(), &rig.source, &forced(), &id).await;
     assert_eq!(
         problems(&preview),
         ["uid=4 gets no account: uid=5 has tie@x.test too"]
@@ -368,9 +397,10 @@ async fn a_run_that_another_has_overtaken_changes_nothing() {
     rig.source.set_delay(Duration::from_secs(60));
     let (newer, options, progress) = (MemorySource::new(), forced(), Progress::default());
     newer.update(|snapshot| snapshot.users = vec![person("1", "new")]);
+    let renames = rig.renames();
     let (slow, fast) = tokio::join!(
         rig.run(&options),
-        reconcile(&*rig, &rig.cluster, &newer, &options, &progress)
+        reconcile(&*rig, &rig.cluster, &renames, &newer, &options, &progress)
     );
     assert_eq!((fast.outcome, progress.get()), (Outcome::Completed, (1, 1)));
     assert_eq!(

@@ -148,4 +148,8 @@ async fn the_largest_group_takes_few_requests_and_a_larger_one_only_shrinks() {
     assert_eq!(report.changes[0].detail, "members: 4999 (+0 -1)");
     assert!(problems(&report)[0].contains("has 5001 members"));
     assert!(rig.queries.load(Ordering::SeqCst) < 50);
+
+    let commands = rig.commands.load(Ordering::SeqCst);
+    assert_eq!(rig.run(&forced()).await.changes, []);
+    assert_eq!(rig.commands.load(Ordering::SeqCst), commands);
 }

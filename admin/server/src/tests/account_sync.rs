@@ -1,6 +1,6 @@
 //! Manual changes to accounts and aliases that are synced from LDAP.
 
-use mailrook_account_sync::{Outcome, Progress, SyncOptions, reconcile};
+use mailrook_account_sync::{Outcome, Progress, RenameServices, SyncOptions, reconcile};
 use mailrook_ldap::testing::{MemorySource, group, user};
 
 use super::*;
@@ -31,7 +31,9 @@ impl Site {
 
     async fn sync(&self) {
         let (twin, options) = (&self.server.twin, SyncOptions::default());
-        let report = reconcile(twin, twin, &self.source, &options, &Progress::default()).await;
+        let renames = RenameServices::without_migrations(std::sync::Arc::new(twin.clone()));
+        let progress = Progress::default();
+        let report = reconcile(twin, twin, &renames, &self.source, &options, &progress).await;
         assert!(matches!(report.outcome, Outcome::Completed));
     }
 

@@ -357,6 +357,7 @@ async fn dry_run_and_refusals_change_nothing() {
     assert_eq!(world.admin.table.all().await.unwrap(), before);
     assert!(!world.admin.is_migrating(id).await.unwrap());
     assert!(world.admin.is_migrating(world.account).await.unwrap());
+    assert_eq!(world.admin.migrating().await.unwrap(), [world.account]);
 }
 
 #[test]

@@ -1,0 +1,56 @@
+//! The parts of an account outside the directory that depend on its address.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use mailrook_store_api::{Mailstore, RevokedDomainAccess, StoreError, StoreFuture};
+use mailrook_types::AccountId;
+
+/// Number of accounts whose shares are revoked at once.
+const CONCURRENCY: usize = 16;
+
+type MigrationList = dyn Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + Sync;
+
+/// Services with which a run takes the precautions of `mailrook account rename`.
+#[derive(Clone)]
+pub struct RenameServices {
+    mailstore: Arc<dyn Mailstore>,
+    migrating: Arc<MigrationList>,
+}
+
+impl RenameServices {
+    /// Creates the services. `migrating` lists the accounts whose migration has not ended.
+    pub fn new(
+        mailstore: Arc<dyn Mailstore>,
+        migrating: impl Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + Sync + 'static,
+    ) -> RenameServices {
+        RenameServices {
+            mailstore,
+            migrating: Arc::new(migrating),
+        }
+    }
+
+    /// Creates the services of a cluster that migrates no account.
+    pub fn without_migrations(mailstore: Arc<dyn Mailstore>) -> RenameServices {
+        RenameServices::new(mailstore, || Box::pin(async { Ok(Vec::new()) }))
+    }
+
+    pub(crate) async fn migrating(&self) -> Result<Vec<AccountId>, StoreError> {
+        (self.migrating)().await
+    }
+
+    /// Revokes the shares with `anyone`, which the users of another domain would otherwise inherit.
+    pub(crate) async fn revoke_domain_shares(
+        &self,
+        accounts: &[AccountId],
+    ) -> Result<(), StoreError> {
+        for chunk in accounts.chunks(CONCURRENCY) {
+            let mut revocations = Vec::new();
+            for account in chunk {
+                revocations.push(RevokedDomainAccess::revoke(&*self.mailstore, *account));
+            }
+            try_join_all(revocations).await?;
+        }
+        Ok(())
+    }
+}
