@@ -465,7 +465,7 @@ fn a_node_joins_and_one_leaves_while_another_dies() {
 
 #[track_caller]
 fn until(done: impl FnMut() -> bool) {
-    mailrook_tests::harness::wait_until(TIMEOUT, "a condition", done).unwrap();
+    wait_until(TIMEOUT, "a condition", done).unwrap();
 }
 
 #[test]

@@ -31,7 +31,7 @@ impl Site {
 
     async fn sync(&self) {
         let (twin, options) = (&self.server.twin, SyncOptions::default());
-        let renames = RenameServices::without_migrations(std::sync::Arc::new(twin.clone()));
+        let renames = RenameServices::without_migrations(Arc::new(twin.clone()));
         let progress = Progress::default();
         let report = reconcile(twin, twin, &renames, &self.source, &options, &progress).await;
         assert!(matches!(report.outcome, Outcome::Completed));
