@@ -12,7 +12,7 @@ use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError, meta::AccountRecord, shard::SharedTableOp,
     table_ids::LDAP_LOGIN_NAMES,
 };
-use mailrook_types::{AccountId, Domain};
+use mailrook_types::{AccountId, Address, Domain};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -37,7 +37,17 @@ enum NameRow {
 /// A node's reader of login names.
 pub(crate) struct LoginNames {
     tables: Arc<dyn SharedTables>,
-    cache: Mutex<HashMap<String, (NameRow, Instant)>>,
+    cache: Mutex<HashMap<String, CachedName>>,
+}
+
+/// Owner of a name. It is void once the account is renamed, disabled or relinked, as the name has
+/// then probably changed hands too.
+#[derive(Clone)]
+struct CachedName {
+    account: AccountId,
+    address: Address,
+    credentials_version: u64,
+    read_at: Instant,
 }
 
 /// Makes the stored login names equal to those of `users`, and returns the number of names that
@@ -116,27 +126,44 @@ impl LoginNames {
     ) -> Result<Option<Box<AccountRecord>>, StoreError> {
         // Windows writes the name of its domain first: `CORP\jdoe`.
         let name = name.split_once('\\').map_or(name, |(_, name)| name);
-        let Some(NameRow::V1 { account, entry }) =
-            self.find(name.to_lowercase(), default_domain).await?
-        else {
+        let name = name.to_lowercase();
+        let cached = self.cache.lock().get(&name).cloned();
+        if let Some(cached) = cached.filter(|cached| cached.read_at.elapsed() < CACHE_LIFETIME)
+            && let Some(record) = directory.account_by_id(cached.account).await?
+            && record.address == cached.address
+            && record.credentials_version == cached.credentials_version
+        {
+            return Ok(Some(record));
+        }
+        let Some(NameRow::V1 { account, entry }) = self.read(&name, default_domain).await? else {
             return Ok(None);
         };
         let record = directory.account_by_id(account).await?;
-        Ok(record.filter(|record| record.ldap_id().as_ref() == Some(&entry)))
+        let record = record.filter(|record| record.ldap_id().as_ref() == Some(&entry));
+        if let Some(record) = &record {
+            let mut cache = self.cache.lock();
+            if cache.len() >= CACHED_MAX {
+                cache.clear();
+            }
+            let cached = CachedName {
+                account,
+                address: record.address.clone(),
+                credentials_version: record.credentials_version,
+                read_at: Instant::now(),
+            };
+            cache.insert(name, cached);
+        }
+        Ok(record)
     }
 
-    async fn find(
+    async fn read(
         &self,
-        name: String,
+        name: &str,
         default_domain: Option<&Domain>,
     ) -> Result<Option<NameRow>, StoreError> {
-        let cached = self.cache.lock().get(&name).cloned();
-        if let Some((row, _)) = cached.filter(|(_, at)| at.elapsed() < CACHE_LIFETIME) {
-            return Ok(Some(row));
-        }
         let suffix = default_domain.map(|domain| format!("@{domain}").to_lowercase());
         let bare = suffix.and_then(|suffix| name.strip_suffix(suffix.as_str()));
-        let reads: Vec<_> = (bare.into_iter().chain([name.as_str()]))
+        let reads: Vec<_> = (bare.into_iter().chain([name]))
             .map(|name| self.tables.get(LDAP_LOGIN_NAMES, row_key(name)))
             .collect();
         let mut rows: Vec<Vec<u8>> = try_join_all(reads).await?.into_iter().flatten().collect();
@@ -144,15 +171,7 @@ impl LoginNames {
         let [row] = rows.as_slice() else {
             return Ok(None);
         };
-        let row: Option<NameRow> = postcard::from_bytes(row).ok();
-        if let Some(row) = &row {
-            let mut cache = self.cache.lock();
-            if cache.len() >= CACHED_MAX {
-                cache.clear();
-            }
-            cache.insert(name, (row.clone(), Instant::now()));
-        }
-        Ok(row)
+        Ok(postcard::from_bytes(row).ok())
     }
 }
 

@@ -78,6 +78,21 @@ async fn outdated_name_opens_no_other_account() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn name_of_a_disabled_account_passes_on_at_once() {
+    let site = Site::new().await;
+    let node = site.node();
+    store_names(&site, [&["smith"], &[], &[]]).await;
+    assert_eq!(node.open("smith", "first").await.as_deref(), Ok(ANN));
+    let disable = MetaCommand::SetEnabled {
+        address: address(ANN),
+        enabled: false,
+    };
+    change(&site.cluster, disable).await;
+    store_names(&site, [&[], &["smith"], &[]]).await;
+    assert_eq!(node.open("smith", "first").await.as_deref(), Ok(BOB));
+}
+
+#[tokio::test(start_paused = true)]
 async fn webmail_confirms_the_password_but_does_not_change_it() {
     let site = Site::new().await;
     let node = site.node();
