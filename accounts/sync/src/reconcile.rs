@@ -90,7 +90,7 @@ pub async fn preview_entry(
             }
         }
         if !has_account && report.changes.is_empty() && report.problems.is_empty() {
-            let text = "is skipped: its main address is missing or not in a local domain";
+            let text = "is skipped: it has no main address, or none in a local domain";
             report.add_problem(Problem::new(&user.dn, text));
         }
     }

@@ -24,7 +24,7 @@ pub struct SyncReport {
     pub users: u64,
     /// Number of groups that the server listed.
     pub groups: u64,
-    /// Number of entries whose main address is missing or not in a local domain.
+    /// Number of entries without a main address, or without any address in a local domain.
     pub skipped: u64,
     /// Number of changes of each kind.
     pub counts: BTreeMap<ChangeKind, u64>,

@@ -1,6 +1,9 @@
 //! Pairs each LDAP entry with the account and the aliases that it has in the directory.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    iter::once,
+};
 
 use mailrook_admin_api::RESTORE_STAGING_PREFIX;
 use mailrook_ldap::{Group, Snapshot, User};
@@ -126,14 +129,17 @@ impl<'a> Entries<'a> {
         })
     }
 
-    /// Stores the distinct local addresses of an entry. Returns false if the main one is not local.
+    /// Stores the distinct local addresses of an entry; the first becomes its main address. Returns
+    /// false if there is none, or the source names no main address.
     fn set_addresses(&mut self, at: usize, main: Option<&Address>, further: &[Address]) -> bool {
-        let Some(main) = main.and_then(|main| self.usable(at, main)) else {
+        let listed = main.into_iter().flat_map(|main| once(main).chain(further));
+        let mut local = listed.filter_map(|one| self.usable(at, one));
+        let Some(main) = local.next() else {
             self.skipped += 1;
             return false;
         };
         let mut seen = HashSet::from([main.to_lowercase()]);
-        let mut further = Vec::from_iter(further.iter().filter_map(|one| self.usable(at, one)));
+        let mut further = Vec::from_iter(local);
         further.retain(|address| seen.insert(address.to_lowercase()));
         further.sort_unstable();
         let entry = &mut self.all[at];

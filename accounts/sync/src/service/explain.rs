@@ -1,5 +1,7 @@
 //! `mailrook account sync --explain`: the steps in LDAP, followed by those in the directory.
 
+use std::iter::once;
+
 use mailrook_admin_api::{
     AccountSyncChange, AccountSyncOptions, AccountSyncReport, AccountSyncStep,
 };
@@ -70,18 +72,25 @@ impl SyncService {
                 None => {}
             }
         }
-        let Some(address) = &user.address else {
+        let Some(main) = &user.address else {
             let text = "the entry has no valid address: check ldap.address_attribute";
             return Ok(Err(text.to_owned()));
         };
-        let is_local = self.directory.has_domain(&address.domain).await?;
+        let mut local = None;
+        for address in once(main).chain(&user.aliases) {
+            if self.directory.has_domain(&address.domain).await? {
+                local = Some(address);
+                break;
+            }
+        }
+        let address = local.unwrap_or(main);
         Ok(Err(match obstacle {
             Some(other) if other.ldap_id().is_none() => format!(
                 "{0} is a local or offboarded account; link it with `mailrook account sync --adopt {0}`",
                 other.address
             ),
             Some(other) => format!("{} is synced from another entry", other.address),
-            None if is_local => format!("there is no account {address} yet"),
+            None if local.is_some() => format!("there is no account {address} yet"),
             None => format!(
                 "{0} is not a local domain; add it with `mailrook domain add {0}`",
                 address.domain

@@ -379,7 +379,7 @@ async fn alias_domains_are_understood_and_other_domains_are_skipped() {
     rig.change(MetaCommand::AddDomainAlias { alias, primary })
         .await;
     let ann = person("1", "ann@y.test ann lee@y.test ann@else.test");
-    let users = vec![ann, person("2", "bob@else.test bob")];
+    let users = vec![ann, person("2", "bob@else.test bob@more.test")];
     let report = rig.sync(users.clone(), Vec::new()).await;
     assert_eq!(changes(&report), ["account_added ann", "alias_added lee"]);
     assert_eq!((report.skipped, report.problem_count), (1, 0));
@@ -388,6 +388,17 @@ async fn alias_domains_are_understood_and_other_domains_are_skipped() {
     let (from, to) = (domain("x.test"), domain("z.test"));
     rig.change(MetaCommand::RenameDomain { from, to }).await;
     assert_eq!(rig.sync(users, Vec::new()).await.changes, []);
+}
+
+#[tokio::test]
+async fn first_local_address_stands_in_for_a_foreign_main_address() {
+    let rig = Rig::new().await;
+    let users = |addresses| vec![person("1", addresses)];
+    let report = rig.sync(users("zoe@else.test zoe ann"), Vec::new()).await;
+    assert_eq!(changes(&report), ["account_added zoe", "alias_added ann"]);
+    for reordered in ["zoe zoe@else.test ann", "zoe@else.test zoe ann"] {
+        assert_eq!(rig.sync(users(reordered), Vec::new()).await.changes, []);
+    }
 }
 
 #[tokio::test(start_paused = true)]

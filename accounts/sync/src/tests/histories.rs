@@ -158,7 +158,14 @@ impl History {
         assert!(!refused, "{report:#?}");
         let is_clean = |dn: &str| report.problems.iter().all(|one| one.subject != dn);
         let is_local = |address: &&Address| address.domain == domain("x.test");
-        let is_listed = |user: &&User| user.address.as_ref().filter(is_local).is_some();
+        let main_of = |user: &User| {
+            user.address
+                .iter()
+                .chain(&user.aliases)
+                .find(is_local)
+                .cloned()
+        };
+        let is_listed = |user: &&User| main_of(user).is_some();
         for (id, record) in records {
             let user = self.users.get(id.as_str()).filter(is_listed);
             assert_eq!(
@@ -174,7 +181,7 @@ impl History {
             .filter(|user| is_clean(&user.dn))
         {
             let record = &records[&user.id.0];
-            assert_eq!(Some(&record.address), user.address.as_ref());
+            assert_eq!(Some(&record.address), main_of(user).as_ref());
             for address in user.address.iter().chain(&user.aliases).filter(is_local) {
                 let address = address.to_string();
                 assert_eq!(self.rig.recipients(&address).await, [record.id]);
@@ -186,7 +193,7 @@ impl History {
             }
         }
         for (id, group) in &self.groups {
-            if !is_clean(&group.dn) || group.address.as_ref().filter(is_local).is_none() {
+            if !is_clean(&group.dn) {
                 continue;
             }
             let members = self.reachable_from(id).into_iter();
