@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use crate::{
     Explanation, ExplanationStep, User,
     client::is_sendable,
-    connection::{Connection, within},
+    connection::{Connection, Search, within},
     connector,
     entry::{Entry, printable},
     reply::{self, Failure},
-    schema::disabling_attribute,
+    schema::{Schema, disabling_attribute},
     server::{Server, find_user},
 };
 
@@ -134,20 +134,8 @@ impl Explainer<'_> {
         let mut entries = self.attempt(&action, connection.lookup(&search)).await?;
         let outcome = match entries.len() {
             0 => {
-                let unfiltered = schema.entries(by_name);
-                let others = self
-                    .attempt(&action, connection.lookup(&unfiltered))
-                    .await?;
-                Err(match others.is_empty() {
-                    true => "no entry has this name or address; check ldap.base_dn and \
-                             ldap.login_attributes, and that the service account may read the entry"
-                        .to_owned(),
-                    false => format!(
-                        "found {}, but ldap.user_filter excludes it: {}",
-                        list_dns(&others),
-                        schema.config.user_filter
-                    ),
-                })
+                let cause = why_no_user(connection, schema, by_name);
+                Err(self.attempt(&action, cause).await?)
             }
             1 => Ok(format!("found {}", list_dns(&entries))),
             count => Err(format!(
@@ -197,6 +185,35 @@ impl Explainer<'_> {
         self.explanation.steps.push(step);
         proceed
     }
+}
+
+/// Says why no user matches the filter `by_name`.
+async fn why_no_user(
+    connection: &mut Connection,
+    schema: &Schema,
+    by_name: String,
+) -> Result<String, Failure> {
+    if let Some(groups) = schema.groups() {
+        let filter = format!("(&{by_name}{})", groups.filter);
+        let groups = connection.lookup(&Search { filter, ..groups }).await?;
+        if !groups.is_empty() {
+            return Ok(format!(
+                "{} is a group, and groups do not log in; `mailrook alias list` shows its members",
+                list_dns(&groups)
+            ));
+        }
+    }
+    let others = connection.lookup(&schema.entries(by_name)).await?;
+    Ok(match others.is_empty() {
+        true => "no entry has this name or address; check ldap.base_dn and \
+                 ldap.login_attributes, and that the service account may read the entry"
+            .to_owned(),
+        false => format!(
+            "found {}, but ldap.user_filter excludes it: {}",
+            list_dns(&others),
+            schema.config.user_filter
+        ),
+    })
 }
 
 fn list_dns(entries: &[Entry]) -> String {

@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     EntryId, EntryProblem, Snapshot,
-    connection::Connection,
+    connection::{Connection, within},
     dn::comparison_key,
     entry::{Entry, printable},
     reply::{Failure, FailureKind},
@@ -31,19 +31,46 @@ pub(crate) async fn read(
         return Err(Failure::new(FailureKind::Request, text));
     }
     if !schema.config.disabled_filter.is_empty() {
-        let mut disabled = HashSet::new();
-        let search = schema.users(&schema.config.disabled_filter);
-        let add = |entry: Entry| disabled.extend(schema.id(&entry));
-        connection.list(&search, timeout, add).await?;
-        for user in &mut builder.snapshot.users {
-            user.disabled |= disabled.contains(&user.id);
-        }
+        mark_disabled(connection, schema, timeout, &mut builder.snapshot).await?;
     }
     if let Some(search) = schema.groups() {
         let add_group = |entry: Entry| builder.add_group(entry);
         connection.list(&search, timeout, add_group).await?;
     }
     Ok(builder.finish().await)
+}
+
+/// Applies `disabled_filter`, and reports a filter that the server cannot evaluate.
+async fn mark_disabled(
+    connection: &mut Connection,
+    schema: &Schema,
+    timeout: Duration,
+    snapshot: &mut Snapshot,
+) -> Result<(), Failure> {
+    let filter = &schema.config.disabled_filter;
+    let mut disabled = HashSet::new();
+    let add = |entry: Entry| disabled.extend(schema.id(&entry));
+    connection.list(&schema.users(filter), timeout, add).await?;
+    for user in &mut snapshot.users {
+        user.disabled |= disabled.contains(&user.id);
+    }
+    let Some(user) = snapshot.users.first().filter(|_| disabled.is_empty()) else {
+        return Ok(());
+    };
+    // With an unknown or unreadable attribute, a filter and its negation are both Undefined:
+    // https://www.rfc-editor.org/rfc/rfc4511#section-4.5.1.7
+    let negation = schema.users(&format!("{}(!{filter})", schema.id_filter(&user.id)));
+    let found = within(timeout, connection.lookup(&negation)).await?;
+    if found.is_empty() {
+        snapshot.problems.push(EntryProblem {
+            dn: user.dn.clone(),
+            text: format!(
+                "the server cannot evaluate ldap.disabled_filter {filter}, so it disables nobody; \
+                 check its attribute names, and that the service account may read them"
+            ),
+        });
+    }
+    Ok(())
 }
 
 /// Snapshot in the making, with the indexes that resolve members.

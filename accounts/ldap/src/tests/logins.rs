@@ -186,6 +186,9 @@ async fn the_service_password_can_be_replaced_without_a_restart() {
 #[tokio::test]
 async fn explanations_end_at_the_failing_step() {
     let server = FakeServer::start(|request| match request {
+        _ if request.mentions("groupOfNames") => Reply::Entries(Vec::from_iter(
+            request.mentions("sales").then(|| person("sales")),
+        )),
         _ if request.mentions("bob") && !request.mentions("inetOrgPerson") => {
             Reply::Entries(vec![person("bob")])
         }
@@ -203,6 +206,7 @@ async fn explanations_end_at_the_failing_step() {
             "bob",
             "found uid=bob,dc=test, but ldap.user_filter excludes it",
         ),
+        ("sales", "is a group"),
         ("eve", "no entry has this name"),
         ("", "no entry has this name"),
     ] {

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use mailrook_tests::ldap::{RaftWrites, Slapd, SlapdOptions};
 use serde_json::json;
 
+use crate::ldap::manual;
 use crate::ldap::site::{LOCAL, Site, people, settings, subjects};
 
 #[test]
@@ -46,6 +47,26 @@ fn accounts_and_groups_follow_slapd() {
     reused_address_gets_no_old_mail(&site, &slapd);
 }
 
+#[test]
+fn mistyped_attribute_in_the_disabled_filter_is_reported() {
+    let slapd = Slapd::start(SlapdOptions {
+        entries: &people(&["bob"]),
+        ..SlapdOptions::default()
+    })
+    .unwrap();
+    let with =
+        |name| settings(&slapd, "openldap") + &format!("disabled_filter = '({name}=former)'\n");
+    let site = Site::start(1, &with("employeeType"));
+    assert_eq!(site.sync()["problems"], json!([]));
+
+    let site = Site::start(1, &with("employeType"));
+    let problems = site.json(0, "account sync")["problems"].to_string();
+    assert!(
+        problems.contains("cannot evaluate ldap.disabled_filter"),
+        "{problems}"
+    );
+}
+
 fn referral_is_not_followed(slapd: &Slapd, referred_to: &TcpListener) {
     let found = slapd.tools().search(Slapd::BASE, "(mail=*)", "mail");
     assert!(found.unwrap().contains("# refldap://127.0.0.1:"));
@@ -73,6 +94,8 @@ fn nested_group_is_a_list_and_an_acl_subject(site: &Site, slapd: &Slapd) {
         "mailbox share {LOCAL} INBOX staff@example.test read"
     ));
     site.deliver(0, "staff@example.test", "first").unwrap();
+    let explained = site.json(0, "account sync --explain staff@example.test");
+    assert!(explained.to_string().contains("is a group"), "{explained}");
     assert_eq!(["alice", "bob", "carol"].map(may_read), [true, true, false]);
 
     let (team, carol) = (Slapd::group_dn("team"), Slapd::person_dn("carol"));
@@ -137,17 +160,22 @@ fn reused_address_gets_no_old_mail(site: &Site, slapd: &Slapd) {
     assert_eq!(kept["usage"]["messages"], 1, "{kept}");
 }
 
-/// Attributes and classes that the preset reads, under the OID arc for examples (RFC 5612).
+/// Attributes and classes that the preset and its page use, under the OID arc for examples (RFC 5612).
 const FREEIPA_SCHEMA: &str = "\
 attributetype ( 1.3.6.1.4.1.32473.1.1 NAME 'ipaUniqueID' EQUALITY caseIgnoreMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.15 )
 attributetype ( 1.3.6.1.4.1.32473.1.2 NAME 'nsAccountLock' EQUALITY caseIgnoreMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.15 )
+attributetype ( 1.3.6.1.4.1.32473.1.3 NAME 'passwordExpirationTime' SYNTAX 1.3.6.1.4.1.1466.115.121.1.24 )
+attributetype ( 1.3.6.1.4.1.32473.1.4 NAME 'nsSizeLimit' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
+attributetype ( 1.3.6.1.4.1.32473.1.5 NAME 'nsLookThroughLimit' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
+attributetype ( 1.3.6.1.4.1.32473.1.6 NAME 'nsPagedSizeLimit' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
+attributetype ( 1.3.6.1.4.1.32473.1.7 NAME 'nsPagedLookThroughLimit' SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )
 objectclass ( 1.3.6.1.4.1.32473.2.1 NAME 'nsContainer' STRUCTURAL MUST cn )
 objectclass ( 1.3.6.1.4.1.32473.2.2 NAME 'ipaObject' AUXILIARY MUST ipaUniqueID MAY nsAccountLock )
 objectclass ( 1.3.6.1.4.1.32473.2.3 NAME 'ipaUserGroup' AUXILIARY )";
 
-/// FreeIPA itself does not run here: this checks the preset against its layout and attributes.
+/// FreeIPA itself does not run here: this checks the preset and its page against its layout.
 #[test]
-fn freeipa_preset_reads_a_slapd_tree_shaped_like_freeipa() {
+fn freeipa_page_works_on_a_slapd_tree_shaped_like_freeipa() {
     let container = |name: &str, parent: &str| {
         format!("dn: cn={name},{parent}dc=example,dc=org\nobjectClass: nsContainer\n\n")
     };
@@ -163,6 +191,8 @@ fn freeipa_preset_reads_a_slapd_tree_shaped_like_freeipa() {
         container("accounts", ""),
         container("users", "cn=accounts,"),
         container("groups", "cn=accounts,"),
+        container("etc", ""),
+        container("sysaccounts", "cn=etc,"),
         container("compat", ""),
         container("users", "cn=compat,"),
         user("alice", "accounts", ""),
@@ -178,7 +208,21 @@ fn freeipa_preset_reads_a_slapd_tree_shaped_like_freeipa() {
         entries: &entries.concat(),
     })
     .unwrap();
-    let site = Site::start(1, &settings(&slapd, "freeipa"));
+    let tools = slapd.tools();
+    let admin = format!("{} -w {}", tools.admin, tools.password);
+    let server = [
+        ("ldaps://ipa1.example.org", &*tools.url),
+        ("\"cn=Directory Manager\" -W", &*admin),
+        // In FreeIPA, the limits are operational attributes, which every entry may have.
+        (
+            "uid: mailrook",
+            "objectClass: extensibleObject\nuid: mailrook",
+        ),
+    ];
+    let page = include_str!("../../../../docs/ldap-freeipa.md");
+    let prelude = format!("export LDAPTLS_CACERT={:?}", tools.ca);
+    let manual = manual::follow(page, tools, &server, &prelude);
+    let site = &manual.site;
 
     assert_eq!(site.sync()["users"], 2);
     assert_eq!(site.enabled(), ["alice", "bob"]);
@@ -190,10 +234,7 @@ fn freeipa_preset_reads_a_slapd_tree_shaped_like_freeipa() {
     assert_eq!(site.inbox(0, "alice"), ["hello"]);
 
     let bob = "uid=bob,cn=users,cn=accounts,dc=example,dc=org";
-    slapd
-        .tools()
-        .replace(bob, "nsAccountLock", &["TRUE"])
-        .unwrap();
+    tools.replace(bob, "nsAccountLock", &["TRUE"]).unwrap();
     site.sync();
     assert_eq!(site.enabled(), ["alice"]);
 }
