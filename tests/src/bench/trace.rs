@@ -19,6 +19,8 @@ const ACCOUNTS: usize = 100;
 const RULES: usize = 10_000;
 /// Messages in one round of the throughput measurement.
 const MESSAGES: usize = 10_000;
+/// Less than the default of `smtp.messages_per_connection_max`.
+const MESSAGES_PER_CONNECTION: usize = 5_000;
 /// Different senders among the traced messages.
 const SENDERS: usize = 10_000;
 /// Searches of each kind, whose median counts.
@@ -152,12 +154,15 @@ fn send(
     let port = node.ports().smtp;
     let users: Vec<&str> = (0..ACCOUNTS).map(|n| &*node.account(n).user).collect();
     in_parallel(SESSIONS, |session| {
-        let (mut smtp, mut text) = (Smtp::connect(port)?, Vec::new());
-        for serial in serials.clone().skip(session).step_by(SESSIONS) {
-            let from = compose(serial, &mut text);
-            smtp.send_stuffed(&from, &[users[serial % ACCOUNTS]], &text)?;
-        }
-        smtp.quit()
+        let own: Vec<usize> = serials.clone().skip(session).step_by(SESSIONS).collect();
+        own.chunks(MESSAGES_PER_CONNECTION).try_for_each(|serials| {
+            let (mut smtp, mut text) = (Smtp::connect(port)?, Vec::new());
+            for serial in serials {
+                let from = compose(*serial, &mut text);
+                smtp.send_stuffed(&from, &[users[serial % ACCOUNTS]], &text)?;
+            }
+            smtp.quit()
+        })
     })
     .map(drop)
 }
