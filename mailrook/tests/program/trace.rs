@@ -85,7 +85,10 @@ fn trace_logins_and_audit_outlive_their_node() {
     let entry = |command: &str| entries.iter().find(|entry| entry["command"] == command);
     let quota = entry("account-quota").unwrap();
     assert_eq!(quota["outcome"], "done");
-    assert!(quota["subject"].as_str().unwrap().contains("5000000 bytes"));
+    assert_eq!(
+        quota["subject"],
+        format!("{user}: bytes 5000000, messages default")
+    );
     let me = std::process::Command::new("id")
         .arg("-un")
         .output()
