@@ -45,19 +45,18 @@ fn logged_in(dev: &Dev, node: usize, account: &Value) -> Session {
 
 #[test]
 fn sessions_are_seen_survive_and_end_wherever_they_are() {
-    let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
+    let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);
     let (owner, other) = (
         first["user"].as_str().unwrap(),
         second["user"].as_str().unwrap(),
     );
-    let leader = leader_of(&dev, owner);
-    let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let (home, asked) = (others[0], others[1]);
+    // The session is at the front end, which never becomes the leader that is killed.
+    let (home, asked) = (3, 1);
     let name = |node: usize| format!("node{}", node + 1);
     let mut imap = logged_in(&dev, home, first);
     assert!(imap.tagged("a", "SELECT INBOX").contains("a OK"));
-    let _bystander = logged_in(&dev, leader, second);
+    let _bystander = logged_in(&dev, 0, second);
 
     // Any node lists the sessions of all.
     let list = list_sessions(&dev, asked, &[], 2);
@@ -66,7 +65,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
         .map(|session| (session["user"].as_str(), session["node"].as_str().unwrap()))
         .collect();
     listed.sort_unstable();
-    let mut expected = [(Some(owner), name(home)), (Some(other), name(leader))];
+    let mut expected = [(Some(owner), name(home)), (Some(other), name(0))];
     expected.sort_unstable();
     let expected: Vec<_> = (expected.iter())
         .map(|(user, node)| (*user, node.as_str()))
@@ -76,6 +75,9 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     assert_eq!(table.trim(), "No clients are connected.");
 
     // Kill the shard's leader: the session continues, and its delay is recorded.
+    let leader = leader_of(&dev, owner);
+    let asked = (leader + 1) % 3;
+    assert!(imap.tagged("n", "SELECT INBOX").contains("n OK"));
     dev.kill_node(leader);
     let status = imap.tagged("b", "STATUS INBOX (MESSAGES)");
     assert!(status.contains("b OK"), "{status}");
@@ -84,8 +86,10 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     assert_eq!(session["mailbox"], "INBOX", "{list}");
     let id = session["id"].as_str().unwrap();
     let shown = ask(&dev, asked, &["session", "show", id]);
-    let stall = &shown["stalls"][0];
-    assert_eq!(stall["command"], "STATUS", "{shown}");
+    // An election before the kill may have stalled a SELECT too.
+    let stalls = shown["stalls"].as_array().unwrap();
+    let stall = stalls.iter().find(|stall| stall["command"] == "STATUS");
+    let stall = stall.unwrap_or_else(|| panic!("{shown}"));
     assert_eq!(stall["leader_before"], name(leader), "{shown}");
     assert_ne!(stall["leader_after"], name(leader), "{shown}");
     assert_eq!(stall["outcome"], "done", "{shown}");
@@ -97,8 +101,11 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     let (_, figures) = http(dev.port_of(home, "http"), "/metrics");
     for figure in [
         "mailrook_sessions{protocol=\"imap\"} 1",
-        "mailrook_sessions_resumed_total{protocol=\"imap\"} 1",
-        "mailrook_session_stall_seconds_count 1",
+        &format!(
+            "mailrook_sessions_resumed_total{{protocol=\"imap\"}} {}",
+            stalls.len()
+        ),
+        &format!("mailrook_session_stall_seconds_count {}", stalls.len()),
         "mailrook_moves_in_flight 0",
     ] {
         assert!(figures.lines().any(|line| line == figure), "{figures}");
