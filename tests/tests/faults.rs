@@ -726,11 +726,15 @@ fn a_planted_acknowledgement_before_fsync_is_caught() {
     let deliveries = clients.counter(Job::Lmtp).unwrap();
     let caught = (0..POWER_CUTS_MAX).any(|_| {
         let (stop, spaces) = (AtomicBool::new(false), cluster.spaces());
+        // On a busy machine, the reply and the kill take longer than the planted delay alone.
+        for number in cluster.numbers() {
+            let control = &cluster.member(number).control;
+            control.delay_log_writes(Duration::from_secs(1)).unwrap();
+        }
         let before = deliveries.load(Ordering::Relaxed);
         thread::scope(|scope| {
             let load = scope.spawn(|| clients.work(&spaces, &stop));
-            // A message is at risk only just after its acknowledgement. On a busy machine there are
-            // few of them, and a cut at an arbitrary time would miss them all.
+            // A message is at risk only from its acknowledgement until the write.
             let delivered = || deliveries.load(Ordering::Relaxed) > before;
             wait_until(TIMEOUT, "a delivery", delivered).unwrap();
             Fault::PowerCut.begin(&mut cluster).unwrap();

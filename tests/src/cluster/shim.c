@@ -1,8 +1,8 @@
-/* Loaded before the C library of a node under test: it delays what syncs, and moves the wall clock.
+/* Loaded before the C library of a node under test: it delays syncs and log writes, and moves the wall clock.
  *
- * Both figures stand in a file that the test writes while the node runs, mapped here: two 64-bit numbers, the delay of
- * a sync in microseconds and the clock's offset in seconds. The monotonic clocks are left alone, as a machine's are when
- * an administrator or a bad NTP server sets the time. */
+ * The test sets three 64-bit numbers in a mapped file while the node runs: the delay of a sync in microseconds, the
+ * clock's offset in seconds, and the delay of a pwrite in microseconds. The monotonic clocks are left alone, as a
+ * machine's are when an administrator or a bad NTP server sets the time. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -15,7 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile int64_t calm[2];
+static const volatile int64_t calm[3];
 static const volatile int64_t *control = calm;
 
 /* A first part of the life of the process goes by before it is there; it is short, and calm. */
@@ -53,6 +53,13 @@ int sync_file_range(int fd, off64_t offset, off64_t count, unsigned int flags)
 {
     slow();
     return (int)syscall(SYS_sync_file_range, fd, offset, count, flags);
+}
+
+ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset)
+{
+    if (control[2] > 0)
+        usleep((useconds_t)control[2]);
+    return syscall(SYS_pwrite64, fd, bytes, count, offset);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *at)

@@ -72,6 +72,11 @@ impl Control {
         self.set(0, i64::try_from(by.as_micros()).map_err(io::Error::other)?)
     }
 
+    /// Delays every `pwrite`, which is how the Raft log is written.
+    pub fn delay_log_writes(&self, by: Duration) -> io::Result<()> {
+        self.set(2, i64::try_from(by.as_micros()).map_err(io::Error::other)?)
+    }
+
     /// Moves the wall clock by this many seconds.
     pub fn clock_off_by(&self, seconds: i64) -> io::Result<()> {
         self.set(1, seconds)
@@ -79,8 +84,7 @@ impl Control {
 
     /// Resets disk and clock.
     pub fn calm(&self) -> io::Result<()> {
-        self.set(0, 0)?;
-        self.set(1, 0)
+        (0..3).try_for_each(|at| self.set(at, 0))
     }
 
     fn set(&self, at: u64, value: i64) -> io::Result<()> {

@@ -52,6 +52,7 @@ fn nothing_acknowledged_is_lost_or_doubled() {
 
 #[test]
 fn a_planted_acknowledgement_before_fsync_is_caught() {
+    const NODES_MAX: u64 = 5;
     let mut options = NodeOptions {
         accounts: 30,
         ..NodeOptions::default()
@@ -59,23 +60,31 @@ fn a_planted_acknowledgement_before_fsync_is_caught() {
     options
         .environment
         .insert("MAILROOK_PLANT".to_owned(), "ack-before-fsync".to_owned());
-    let mut node = Node::start_with(options).unwrap();
-    // It ends at the first loss.
-    let plan = plan(20);
-    match run(&mut node, &plan) {
-        Ok(report) => assert!(
-            report.violations.iter().any(|v| v.what.contains("lost")),
-            "the server was told to acknowledge before fsync, and the ledger saw no loss (seed {}): {report}",
-            plan.seed
-        ),
-        // The node may notice it before the ledger does, as its log ends before its recorded
-        // position.
-        Err(error) => assert!(
-            node.log_tail()
-                .contains("but is known to have reached entry"),
-            "seed {}: {error}\n{}",
-            plan.seed,
-            node.log_tail()
-        ),
+    // A loop ends at its first violation, which may be a lost flag or expunge. It takes a new node
+    // to go on until a message is lost.
+    let mut reports = String::new();
+    for offset in 0..NODES_MAX {
+        let mut node = Node::start_with(options.clone()).unwrap();
+        let mut plan = plan(20);
+        plan.seed += offset;
+        let seed = plan.seed;
+        match run(&mut node, &plan) {
+            Ok(report) if report.violations.iter().any(|v| v.what.contains("lost")) => return,
+            Ok(report) if report.violations.is_empty() => {
+                panic!("seed {seed}: not caught: {report}")
+            }
+            Ok(report) => reports += &format!("seed {seed}: {report}"),
+            // The node may notice it before the ledger does, as its log ends before its recorded
+            // position.
+            Err(_)
+                if node
+                    .log_tail()
+                    .contains("but is known to have reached entry") =>
+            {
+                return;
+            }
+            Err(error) => panic!("seed {seed}: {error}\n{}", node.log_tail()),
+        }
     }
+    panic!("the server acknowledged before fsync, and the ledger saw no lost message:\n{reports}");
 }
