@@ -145,5 +145,8 @@ fn searched_line(name: &str, value: &str) -> String {
 /// Folds the letter case, and reduces each run of white space to one blank.
 fn folded(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").chars().flat_map(fold_char).collect()
+    match words.join(" ") {
+        text if text.is_ascii() => text.to_ascii_lowercase(),
+        text => text.chars().flat_map(fold_char).collect(),
+    }
 }

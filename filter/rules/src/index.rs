@@ -29,6 +29,7 @@ pub struct RuleIndex {
     /// Latest expiry of the allow rules for inbound mail, by the client that they require.
     allowed_until: HashMap<Option<ClientPattern>, Timestamp>,
     is_empty: bool,
+    uses_canonical_address: bool,
 }
 
 impl RuleIndex {
@@ -46,6 +47,10 @@ impl RuleIndex {
             prefix_lens: clients.map(ClientPattern::prefix_len).collect(),
             allowed_until: HashMap::new(),
             is_empty: records.is_empty(),
+            uses_canonical_address: records.iter().any(|record| {
+                record.value.conditions.recipient.is_some()
+                    || matches!(record.key.owner, PolicySubject::Domain(_))
+            }),
         };
         for record in records {
             index.insert(record.key.owner, record.value);
@@ -56,6 +61,12 @@ impl RuleIndex {
     /// True if there is no rule.
     pub fn is_empty(&self) -> bool {
         self.is_empty
+    }
+
+    /// False if [`Destination::canonical`](crate::Destination::canonical) cannot change a result,
+    /// so that the caller need not look it up.
+    pub fn uses_canonical_address(&self) -> bool {
+        self.uses_canonical_address
     }
 
     /// True if an allow rule could apply to inbound mail from this client.

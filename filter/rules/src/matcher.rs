@@ -3,7 +3,11 @@
 //! The narrowest scope wins; then the rule with more patterns; then the narrower pattern for the
 //! recipient, the sender, the client and the header, in this order; then the stricter action.
 
-use std::{cmp::Reverse, collections::HashSet, net::IpAddr};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashSet},
+    net::IpAddr,
+};
 
 use mailrook_store_api::meta::PolicySubject;
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
@@ -102,8 +106,8 @@ pub struct RuleMatcher<'a> {
     client: Option<IpAddr>,
     origin: Origin,
     now: Timestamp,
-    senders: HashSet<MailboxPattern>,
-    authors: HashSet<MailboxPattern>,
+    senders: BTreeSet<MailboxPattern>,
+    authors: BTreeSet<MailboxPattern>,
     /// Header patterns that match; `None` before the message data.
     headers: Option<HashSet<&'a HeaderPattern>>,
     /// Rules that are filed under the message's senders, client or header patterns.
@@ -119,7 +123,7 @@ impl<'a> RuleMatcher<'a> {
         };
         let of_login = envelope.login.map(MailboxPattern::matching);
         let senders = of_sender.into_iter().chain(of_login.into_iter().flatten());
-        let senders: HashSet<MailboxPattern> = senders.collect();
+        let senders: BTreeSet<MailboxPattern> = senders.collect();
         let by_sender = senders.iter().filter_map(|one| index.by_sender.get(one));
         let by_client = (envelope.client.into_iter()).flat_map(|client| index.of_client(client));
         let candidates = by_sender.chain(by_client).collect();
@@ -132,7 +136,7 @@ impl<'a> RuleMatcher<'a> {
             },
             now: envelope.now,
             senders,
-            authors: HashSet::new(),
+            authors: BTreeSet::new(),
             headers: None,
             candidates,
         }
@@ -171,10 +175,13 @@ impl<'a> RuleMatcher<'a> {
     /// message data, the header pattern of a rule that has other patterns counts as matching.
     pub fn matches(&self, to: Destination<'_>) -> Vec<RuleMatch<'a>> {
         let index = self.index;
+        if self.candidates.is_empty() && index.by_recipient.is_empty() {
+            return Vec::new();
+        }
         let mut names = vec![to.recipient, to.canonical, to.address];
         names.dedup();
         let recipients = names.into_iter().flat_map(MailboxPattern::matching);
-        let recipients: HashSet<MailboxPattern> = recipients.collect();
+        let recipients: BTreeSet<MailboxPattern> = recipients.collect();
         let by_recipient = (recipients.iter()).filter_map(|one| index.by_recipient.get(one));
         let mut scopes = vec![
             PolicySubject::Site,
@@ -198,7 +205,7 @@ impl<'a> RuleMatcher<'a> {
         &self,
         rule: &'a Rule,
         scope: &'a PolicySubject,
-        recipients: &HashSet<MailboxPattern>,
+        recipients: &BTreeSet<MailboxPattern>,
     ) -> Option<RuleMatch<'a>> {
         let of = &rule.conditions;
         let sender = of.sender.as_ref();

@@ -12,6 +12,9 @@ const NULL_SENDER: &str = "<>";
 const SUBDOMAINS: &str = "@*.";
 const SUBADDRESS_SEPARATOR: char = '+';
 
+/// Number of patterns that match a subaddress in a domain of three labels.
+const USUAL_PATTERNS: usize = 10;
+
 /// Set of addresses, without regard to letter case.
 ///
 /// | text | addresses |
@@ -22,7 +25,7 @@ const SUBADDRESS_SEPARATOR: char = '+';
 /// | `@*.example.org` | those of the subdomains |
 /// | `ann@` | this local part in any domain |
 /// | `<>` | the null sender |
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MailboxPattern(String);
 
@@ -51,13 +54,16 @@ impl MailboxPattern {
     pub fn matching(address: &Address) -> Vec<MailboxPattern> {
         let (local, domain) = (address.local.to_lowercase(), address.domain.as_str());
         let user = local.split_subaddress(SUBADDRESS_SEPARATOR);
-        let mut texts = vec![format!("@{domain}"), domain.to_owned()];
+        // This runs several times for each message, and `format!` would reallocate.
+        let mut texts = Vec::with_capacity(USUAL_PATTERNS);
+        texts.extend([["@", domain].concat(), domain.to_owned()]);
         for local in user.map(|(user, _)| user).into_iter().chain([local]) {
-            texts.extend([format!("{local}@{domain}"), format!("{local}@")]);
+            let local = local.to_string();
+            texts.extend([[&local, "@", domain].concat(), [&local, "@"].concat()]);
         }
         for (dot, _) in domain.match_indices('.') {
             let parent = &domain[dot + 1..];
-            texts.extend([format!("{SUBDOMAINS}{parent}"), parent.to_owned()]);
+            texts.extend([[SUBDOMAINS, parent].concat(), parent.to_owned()]);
         }
         texts.into_iter().map(MailboxPattern).collect()
     }

@@ -155,10 +155,12 @@ pub(crate) async fn check_recipient(
     let Some(index) = state.index.clone() else {
         return Ok(());
     };
-    let canonical = directory.canonical_address(&route.address).await;
-    let canonical = canonical.map_err(defer)?;
-    if canonical != route.address {
-        state.canonical.insert(route.address.clone(), canonical);
+    if index.uses_canonical_address() {
+        let canonical = directory.canonical_address(&route.address).await;
+        let canonical = canonical.map_err(defer)?;
+        if canonical != route.address {
+            state.canonical.insert(route.address.clone(), canonical);
+        }
     }
     let matcher = RuleMatcher::new(&index, client.envelope(&mail.reverse_path));
     let destinations = state.destinations(route).into_iter();

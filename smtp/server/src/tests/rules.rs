@@ -54,6 +54,10 @@ async fn add(rig: &Rig, account: Option<&str>, action: Action, conditions: Condi
         }
         None => PolicySubject::Site,
     };
+    add_in(rig, scope, action, conditions).await;
+}
+
+async fn add_in(rig: &Rig, scope: PolicySubject, action: Action, conditions: Conditions) {
     let rule = Rule {
         id: action.to_string(),
         conditions,
@@ -319,4 +323,28 @@ async fn a_permitted_domain_may_be_named_by_an_alias_domain() {
     let add_alias = MetaCommand::AddDomainAlias { alias, primary };
     rig.twin.command(add_alias).await.unwrap();
     rcpt(&mut own, USER1, BOTH, "250").await;
+}
+
+#[tokio::test]
+async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
+    let [alias, primary] = ["old.test", "example.test"].map(|name| Domain::parse(name).unwrap());
+    let for_recipient = Conditions {
+        recipient: Some(MailboxPattern::parse(AWAY).unwrap()),
+        ..Conditions::default()
+    };
+    for (scope, conditions) in [
+        (PolicySubject::Site, for_recipient),
+        (
+            PolicySubject::Domain(primary.clone()),
+            sender("remote.test"),
+        ),
+    ] {
+        let rig = Rig::open().await;
+        let (alias, primary) = (alias.clone(), primary.clone());
+        let add_alias = MetaCommand::AddDomainAlias { alias, primary };
+        rig.twin.command(add_alias).await.unwrap();
+        add_in(&rig, scope, Action::Reject, conditions).await;
+        let mut remote = client(&rig, SmtpServiceKind::Smtp).await;
+        rcpt(&mut remote, "a@remote.test", "away@old.test", "550 5.7.1").await;
+    }
 }
