@@ -344,7 +344,7 @@ async fn recipient_and_domain_rules_apply_in_an_alias_domain() {
         let add_alias = MetaCommand::AddDomainAlias { alias, primary };
         rig.twin.command(add_alias).await.unwrap();
         add_in(&rig, scope, Action::Reject, conditions).await;
-        let mut remote = client(&rig, SmtpServiceKind::Smtp).await;
+        let mut remote = client(&rig, SmtpServiceKind::Mx).await;
         rcpt(&mut remote, "a@remote.test", "away@old.test", "550 5.7.1").await;
     }
 }
