@@ -1,24 +1,15 @@
-/** State of the signed-in client: navigation, selection, and the user's commands. */
-import { batch, computed, effect, signal } from "@preact/signals";
+/** State of the signed-in client: navigation, notices and questions. The entry point for commands. */
+import { computed, effect, signal } from "@preact/signals";
+import { BulkJobs } from "./bulk-jobs.ts";
+import { Commands, UNDO_MS } from "./commands.ts";
 import { failureReason } from "./failure-reason.ts";
 import type { Connection } from "./jmap/connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
-import { Canceled, newId, type Outbox } from "./jmap/outbox.ts";
-import type {
-  Email,
-  EmailSummary,
-  GetResponse,
-  Id,
-  Identity,
-  Mailbox,
-  MailboxRole,
-  QueryResponse,
-  SetResponse,
-} from "./jmap/types.ts";
-import { type EmailChange, type EmailChanges, patchOf, removalFrom } from "./mail/changes.ts";
+import { Canceled, type Outbox } from "./jmap/outbox.ts";
+import type { Email, EmailSummary, GetResponse, Id, Identity, Mailbox, MailboxRole } from "./jmap/types.ts";
+import type { EmailChange } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
 import { Filters } from "./mail/filters.ts";
-import { loadRows } from "./mail/list-rows.ts";
 import { MessageList } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
 import { parseSearch } from "./mail/search.ts";
@@ -26,10 +17,16 @@ import { settings } from "./mail/settings.ts";
 import { MailStore } from "./mail/store.ts";
 import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
 import { type Route, routeOf, showRoute } from "./route.ts";
-import { formatCount, t } from "./texts/index.ts";
+import { Selection } from "./selection.ts";
+import { t } from "./texts/index.ts";
 
-/** Duration of the undo window. */
-const UNDO_MS = 10_000;
+export interface Question {
+  title: string;
+  text: string;
+  /** Label of the button that confirms. */
+  action: string;
+  field?: { label: string; value: string };
+}
 
 export interface Notice {
   text: string;
@@ -39,9 +36,7 @@ export interface Notice {
 export class App {
   readonly route = signal<Route>(routeOf(location.hash));
   readonly notice = signal<Notice | null>(null);
-  readonly selection = signal<ReadonlySet<Id>>(new Set());
-  /** Set while the rows of a selection are loaded. Commands have no targets until then. */
-  readonly selecting = signal<AbortController | null>(null);
+  readonly asking = signal<{ question: Question; answer: (text: string | null) => void } | null>(null);
   readonly composition = signal<Composition | null>(null);
   readonly unreadOnly = signal(false);
   readonly identities = signal<Identity[]>([]);
@@ -58,11 +53,15 @@ export class App {
   readonly unsavedForms = new Set<object>();
   readonly store: MailStore;
   readonly filters: Filters;
+  readonly selection: Selection;
+  readonly commands = new Commands(this);
+  readonly jobs = new BulkJobs(this);
+  /** The row at the top of each list that was scrolled, by its search or mailbox id. */
+  readonly scrolledRows = new Map<string, number>();
   private readonly stopped = new AbortController();
   private noticeTimer: ReturnType<typeof setTimeout> | undefined;
   private syncing: Promise<void> | null = null;
   private syncAgain = false;
-  private lastToggled: Id | null = null;
 
   /** The current folder; falls back to the inbox if the URL names a deleted one. */
   readonly mailbox = computed<Mailbox | undefined>(() => {
@@ -74,25 +73,23 @@ export class App {
   /** Changes with the folder, the search and the settings, but not when a message is opened. */
   private readonly listKey = computed(() => {
     const { search } = this.route.value;
-    return JSON.stringify([
-      search,
-      search ? null : this.mailbox.value?.id,
-      settings.value.isByThread,
-      this.unreadOnly.value,
-    ]);
+    const id = search ? null : this.mailbox.value?.id;
+    const after = this.jobs.emptied.value.findLast(({ mailboxId }) => mailboxId === id)?.after;
+    return JSON.stringify([search, id, settings.value.isByThread, this.unreadOnly.value, after]);
   });
 
   readonly list = computed<MessageList | null>(() => {
-    const [search, mailboxId, isByThread, unreadOnly] = JSON.parse(this.listKey.value);
+    const [search, mailboxId, isByThread, unreadOnly, after] = JSON.parse(this.listKey.value);
     if (search) {
       const filter = parseSearch(search, this.store.mailboxes.peek());
       return new MessageList(this.store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
     }
     if (!mailboxId) return null;
-    const filter = { inMailbox: mailboxId, ...(unreadOnly ? { notKeyword: "$seen" } : {}) };
+    const filter = { inMailbox: mailboxId, ...(unreadOnly && { notKeyword: "$seen" }), ...(after && { after }) };
     const list = new MessageList(this.store, { mailboxId, filter, isByThread, hasSnippets: false });
     const isInbox = this.store.mailboxes.peek().some(({ id, role }) => id === mailboxId && role === "inbox");
-    if (this.snapshot && isInbox && !unreadOnly) list.seed(this.snapshot.inboxRows);
+    if (after) list.seed([]);
+    else if (this.snapshot && isInbox && !unreadOnly) list.seed(this.snapshot.inboxRows);
     return list;
   });
 
@@ -105,6 +102,7 @@ export class App {
     this.store = new MailStore(connection, outbox, (error) => this.reportFailure(error), localStorage);
     this.store.onChanged = () => this.sync();
     this.filters = new Filters(this.store);
+    this.selection = new Selection(this.store, this.list, (error) => this.reportFailure(error));
     if (!snapshot) return;
     this.store.restore(snapshot);
     this.identities.value = snapshot.identities;
@@ -137,13 +135,7 @@ export class App {
     const ends = [
       effect(() => {
         this.listKey.value;
-        this.lastToggled = null;
-        this.selection.value = new Set();
-      }),
-      effect(() => {
-        this.selection.value;
-        this.selecting.peek()?.abort();
-        this.selecting.value = null;
+        this.selection.clear();
       }),
       effect(() => {
         if (isSignedOut.value) this.onSignedOut();
@@ -186,20 +178,27 @@ export class App {
     this.route.value = routeOf(location.hash);
   }
 
-  /** The address has already changed, so staying means putting it back. */
   private followHistory(): void {
-    if (this.mayOpen(routeOf(location.hash).view)) this.followAddress();
-    else showRoute(this.route.peek());
+    const wanted = routeOf(location.hash);
+    if (this.mayOpen(wanted.view)) this.followAddress();
+    else {
+      // The address has already changed, so staying means putting it back.
+      showRoute(this.route.peek());
+      this.go(wanted);
+    }
   }
 
   private mayOpen(view: Route["view"]): boolean {
-    return view === this.route.peek().view || this.unsavedForms.size === 0 || confirm(t("discardChanges"));
+    return view === this.route.peek().view || this.unsavedForms.size === 0;
   }
 
   go(change: Partial<Route>): void {
-    if (change.view && !this.mayOpen(change.view)) return;
-    showRoute({ ...this.route.peek(), ...change });
-    this.followAddress();
+    const show = () => {
+      showRoute({ ...this.route.peek(), ...change });
+      this.followAddress();
+    };
+    if (!change.view || this.mayOpen(change.view)) show();
+    else void this.confirm(t("discardTitle"), t("discardChanges")).then((isConfirmed) => isConfirmed && show());
   }
 
   openMailbox(mailbox: Id | MailboxRole): void {
@@ -244,9 +243,24 @@ export class App {
 
   undo(): void {
     const undo = this.notice.peek()?.undo;
-    if (!undo) return;
-    this.notify(t("undone"));
-    undo();
+    if (undo) this.notify(t("undone"));
+    (undo ?? this.jobs.progress.peek()?.undo)?.();
+  }
+
+  /** Opens a dialog. Resolves with the text of its field, or with null if it is canceled. */
+  ask(question: Question): Promise<string | null> {
+    this.asking.peek()?.answer(null);
+    return new Promise((resolve) => {
+      const answer = (text: string | null) => {
+        if (this.asking.peek()?.question === question) this.asking.value = null;
+        resolve(text);
+      };
+      this.asking.value = { question, answer };
+    });
+  }
+
+  async confirm(action: string, text: string): Promise<boolean> {
+    return (await this.ask({ title: action, text, action })) !== null;
   }
 
   reportFailure(error: unknown): void {
@@ -254,12 +268,11 @@ export class App {
     this.notify(t("refused", { reason: failureReason(error) }));
   }
 
-  /** Emails that a command applies to: those of the selected rows, or of the open conversation. */
+  /** Loaded emails that a command applies to: those of the selected rows, or of the open conversation. */
   get targets(): EmailSummary[] {
-    if (this.selecting.peek()) return [];
+    if (this.selection.loading.peek()) return [];
+    if (!this.selection.isEmpty) return this.selection.emails;
     const list = this.list.peek();
-    const selected = [...this.selection.peek()].flatMap((id) => list?.rowEmails(id) ?? []);
-    if (selected.length > 0) return selected;
     const { threadId, emailId } = this.route.peek();
     if (!threadId || !list) return [];
     const open = emailId && !list.query.isByThread ? this.store.email(emailId) : undefined;
@@ -270,58 +283,27 @@ export class App {
   }
 
   changeEmails(emails: EmailSummary[], change: EmailChange, text: string | null = null): void {
-    this.perform(new Map(emails.map((email) => [email.id, change])), text);
+    this.commands.change(emails, change, text);
   }
 
-  private perform(changes: EmailChanges, text: string | null): void {
-    if (changes.size === 0) return;
-    const inverse = this.store.inverseOf(changes);
-    const origin = this.route.peek();
-    const moves = [...changes.values()].some((change) => change.mailboxIds);
-    batch(() => {
-      const next = moves ? this.nextAfter([...changes.keys()]) : null;
-      this.store.change(changes);
-      if (moves) this.leaveMoved(next);
-    });
-    if (!text) return;
-    this.notify(text, () => {
-      batch(() => {
-        this.store.change(inverse);
-        this.returnMoved(origin);
-      });
-    });
+  archive(emails?: EmailSummary[]): void {
+    this.commands.move("archive", t("archived"), emails);
   }
 
-  /** The row to open next once these rows are removed. */
-  private nextAfter(ids: Id[]): Id | null {
-    const list = this.list.peek();
-    const { threadId } = this.route.peek();
-    if (!list || !threadId || !ids.some((id) => this.store.email(id)?.threadId === threadId)) return null;
-    const row = list.rowOfThread(threadId);
-    const gone = new Set(ids.map((id) => this.store.email(id)?.threadId));
-    for (const step of [1, -1]) {
-      for (let other = row + step; other >= 0; other += step) {
-        const id = list.idAt(other);
-        if (id === undefined) break;
-        if (!gone.has(this.store.email(id)?.threadId)) return id;
-      }
-    }
-    return "";
+  delete(emails?: EmailSummary[]): void {
+    this.commands.delete(emails);
   }
 
-  private leaveMoved(next: Id | null): void {
-    this.list.peek()?.withdrawMoved();
-    this.selection.value = new Set();
-    if (next === null) return;
-    const email = this.store.email(next);
-    // On a small screen, return to the list instead.
-    if (email && !isNarrow()) this.openEmail(email);
-    else this.go({ threadId: null, emailId: null });
+  junk(emails?: EmailSummary[]): void {
+    this.commands.junk(emails);
   }
 
-  private returnMoved(origin: Route): void {
-    this.list.peek()?.returnMoved();
-    this.go(origin);
+  toggleStar(emails?: EmailSummary[]): void {
+    this.commands.toggleStar(emails);
+  }
+
+  markRead(isRead: boolean, emails?: EmailSummary[]): void {
+    this.commands.markRead(isRead, emails);
   }
 
   openEmail(email: EmailSummary): void {
@@ -330,12 +312,13 @@ export class App {
   }
 
   search(text: string): void {
+    this.scrolledRows.delete(text.trim());
     this.go({ view: "mail", search: text.trim(), threadId: null, emailId: null });
   }
 
   closeConversation(): void {
     this.isMoving.value = false;
-    this.selection.value = new Set();
+    this.selection.clear();
     this.go({ threadId: null, emailId: null });
   }
 
@@ -352,11 +335,11 @@ export class App {
     const { threadId, emailId } = this.route.peek();
     const list = this.list.peek();
     const id = emailId ?? (threadId && list?.idAt(list.rowOfThread(threadId)));
-    if (id) this.toggleSelected(id);
+    if (id) this.selection.toggle(id);
   }
 
   startMoving(): void {
-    this.isMoving.value = this.targets.length > 0;
+    this.isMoving.value = !this.selection.isEmpty || this.targets.length > 0;
   }
 
   isInConversation(email: EmailSummary): boolean {
@@ -399,136 +382,6 @@ export class App {
     if (email) this.openEmail(email);
   }
 
-  private moveToRole(role: MailboxRole, text: string, emails: EmailSummary[]): void {
-    const mailbox = this.store.mailboxByRole(role);
-    if (mailbox) this.move(mailbox, text, emails);
-    else {
-      this.store.roleMailbox(role).then(
-        (made) => this.move(made, text, emails),
-        (error) => this.reportFailure(error),
-      );
-    }
-  }
-
-  move(mailbox: Mailbox, text: string, emails = this.targets): void {
-    const source = this.list.peek()?.query.mailboxId;
-    const changes: EmailChanges = new Map();
-    for (const email of emails) {
-      // In a folder view, mail leaves only that folder; a search result leaves all its folders.
-      const left = source && source in email.mailboxIds ? [source] : Object.keys(email.mailboxIds);
-      const mailboxIds = Object.fromEntries(left.map((id) => [id, false]));
-      if (left.some((id) => id !== mailbox.id))
-        changes.set(email.id, { mailboxIds: { ...mailboxIds, [mailbox.id]: true } });
-    }
-    this.perform(changes, text);
-  }
-
-  archive(emails = this.targets): void {
-    this.moveToRole("archive", t("archived"), emails);
-  }
-
-  delete(emails = this.targets): void {
-    const trash = this.store.mailboxByRole("trash");
-    const isShown = trash?.id === this.list.peek()?.query.mailboxId;
-    const isGarbage = ({ mailboxIds }: EmailSummary) =>
-      trash !== undefined && trash.id in mailboxIds && (isShown || Object.keys(mailboxIds).length === 1);
-    if (!trash || emails.length === 0 || !emails.every(isGarbage)) this.moveToRole("trash", t("deleted"), emails);
-    else if (this.selection.peek().size === 0) this.destroy(emails, trash);
-    else {
-      // Selected rows may be out of view, and another client may have moved their mail out of the trash.
-      this.store.readPlaces(emails.map((email) => email.id)).then(
-        (found) => this.destroy(found.filter(isGarbage), trash),
-        (error) => this.reportFailure(error),
-      );
-    }
-  }
-
-  private destroy(emails: EmailSummary[], trash: Mailbox): void {
-    const { destroyed, leaving } = removalFrom(trash.id, emails);
-    const inverse = this.store.inverseOf(leaving);
-    const origin = this.route.peek();
-    const outboxId = newId();
-    const next = this.nextAfter(emails.map((email) => email.id));
-    if (destroyed.length > 0) this.store.destroy(destroyed, UNDO_MS, outboxId);
-    if (leaving.size > 0) this.store.change(leaving);
-    this.leaveMoved(next);
-    this.notify(t("deletedForever"), () => {
-      this.outbox.cancel(outboxId);
-      if (inverse.size > 0) this.store.change(inverse);
-      // The store rolls the change back once the outbox has notified it.
-      queueMicrotask(() => this.returnMoved(origin));
-    });
-  }
-
-  /** Permanently deletes all mail in a folder. This may be too large to undo, so the user confirms first. */
-  async emptyMailbox(mailbox: Mailbox): Promise<void> {
-    if (!confirm(t("emptyConfirm", { count: formatCount(mailbox.totalEmails) }))) return;
-    const { maxObjectsInGet, maxObjectsInSet } = this.connection.limits;
-    const limit = Math.min(maxObjectsInGet, maxObjectsInSet);
-    for (;;) {
-      const batch = this.connection.batch(2);
-      const query = batch.call<QueryResponse>("Email/query", { filter: { inMailbox: mailbox.id }, limit });
-      const args = { "#ids": query.at("/ids"), properties: ["mailboxIds"] };
-      const { list } = await batch.call<GetResponse<EmailSummary>>("Email/get", args).result;
-      if (list.length === 0) break;
-      const { destroyed: destroy, leaving } = removalFrom(mailbox.id, list);
-      const update = Object.fromEntries([...leaving].map(([id, change]) => [id, patchOf(change)]));
-      const [response] = await this.outbox.send((set) => set.call("Email/set", { destroy, update }));
-      const { destroyed, updated } = (response?.[1] ?? {}) as Partial<SetResponse<Email>>;
-      if (!destroyed?.length && !Object.keys(updated ?? {}).length) break;
-    }
-    this.closeConversation();
-    await this.sync();
-    this.notify(t("deletedForever"));
-  }
-
-  junk(emails = this.targets): void {
-    const isJunk = this.mailbox.peek()?.role === "junk" && !this.route.peek().search;
-    if (isJunk) this.moveToRole("inbox", t("moved", { folder: t("inbox") }), emails);
-    else this.moveToRole("junk", t("junked"), emails);
-  }
-
-  toggleStar(emails = this.targets): void {
-    const isFlagged = emails.some((email) => email.keywords.$flagged);
-    // Starring a conversation flags its latest message; unstarring clears the flag on all messages.
-    const changed = isFlagged ? emails.filter((email) => email.keywords.$flagged) : latestOfThreads(emails);
-    this.changeEmails(changed, { keywords: { $flagged: !isFlagged } });
-  }
-
-  markRead(isRead: boolean, emails = this.targets): void {
-    const changed = emails.filter((email) => isRead !== "$seen" in email.keywords);
-    this.changeEmails(isRead ? changed : latestOfThreads(changed), { keywords: { $seen: isRead } });
-  }
-
-  toggleSelected(id: Id): void {
-    const selection = new Set(this.selection.peek());
-    if (!selection.delete(id)) selection.add(id);
-    this.selection.value = selection;
-    this.lastToggled = id;
-  }
-
-  /** Selects the rows from the last selected row to this one. */
-  selectUpTo(id: Id): void {
-    void this.selectRows([this.lastToggled ?? id, id]);
-  }
-
-  /** Adds the rows between two rows to the selection, loaded or not; all rows if `ends` is null. */
-  async selectRows(ends: Id[] | null): Promise<void> {
-    const list = this.list.peek();
-    if (!list) return;
-    const abort = new AbortController();
-    this.selecting.peek()?.abort();
-    this.selecting.value = abort;
-    try {
-      const ids = list.loadedRange(ends) ?? (await loadRows(this.store, list.query, ends, abort.signal));
-      if (!abort.signal.aborted) this.selection.value = new Set([...this.selection.peek(), ...ids]);
-    } catch (error) {
-      if (abort.signal.aborted) return;
-      this.selecting.value = null;
-      this.reportFailure(error);
-    }
-  }
-
   /** Opens the composer; a message that was already open is kept as a draft. */
   write(composition: Composition): void {
     const before = this.composition.peek();
@@ -550,12 +403,4 @@ export class App {
       });
     });
   }
-}
-
-function latestOfThreads(emails: EmailSummary[]): EmailSummary[] {
-  return [...new Map(emails.map((email) => [email.threadId, email])).values()];
-}
-
-export function isNarrow(): boolean {
-  return matchMedia("(max-width: 760px)").matches;
 }

@@ -50,8 +50,8 @@ export const SHORTCUTS: Shortcut[] = [
   { keys: "o", label: "key.open", run: open },
   { keys: "u", label: "key.back", run: (app) => app.closeConversation() },
   { keys: "x", label: "select", run: (app) => app.selectOpen() },
-  { keys: "* a", label: "key.selectAll", run: (app) => void app.selectRows(null) },
-  { keys: "* n", label: "clearSelection", run: (app) => (app.selection.value = new Set()) },
+  { keys: "* a", label: "key.selectAll", run: (app) => app.selection.selectAll() },
+  { keys: "* n", label: "clearSelection", run: (app) => app.selection.clear() },
   { keys: "e", label: "archiveAction", run: (app) => app.archive() },
   { keys: "#", label: "deleteAction", run: (app) => app.delete() },
   { keys: "!", label: "junkAction", run: (app) => app.junk() },
@@ -82,6 +82,24 @@ function isTyping(target: EventTarget | null): boolean {
   );
 }
 
+/** Distance that an arrow key scrolls. */
+const LINE_PX = 48;
+
+/** Scrolls the open conversation wherever the focus is. Returns false if the key is not for that, or nothing overflows. */
+function scrollConversation(event: KeyboardEvent): boolean {
+  const pane = document.querySelector(".conversation");
+  if (!pane || pane.scrollHeight <= pane.clientHeight + 1) return false;
+  const page = (pane.clientHeight - 2 * LINE_PX) * (event.shiftKey ? -1 : 1);
+  const distance = { ArrowDown: LINE_PX, ArrowUp: -LINE_PX, " ": page }[event.key];
+  const isPress = event.key === " " && (event.target as Element).matches("button, summary, input");
+  if (!distance || isPress) return false;
+  // The browser itself scrolls for a key that a message's frame has passed on, and in a dialog.
+  if (!event.isTrusted || document.querySelector("dialog[open]")) return true;
+  event.preventDefault();
+  pane.scrollBy(0, distance);
+  return true;
+}
+
 export function listenForKeys(app: App, signal: AbortSignal): void {
   let before = { key: "", at: 0 };
   const follow = (event: KeyboardEvent) => {
@@ -91,6 +109,7 @@ export function listenForKeys(app: App, signal: AbortSignal): void {
       app.isHelpOpen.value = false;
       return;
     }
+    if (scrollConversation(event)) return;
     const first = Date.now() < before.at + PAIR_MS ? before.key : "";
     before = { key: event.key, at: Date.now() };
     const place = first === "g" ? PLACES[event.key] : undefined;

@@ -6,24 +6,23 @@ import { inParts, type MailStore } from "./store.ts";
 /** Ids per request. A server may return fewer, and then reports its limit (RFC 8620 §5.5). */
 const QUERY_ROWS = 10_000;
 
-/** Ids of the rows between two rows, both included; of all rows if `ends` is null. */
-async function queryRows(store: MailStore, query: ListQuery, ends: Id[] | null, signal: AbortSignal): Promise<Id[]> {
+/** Ids of the rows between two rows, both included. */
+async function queryRows(store: MailStore, query: ListQuery, ends: Id[], signal: AbortSignal): Promise<Id[]> {
   const args = { filter: query.filter, sort: SORT, collapseThreads: query.isByThread, limit: QUERY_ROWS };
   let ids: Id[] = [];
-  for (let hasMore = true; hasMore && !ends?.every((end) => ids.includes(end)); ) {
+  for (let hasMore = true; hasMore && !ends.every((end) => ids.includes(end)); ) {
     signal.throwIfAborted();
     const found = await store.connection.call<QueryResponse>("Email/query", { ...args, position: ids.length });
     ids = ids.concat(found.ids);
     hasMore = found.ids.length > 0 && found.ids.length >= (found.limit ?? QUERY_ROWS);
   }
-  if (!ends) return ids;
   // Either end row may no longer be in the list.
   const rows = ends.map((end) => ids.indexOf(end)).filter((row) => row >= 0);
   return rows.length > 0 ? ids.slice(Math.min(...rows), Math.max(...rows) + 1) : [];
 }
 
 /** Returns the row ids, after loading all emails that a command on those rows would change. */
-export async function loadRows(store: MailStore, query: ListQuery, ends: Id[] | null, signal: AbortSignal) {
+export async function loadRows(store: MailStore, query: ListQuery, ends: Id[], signal: AbortSignal) {
   const get = async <T>(name: string, ids: Id[], properties?: string[]) => {
     const objects: T[] = [];
     for (const part of inParts(ids, store.connection.limits.maxObjectsInGet)) {

@@ -139,11 +139,12 @@ export class MessageList {
 
   /** Restores the most recently removed rows, after their emails have moved back. */
   returnMoved(): void {
+    if (this.total.value === null) return;
     this.generation += 1;
     const returned = this.withdrawn.filter(({ id }) => this.isListed(id) && !this.ids.includes(id));
     for (const { row, id } of returned) this.ids.splice(row, 0, id);
     this.withdrawn = [];
-    this.total.value = (this.total.value ?? 0) + returned.length;
+    this.total.value += returned.length;
     this.store.revision.value += 1;
   }
 

@@ -1,81 +1,164 @@
-/** Search query syntax: `from:anna before:2025-03-01 has:attachment "annual report" -draft`. */
+/** Search query syntax: `from:(anna OR ben) before:2025-03-01 has:attachment "annual report" -draft`. */
 import type { Filter, FilterCondition, Mailbox } from "../jmap/types.ts";
 
-/** Operators in the order in which the help lists them. */
-export const OPERATORS = ["from", "to", "subject", "has", "is", "in", "before", "after", "larger", "smaller"] as const;
+/** The query behind the "Starred" view. */
+export const STARRED = "is:starred";
 
-type Operator = (typeof OPERATORS)[number];
+/** A closing bracket, or a term: minus, operator, and then an opening bracket, a phrase or a word. */
+const TOKEN = /\)|(-?)(?:([a-z_]+):)?(?:(\()|"([^"]*)"?|((?:\([^\s()]*\)|[^\s)])+))/gi;
 
-const TERM = /(-?)(?:(\w+):)?(?:"([^"]*)"?|(\S+))/g;
+/** Brackets nested more deeply are ignored. */
+const DEPTH_MAX = 10;
+
+function utcDate(date: Date): string | null {
+  return date.getFullYear() >= 1000 ? `${date.toISOString().slice(0, 19)}Z` : null;
+}
 
 function dateOf(text: string): string | null {
-  const [, year, month = "1", day = "1"] = /^(\d{4})(?:-(\d{1,2}))?(?:-(\d{1,2}))?$/.exec(text) ?? [];
-  if (!year) return null;
+  const [, year, month = "1", day = "1"] = /^([12]\d{3})(?:[-/.](\d\d?))?(?:[-/.](\d\d?))?$/.exec(text) ?? [];
   const date = new Date(Number(year), Number(month) - 1, Number(day));
-  return `${date.toISOString().slice(0, 19)}Z`;
+  // The 31st of February would become a day in March.
+  return date.getMonth() === Number(month) - 1 ? utcDate(date) : null;
 }
 
-const SIZE_UNITS: Record<string, number> = { "": 1, k: 1_000, m: 1_000_000, g: 1_000_000_000 };
+const AGE_HOURS: Record<string, number> = { h: 1, d: 24, w: 7 * 24, m: 30 * 24, y: 365 * 24 };
+
+function dateOfAge(text: string): string | null {
+  const [, digits, unit = ""] = /^(\d+)([hdwmy])$/.exec(text) ?? [];
+  return utcDate(new Date(Date.now() - Number(digits) * (AGE_HOURS[unit] ?? 0) * 3_600_000));
+}
+
+const SIZE_UNITS: Record<string, number> = { k: 1_000, m: 1_000_000, g: 1_000_000_000 };
 
 function sizeOf(text: string): number | null {
-  const [, digits, unit] = /^(\d+)([kmg]?)b?$/i.exec(text) ?? [];
-  return digits === undefined ? null : Number(digits) * (SIZE_UNITS[(unit ?? "").toLowerCase()] ?? 1);
+  const [, digits, unit = ""] = /^(\d{1,10}(?:\.\d+)?)([kmg]?)b?$/.exec(text) ?? [];
+  return digits === undefined ? null : Math.round(Number(digits) * (SIZE_UNITS[unit] ?? 1));
 }
 
-const STATES: Record<string, FilterCondition> = {
-  unread: { notKeyword: "$seen" },
-  read: { hasKeyword: "$seen" },
-  flagged: { hasKeyword: "$flagged" },
-  starred: { hasKeyword: "$flagged" },
-  answered: { hasKeyword: "$answered" },
-  draft: { hasKeyword: "$draft" },
-};
+const STATES = new Map<string, FilterCondition>([
+  ["unread", { notKeyword: "$seen" }],
+  ["read", { hasKeyword: "$seen" }],
+  ["flagged", { hasKeyword: "$flagged" }],
+  ["starred", { hasKeyword: "$flagged" }],
+  ["answered", { hasKeyword: "$answered" }],
+  ["forwarded", { hasKeyword: "$forwarded" }],
+  ["draft", { hasKeyword: "$draft" }],
+]);
 
-function mailboxCondition(name: string, mailboxes: Mailbox[]): FilterCondition | null {
-  const wanted = name.toLowerCase();
-  const found = mailboxes.find((mailbox) => mailbox.role === wanted || mailbox.name.toLowerCase() === wanted);
-  return found ? { inMailbox: found.id } : null;
+/** Without quotes, the words of a text match in any order (RFC 8621 §4.4.1). */
+function phrase(text: string): string {
+  return /\s/.test(text) ? `"${text.replaceAll("\\", "\\\\")}"` : text;
 }
 
-/** The filter condition for an operator; null if its value is invalid, in which case the term is searched as text. */
-function conditionOf(operator: Operator, value: string, mailboxes: Mailbox[]): FilterCondition | null {
-  switch (operator) {
-    case "from":
-    case "to":
-    case "subject":
-      return { [operator]: value };
-    case "has":
-      return /^(attachment|anhang)s?$/i.test(value) ? { hasAttachment: true } : null;
-    case "is":
-      return STATES[value.toLowerCase()] ?? null;
-    case "in":
-      return mailboxCondition(value, mailboxes);
-    case "before":
-    case "after": {
-      const date = dateOf(value);
-      return date === null ? null : { [operator]: date };
+function condition(name: keyof FilterCondition, value: string | number | null | undefined): FilterCondition | null {
+  return value === null || value === undefined ? null : { [name]: value };
+}
+
+function combine(operator: "AND" | "OR", conditions: Filter[]): Filter {
+  return conditions.length > 1 ? { operator, conditions } : (conditions[0] ?? {});
+}
+
+/** A parsed query. OR binds more tightly than the implied AND, as in Gmail. */
+class Query {
+  readonly conditions: Filter[];
+  /** Terms that look like an operator, but are searched as text. */
+  readonly unknown: string[] = [];
+  hasFileName = false;
+  namesMailbox = false;
+  private readonly tokens: RegExpExecArray[];
+
+  constructor(
+    text: string,
+    private readonly mailboxes: Mailbox[],
+  ) {
+    this.tokens = [...text.matchAll(TOKEN)];
+    this.conditions = this.group(undefined, 0, false);
+  }
+
+  /** Reads up to the closing bracket. `outer` is the operator before the opening one. */
+  private group(outer: string | undefined, depth: number, isNegated: boolean): Filter[] {
+    const all: Filter[][] = [];
+    let isAlternative = false;
+    for (let token = this.tokens.shift(); token; token = this.tokens.shift()) {
+      const [text, minus, operator = outer, bracket, quoted, bare] = token;
+      if (text === ")" && depth > 0) break;
+      if (text === ")" || text === "AND" || quoted?.trim() === "" || (bracket && depth === DEPTH_MAX)) continue;
+      if (text === "OR" && all.length > 0) {
+        isAlternative = true;
+        continue;
+      }
+      const negates = isNegated !== (minus === "-");
+      const inner = bracket
+        ? this.group(operator, depth + 1, negates)
+        : [this.term(operator, quoted ?? bare ?? "", negates)];
+      if (inner.length === 0) continue;
+      const filter: Filter = minus ? { operator: "NOT", conditions: [combine("AND", inner)] } : combine("AND", inner);
+      if (isAlternative) all.at(-1)?.push(filter);
+      else all.push([filter]);
+      isAlternative = false;
     }
-    case "larger":
-    case "smaller": {
-      const size = sizeOf(value);
-      return size === null ? null : operator === "larger" ? { minSize: size } : { maxSize: size };
+    return all.map((alternatives) => combine("OR", alternatives));
+  }
+
+  private term(operator: string | undefined, value: string, isNegated: boolean): Filter {
+    if (!operator) return { text: phrase(value) };
+    const known = this.conditionOf(operator.toLowerCase(), value);
+    if (known && /^in$/i.test(operator) && !isNegated) this.namesMailbox = true;
+    if (known) return known;
+    const text = `${operator}:${value}`;
+    // A web address is not a mistyped operator.
+    if (!value.startsWith("//")) this.unknown.push(text);
+    return { text: phrase(text) };
+  }
+
+  /** Null if the operator is unknown, or its value is invalid. */
+  private conditionOf(operator: string, value: string): Filter | null {
+    const lower = value.toLowerCase();
+    switch (operator) {
+      case "from":
+      case "to":
+      case "cc":
+      case "bcc":
+      case "subject":
+      case "body":
+        return { [operator]: phrase(value) };
+      case "filename":
+        // JMAP has no condition for file names, but Mailrook's `text` covers the headers of all parts.
+        this.hasFileName = true;
+        return { hasAttachment: true, text: phrase(value.replace(/^\*/, "")) };
+      case "has":
+        return /^(attachment|anhang)s?$/.test(lower) ? { hasAttachment: true } : null;
+      case "is":
+        return STATES.get(lower) ?? null;
+      case "in": {
+        const wanted = lower === "spam" ? "junk" : lower;
+        const found = this.mailboxes.find(({ role, name }) => role === wanted || name.toLowerCase() === lower);
+        return lower === "anywhere" ? {} : condition("inMailbox", found?.id);
+      }
+      case "before":
+      case "after":
+        return condition(operator, dateOf(value));
+      case "older_than":
+      case "newer_than":
+        return condition(operator === "older_than" ? "before" : "after", dateOfAge(lower));
+      case "larger":
+      case "smaller":
+        return condition(operator === "larger" ? "minSize" : "maxSize", sizeOf(lower));
+      default:
+        return null;
     }
   }
 }
 
-/** Parses a query into a filter. Junk and Trash are searched only if the query names that folder. */
+/** Parses a query into a filter. Junk and Trash are searched only if the query names a folder, or `in:anywhere`. */
 export function parseSearch(text: string, mailboxes: Mailbox[]): Filter {
-  const conditions: Filter[] = [];
-  let namesMailbox = false;
-  for (const [term, minus, name, quoted, bare] of text.matchAll(TERM)) {
-    const value = quoted ?? bare ?? "";
-    const operator = OPERATORS.find((known) => known === name?.toLowerCase());
-    const known = operator && value ? conditionOf(operator, value, mailboxes) : null;
-    const condition = known ?? { text: name ? term.replace(/^-/, "") : value };
-    if (condition.inMailbox) namesMailbox = true;
-    conditions.push(minus ? { operator: "NOT", conditions: [condition] } : condition);
-  }
+  const { conditions, namesMailbox } = new Query(text, mailboxes);
   const hidden = mailboxes.filter((mailbox) => mailbox.role === "junk" || mailbox.role === "trash");
   if (!namesMailbox && hidden.length > 0) conditions.push({ inMailboxOtherThan: hidden.map((mailbox) => mailbox.id) });
-  return conditions.length === 1 && conditions[0] ? conditions[0] : { operator: "AND", conditions };
+  return combine("AND", conditions);
+}
+
+/** Where the filter differs from what the query seems to ask for. */
+export function searchRemarks(text: string, mailboxes: Mailbox[]): { unknown: string[]; hasFileName: boolean } {
+  return new Query(text, mailboxes);
 }

@@ -41,6 +41,7 @@ const FULL_PROPERTIES = [
   "bcc",
   "replyTo",
   "sentAt",
+  "headers",
   "bodyStructure",
   "textBody",
   "htmlBody",
@@ -55,6 +56,14 @@ const BODY_PROPERTIES = ["partId", "blobId", "size", "name", "type", "charset", 
 
 /** Longer bodies are truncated; the full message can still be downloaded. */
 const BODY_BYTES_MAX = 1_000_000;
+
+/** Arguments of `Email/get` and `Email/parse` for a body that will be displayed. */
+export const BODY_ARGUMENTS = {
+  bodyProperties: [...BODY_PROPERTIES, "header:Content-Type"],
+  fetchTextBodyValues: true,
+  fetchHTMLBodyValues: true,
+  maxBodyValueBytes: BODY_BYTES_MAX,
+};
 
 /** Maximum number of emails whose bodies are cached. */
 const FULL_EMAILS_MAX = 1_000;
@@ -217,10 +226,7 @@ export class MailStore {
     const { list } = await this.connection.call<GetResponse<Email>>("Email/get", {
       ids,
       properties: FULL_PROPERTIES,
-      bodyProperties: BODY_PROPERTIES,
-      fetchTextBodyValues: true,
-      fetchHTMLBodyValues: true,
-      maxBodyValueBytes: BODY_BYTES_MAX,
+      ...BODY_ARGUMENTS,
     });
     await nameAttachedMessages(this.connection, list);
     for (const email of list) this.fullEmails.set(email.id, email);
@@ -246,6 +252,7 @@ export class MailStore {
 
   /** Changes emails optimistically: first on the screen, then on the server. */
   change(changes: EmailChanges): void {
+    if (changes.size === 0) return;
     const patches = [...changes].map(([id, change]) => [id, patchOf(change)]);
     const parts = inParts(patches, this.connection.limits.maxObjectsInSet);
     void this.carryOut(

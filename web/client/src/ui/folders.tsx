@@ -1,11 +1,13 @@
 /** Folder list with message counts. */
 import { useSignal } from "@preact/signals";
-import { newId } from "../jmap/outbox.ts";
-import type { Id, Mailbox, MailboxRole, SetResponse } from "../jmap/types.ts";
+import { Fragment } from "preact";
+import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
+import { STARRED } from "../mail/search.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { takeFocus } from "./focus.ts";
-import { Icon, IconButton, type IconName } from "./icons.tsx";
+import { createFolder } from "./folder-commands.ts";
+import { Icon, type IconName } from "./icons.tsx";
+import { drop, mayDrop } from "./row-drag.ts";
 
 const ROLE_ORDER: (MailboxRole | null)[] = [
   "inbox",
@@ -65,67 +67,96 @@ function Count({ mailbox }: { mailbox: Mailbox }) {
   );
 }
 
+function FolderLink({ mailbox, depth, isCurrent, onPick }: FolderRow & { isCurrent: boolean; onPick: () => void }) {
+  const app = useApp();
+  const isDropTarget = useSignal(false);
+  const allowDrop = (event: DragEvent) => {
+    isDropTarget.value = mayDrop(app, event, mailbox);
+    if (isDropTarget.value) event.preventDefault();
+  };
+  return (
+    <a
+      href={`#/${mailbox.role ?? mailbox.id}`}
+      aria-current={isCurrent ? "page" : undefined}
+      class={`${mailbox.unreadEmails > 0 ? "has-unread" : ""} ${isDropTarget.value ? "drop-target" : ""}`}
+      style={{ paddingInlineStart: `${0.75 + depth}rem` }}
+      onClick={(event) => {
+        event.preventDefault();
+        // A click shows the newest mail; going back returns to the old place.
+        app.scrolledRows.delete(mailbox.id);
+        if (isCurrent) document.querySelector(".list-scroller")?.scrollTo(0, 0);
+        app.openMailbox(mailbox.role ?? mailbox.id);
+        onPick();
+      }}
+      onDragEnter={allowDrop}
+      onDragOver={allowDrop}
+      onDragLeave={() => (isDropTarget.value = false)}
+      onDrop={(event) => {
+        event.preventDefault();
+        isDropTarget.value = false;
+        drop(app, mailbox, mailboxName(mailbox));
+      }}
+    >
+      <Icon name={mailboxIcon(mailbox)} />
+      <span class="folder-name" dir="auto">
+        {mailboxName(mailbox)}
+      </span>
+      <Count mailbox={mailbox} />
+    </a>
+  );
+}
+
+function StarredLink({ onPick }: { onPick: () => void }) {
+  const app = useApp();
+  const { search, view } = app.route.value;
+  return (
+    <a
+      href={`#/search/${STARRED}`}
+      aria-current={view === "mail" && search === STARRED ? "page" : undefined}
+      onClick={(event) => {
+        event.preventDefault();
+        app.search(STARRED);
+        onPick();
+      }}
+    >
+      <Icon name="star" />
+      <span class="folder-name">{t("flagged")}</span>
+    </a>
+  );
+}
+
 export function Folders({ onPick }: { onPick: () => void }) {
   const app = useApp();
-  const isNaming = useSignal(false);
   const { search, view } = app.route.value;
   const current = search || view !== "mail" ? undefined : app.mailbox.value;
-
-  async function create(event: SubmitEvent) {
-    event.preventDefault();
-    const name = String(new FormData(event.currentTarget as HTMLFormElement).get("name")).trim();
-    isNaming.value = false;
-    if (!name) return;
-    const creationId = newId();
-    const create = { [creationId]: { name, parentId: null } };
-    const response = await app.connection.call<SetResponse<Mailbox>>("Mailbox/set", { create });
-    const refusal = response.notCreated?.[creationId];
-    if (refusal) app.reportFailure(new Error(refusal.description ?? refusal.type));
-    await app.store.refreshMailboxes();
-  }
-
+  const rows = folderRows(app.store.mailboxes.value);
+  // "Starred" follows the inbox and its subfolders.
+  const second = rows.findIndex(({ depth }, row) => row > 0 && depth === 0);
+  const beforeStarred = (second < 0 ? rows.length : second) - 1;
   return (
     <nav class="folders" aria-label={t("folders")}>
       <ul>
-        {folderRows(app.store.mailboxes.value).map(({ mailbox, depth }) => (
-          <li key={mailbox.id}>
-            <a
-              href={`#/${mailbox.role ?? mailbox.id}`}
-              aria-current={mailbox.id === current?.id ? "page" : undefined}
-              class={mailbox.unreadEmails > 0 ? "has-unread" : ""}
-              style={{ paddingInlineStart: `${0.75 + depth}rem` }}
-              onClick={(event) => {
-                event.preventDefault();
-                app.openMailbox(mailbox.role ?? mailbox.id);
-                onPick();
-              }}
-            >
-              <Icon name={mailboxIcon(mailbox)} />
-              <span class="folder-name" dir="auto">
-                {mailboxName(mailbox)}
-              </span>
-              <Count mailbox={mailbox} />
-            </a>
-          </li>
+        {rows.map((folder, row) => (
+          <Fragment key={folder.mailbox.id}>
+            <li>
+              <FolderLink {...folder} isCurrent={folder.mailbox.id === current?.id} onPick={onPick} />
+            </li>
+            {row === beforeStarred && (
+              <li>
+                <StarredLink onPick={onPick} />
+              </li>
+            )}
+          </Fragment>
         ))}
       </ul>
-      {isNaming.value ? (
-        <form class="folder-form" onSubmit={create}>
-          <input
-            name="name"
-            aria-label={t("folderName")}
-            placeholder={t("folderName")}
-            ref={takeFocus}
-            maxLength={200}
-          />
-          <IconButton icon="close" label={t("cancel")} onClick={() => (isNaming.value = false)} />
-        </form>
-      ) : (
-        <button type="button" class="quiet folder-new" onClick={() => (isNaming.value = true)}>
-          <Icon name="plus" />
-          {t("newFolder")}
-        </button>
-      )}
+      <button
+        type="button"
+        class="quiet folder-new"
+        onClick={() => createFolder(app, null).catch((error) => app.reportFailure(error))}
+      >
+        <Icon name="plus" />
+        {t("newFolder")}
+      </button>
     </nav>
   );
 }

@@ -27,6 +27,12 @@ export function Help() {
         ))}
         <div>
           <dt>
+            <kbd>↑ ↓ ␣</kbd>
+          </dt>
+          <dd>{t("key.scroll")}</dd>
+        </div>
+        <div>
+          <dt>
             <kbd>g</kbd> <kbd>i s t d</kbd>
           </dt>
           <dd>{t("key.goTo")}</dd>

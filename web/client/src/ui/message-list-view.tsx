@@ -1,14 +1,13 @@
 /** Virtualised message list: only the rows in view are in the DOM, even with 100,000 rows. */
-import { useSignal, useSignalEffect } from "@preact/signals";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { signal, useSignal, useSignalEffect } from "@preact/signals";
+import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import type { Id } from "../jmap/types.ts";
 import type { MessageList } from "../mail/message-list.ts";
+import { STARRED } from "../mail/search.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { layout, rowHeightPx } from "./layout.ts";
 import { MessageRow } from "./message-row.tsx";
-
-/** Height of a row, as the style sheet sets it. */
-export const ROW_HEIGHT_PX = 84;
 
 /** Extra rows rendered outside the viewport, so that they are ready for a scroll step. */
 const MARGIN_ROWS = 8;
@@ -32,6 +31,7 @@ function EmptyList() {
   const app = useApp();
   const { search } = app.route.value;
   const isInbox = app.mailbox.value?.role === "inbox";
+  if (search === STARRED) return <p class="empty">{t("noStarred")}</p>;
   return (
     <div class="empty">
       <p>{search ? t("noResults") : isInbox ? t("inboxDone") : t("noMessages")}</p>
@@ -44,8 +44,13 @@ export function MessageListView({ list }: { list: MessageList }) {
   const app = useApp();
   const scroller = useRef<HTMLDivElement>(null);
   const anchor = useRef<{ id: Id; row: number } | null>(null);
-  const first = useSignal(0);
-  const count = useSignal(Math.ceil(innerHeight / ROW_HEIGHT_PX));
+  const rowPx = rowHeightPx.value;
+  const place = app.route.value.search || (list.query.mailboxId ?? "");
+  const shownPlace = useRef<string | null>(null);
+  // Another list of the same folder, such as its unread mail, starts at the top.
+  const startRow = useMemo(() => (place === shownPlace.current ? 0 : (app.scrolledRows.get(place) ?? 0)), [list]);
+  const first = useMemo(() => signal(Math.floor(startRow)), [list]);
+  const count = useSignal(Math.ceil(innerHeight / rowPx));
   const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
 
   function load() {
@@ -56,22 +61,28 @@ export function MessageListView({ list }: { list: MessageList }) {
 
   function followScroll() {
     const element = scroller.current;
-    if (!element) return;
+    // A small screen hides the list while a message is open.
+    if (!element?.clientHeight) return;
+    app.scrolledRows.set(place, element.scrollTop / rowPx);
     const before = first.peek();
-    first.value = Math.floor(element.scrollTop / ROW_HEIGHT_PX);
-    count.value = Math.ceil(element.clientHeight / ROW_HEIGHT_PX);
+    first.value = Math.floor(element.scrollTop / rowPx);
+    count.value = Math.ceil(element.clientHeight / rowPx);
     clearTimeout(timer.current);
     if (Math.abs(first.peek() - before) <= count.peek()) load();
     else timer.current = setTimeout(load, REST_MS);
   }
 
-  useEffect(() => {
-    if (scroller.current) scroller.current.scrollTop = 0;
-    first.value = 0;
+  useLayoutEffect(() => {
+    shownPlace.current = place;
+    anchor.current = null;
+    if (scroller.current) scroller.current.scrollTop = startRow * rowPx;
     load();
     const observer = new ResizeObserver(followScroll);
     if (scroller.current) observer.observe(scroller.current);
-    return () => observer.disconnect();
+    return () => {
+      observer.disconnect();
+      clearTimeout(timer.current);
+    };
   }, [list]);
 
   // If nothing has loaded yet, the list displays the error itself.
@@ -85,10 +96,10 @@ export function MessageListView({ list }: { list: MessageList }) {
     const element = scroller.current;
     const row = emailId ? list.rowOf(emailId) : threadId ? list.rowOfThread(threadId) : -1;
     if (!element || row < 0) return;
-    const top = row * ROW_HEIGHT_PX;
+    const top = row * rowPx;
     if (top < element.scrollTop) element.scrollTop = top;
-    else if (top + ROW_HEIGHT_PX > element.scrollTop + element.clientHeight) {
-      element.scrollTop = top + ROW_HEIGHT_PX - element.clientHeight;
+    else if (top + rowPx > element.scrollTop + element.clientHeight) {
+      element.scrollTop = top + rowPx - element.clientHeight;
     }
   });
 
@@ -98,8 +109,8 @@ export function MessageListView({ list }: { list: MessageList }) {
     if (!element) return;
     const known = anchor.current;
     const row = known && element.scrollTop > 0 ? list.rowOf(known.id) : -1;
-    if (known && row >= 0 && row !== known.row) element.scrollTop += (row - known.row) * ROW_HEIGHT_PX;
-    const firstRow = Math.floor(element.scrollTop / ROW_HEIGHT_PX);
+    if (known && row >= 0 && row !== known.row) element.scrollTop += (row - known.row) * rowPx;
+    const firstRow = Math.floor(element.scrollTop / rowPx);
     const id = list.idAt(firstRow);
     anchor.current = id ? { id, row: firstRow } : null;
   });
@@ -109,12 +120,13 @@ export function MessageListView({ list }: { list: MessageList }) {
   const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !app.route.value.search;
   app.store.revision.value;
   const rows = [];
+  const height = total ?? first.value + count.value + (first.value > 0 ? MARGIN_ROWS : 0);
   const from = Math.max(0, first.value - MARGIN_ROWS);
-  const until = Math.min(total ?? count.value, first.value + count.value + MARGIN_ROWS);
+  const until = Math.min(height, first.value + count.value + MARGIN_ROWS);
   for (let row = from; row < until; row += 1) {
     const id = list.idAt(row);
     const email = id && app.store.email(id);
-    const top = row * ROW_HEIGHT_PX;
+    const top = row * rowPx;
     if (!email) {
       rows.push(<Placeholder key={`empty-${row}`} top={top} />);
       continue;
@@ -131,7 +143,7 @@ export function MessageListView({ list }: { list: MessageList }) {
         position={row + 1}
         total={list.size}
         isOpen={emailId ? emailId === id : threadId === email.threadId}
-        isSelected={app.selection.value.has(id)}
+        isSelected={app.selection.has(id)}
         isOutgoing={isOutgoing}
         isFound={list.query.mailboxId === null}
       />,
@@ -148,15 +160,16 @@ export function MessageListView({ list }: { list: MessageList }) {
     );
   }
   return (
-    <div class="list-scroller" ref={scroller} onScroll={followScroll}>
+    <div
+      class={`list-scroller ${layout.value.isCompact ? "compact" : ""}`}
+      style={{ "--row-height": `${rowPx}px` }}
+      ref={scroller}
+      onScroll={followScroll}
+    >
       {total === 0 ? (
         <EmptyList />
       ) : (
-        <ul
-          aria-label={t("messages")}
-          aria-busy={total === null}
-          style={{ height: `${(total ?? count.value) * ROW_HEIGHT_PX}px` }}
-        >
+        <ul aria-label={t("messages")} aria-busy={total === null} style={{ height: `${height * rowPx}px` }}>
           {rows}
         </ul>
       )}

@@ -8,7 +8,9 @@ import { useApp } from "./context.ts";
 import { continueDraft } from "./drafts.ts";
 import { mailboxName } from "./folders.tsx";
 import { Icon, IconButton } from "./icons.tsx";
+import { Initials } from "./initials.tsx";
 import { memo } from "./memo.ts";
+import { startDrag } from "./row-drag.ts";
 
 const NAMES_MAX = 3;
 
@@ -62,6 +64,21 @@ function places(app: App, email: EmailSummary): string {
   return mailboxes.map(mailboxName).join(", ");
 }
 
+/** The other party: the latest sender who is not the user, or else the first recipient. */
+function correspondent({ email, conversation, isOutgoing }: RowProps, own: string): EmailAddress | undefined {
+  const senders = isOutgoing ? [] : conversation.flatMap(({ from }) => from?.[0] ?? []);
+  const other = senders.findLast((sender) => sender.email.toLowerCase() !== own.toLowerCase());
+  return other ?? senders[0] ?? (isOutgoing ? email.to?.[0] : undefined);
+}
+
+function Mark({ icon, label }: { icon: "reply" | "forward" | "clip"; label: string }) {
+  return (
+    <span class={`row-mark row-${icon}`} role="img" aria-label={label} title={label}>
+      <Icon name={icon} />
+    </span>
+  );
+}
+
 export const MessageRow = memo((props: RowProps) => {
   const app = useApp();
   const { email, emails, conversation, snippet, isSelected, isOpen } = props;
@@ -75,20 +92,22 @@ export const MessageRow = memo((props: RowProps) => {
       style={{ transform: `translateY(${props.top}px)` }}
       aria-posinset={props.position}
       aria-setsize={props.total ?? -1}
+      onDragStart={(event) => startDrag(app, event, subject, isSelected ? undefined : emails)}
       onContextMenu={(event) => {
         // Handle only a long touch; mouse users have the checkbox and the browser's context menu.
         if ((event as unknown as PointerEvent).pointerType !== "touch") return;
         event.preventDefault();
-        app.toggleSelected(email.id);
+        app.selection.toggle(email.id);
       }}
     >
+      <Initials address={correspondent(props, app.connection.session.username)} />
       <input
         type="checkbox"
         checked={isSelected}
         aria-label={`${t("select")}: ${subject}`}
         onClick={(event) => {
-          if (event.shiftKey) app.selectUpTo(email.id);
-          else app.toggleSelected(email.id);
+          if (event.shiftKey) void app.selection.extendTo(email.id);
+          else app.selection.toggle(email.id);
         }}
       />
       <a
@@ -97,7 +116,7 @@ export const MessageRow = memo((props: RowProps) => {
         onClick={(event) => {
           if (event.ctrlKey || event.metaKey) return;
           event.preventDefault();
-          if (app.selection.peek().size > 0) app.toggleSelected(email.id);
+          if (!app.selection.isEmpty) app.selection.toggle(email.id);
           else if (email.keywords.$draft && props.isOutgoing) void continueDraft(app, email);
           else app.openEmail(email);
         }}
@@ -113,11 +132,9 @@ export const MessageRow = memo((props: RowProps) => {
             </span>
           )}
           {props.isFound && <span class="row-place">{places(app, email)}</span>}
-          {email.hasAttachment && (
-            <span class="row-clip" role="img" aria-label={t("hasAttachment")} title={t("hasAttachment")}>
-              <Icon name="clip" />
-            </span>
-          )}
+          {email.keywords.$answered && <Mark icon="reply" label={t("wasAnswered")} />}
+          {email.keywords.$forwarded && <Mark icon="forward" label={t("wasForwarded")} />}
+          {email.hasAttachment && <Mark icon="clip" label={t("hasAttachment")} />}
           <time dateTime={email.receivedAt}>{shortDate(email.receivedAt)}</time>
         </span>
         <span class="row-subject" dir="auto">

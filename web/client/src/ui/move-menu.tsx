@@ -12,7 +12,7 @@ export function MoveMenu() {
   const typed = useSignal("");
   const chosen = useSignal(0);
   const menu = useRef<HTMLDivElement>(null);
-  const current = app.mailbox.value?.id;
+  const current = app.list.value?.query.mailboxId;
   const found = folderRows(app.store.mailboxes.value)
     .map(({ mailbox }) => mailbox)
     .filter((mailbox) => mailbox.role !== "drafts" && mailbox.id !== current)
@@ -25,7 +25,7 @@ export function MoveMenu() {
   function pick(row: number) {
     const mailbox = found[row];
     close();
-    if (mailbox) app.move(mailbox, t("moved", { folder: mailboxName(mailbox) }));
+    if (mailbox) app.commands.move(mailbox, t("moved", { folder: mailboxName(mailbox) }));
   }
 
   useEffect(() => {

@@ -1,13 +1,12 @@
 /** Search field, which suggests operators while it is empty. */
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { useRef } from "preact/hooks";
-import { OPERATORS } from "../mail/search.ts";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon, IconButton } from "./icons.tsx";
 
 /** Suggestions: complete terms, or prefixes for the user to complete. */
-const EXAMPLES: Record<(typeof OPERATORS)[number], string> = {
+const EXAMPLES = {
   from: "from:",
   to: "to:",
   subject: "subject:",
@@ -16,9 +15,12 @@ const EXAMPLES: Record<(typeof OPERATORS)[number], string> = {
   in: "in:",
   before: `before:${new Date().getFullYear()}-01-01`,
   after: `after:${new Date().getFullYear()}-01-01`,
+  older_than: "older_than:30d",
   larger: "larger:5M",
   smaller: "smaller:100k",
 };
+
+const OPERATORS = Object.keys(EXAMPLES) as (keyof typeof EXAMPLES)[];
 
 export function SearchBox() {
   const app = useApp();
@@ -77,6 +79,7 @@ export function SearchBox() {
               <span class="muted">{t(`search.${operator}`)}</span>
             </button>
           ))}
+          <p class="muted">{t("searchCombine")}</p>
         </div>
       )}
     </form>

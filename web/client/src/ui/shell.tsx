@@ -1,28 +1,43 @@
 /** Main layout: folders, message list and reading pane. Small screens show one at a time. */
 import { useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
 import { formatCount, t } from "../texts/index.ts";
+import { CommandMenu } from "./command-menu.tsx";
 import { useApp } from "./context.ts";
 import { startWriting } from "./drafts.ts";
-import { Folders, mailboxName } from "./folders.tsx";
+import { Folders } from "./folders.tsx";
 import { Help } from "./help.tsx";
 import { Icon, IconButton } from "./icons.tsx";
+import { Initials } from "./initials.tsx";
+import { layout } from "./layout.ts";
 import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
-import { MailboxMenu } from "./mailbox-menu.tsx";
-import { MessageListView } from "./message-list-view.tsx";
-import { MoveMenu } from "./move-menu.tsx";
-import { Reminders } from "./reminders.tsx";
-import { SearchBox } from "./search-box.tsx";
+import { ListPane } from "./list-pane.tsx";
+import { QuestionDialog } from "./question-dialog.tsx";
+import { Splitter } from "./splitter.tsx";
 
-/** Prefixes the page title with `text`. */
-function useTabTitle(text: string): void {
-  useEffect(() => {
-    const own = document.title;
-    if (text) document.title = `${text} – ${own}`;
-    return () => {
-      document.title = own;
-    };
-  }, [text]);
+function JobProgress() {
+  const progress = useApp().jobs.progress.value;
+  if (!progress) return null;
+  const { done, total, stop, undo } = progress;
+  return (
+    <div class="notice job">
+      <div>
+        {t("bulkRunning")}
+        {/* Screen readers would announce every batch. */}
+        <div aria-live="off">
+          <progress aria-label={t("messages")} {...(total ? { value: done, max: total } : {})} />
+          {total !== null && t("bulkProgress", { done: formatCount(done), total: formatCount(total) })}
+        </div>
+      </div>
+      {undo && (
+        <button type="button" title="z" onClick={undo}>
+          {t("undo")}
+        </button>
+      )}
+      <button type="button" onClick={stop}>
+        {t("stop")}
+      </button>
+    </div>
+  );
 }
 
 function NoticeLine() {
@@ -30,6 +45,7 @@ function NoticeLine() {
   const notice = app.notice.value;
   return (
     <div class="notice-place" role="status">
+      <JobProgress />
       {notice && (
         <div class="notice">
           <span>{notice.text}</span>
@@ -45,78 +61,19 @@ function NoticeLine() {
   );
 }
 
-function SelectingBar() {
+function Account() {
   const app = useApp();
+  const email = app.connection.session.username;
+  const name = app.identities.value.find((own) => own.email.toLowerCase() === email.toLowerCase())?.name ?? null;
   return (
-    <div class="toolbar selection-bar">
-      <IconButton icon="close" label={t("clearSelection")} onClick={() => (app.selection.value = new Set())} />
-      <span role="status">{t("selecting")}</span>
-    </div>
-  );
-}
-
-function SelectionBar() {
-  const app = useApp();
-  const emails = app.targets;
-  const hasUnread = emails.some((email) => !email.keywords.$seen);
-  return (
-    <div class="toolbar selection-bar" role="toolbar" aria-label={t("selected", { count: app.selection.value.size })}>
-      <IconButton icon="close" label={t("clearSelection")} onClick={() => (app.selection.value = new Set())} />
-      <span>{t("selected", { count: formatCount(app.selection.value.size) })}</span>
-      <span class="space" />
-      <IconButton icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
-      <IconButton icon="trash" label={t("deleteAction")} shortcut="#" onClick={() => app.delete()} />
-      <IconButton icon="junk" label={t("junkAction")} shortcut="!" onClick={() => app.junk()} />
-      <IconButton
-        icon={hasUnread ? "read" : "unread"}
-        label={hasUnread ? t("markRead") : t("markUnread")}
-        onClick={() => app.markRead(hasUnread)}
-      />
-      <span class="menu-anchor">
-        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => (app.isMoving.value = true)} />
-        {app.isMoving.value && <MoveMenu />}
+    <CommandMenu class="quiet account" commands={[[t("signOut"), () => void app.signOut()]]}>
+      <Initials address={{ name, email }} />
+      <span title={email}>
+        <span class="visually-hidden">{t("signedInAs")} </span>
+        {name && name !== email && <strong dir="auto">{name}</strong>}
+        <small>{email}</small>
       </span>
-    </div>
-  );
-}
-
-function ListPane({ onMenu }: { onMenu: () => void }) {
-  const app = useApp();
-  const { search } = app.route.value;
-  const mailbox = app.mailbox.value;
-  const title = search ? t("searchResults", { query: search }) : mailbox ? mailboxName(mailbox) : "";
-  // A background tab shows only the first few characters of the title.
-  const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
-  useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${title}`);
-  return (
-    <section class="list-pane" aria-label={title}>
-      <div class="list-top">
-        <IconButton icon="menu" label={t("menu")} class="open-menu" onClick={onMenu} />
-        <SearchBox />
-      </div>
-      {app.filters.isSupported && <Reminders />}
-      {app.selecting.value ? (
-        <SelectingBar />
-      ) : app.selection.value.size > 0 ? (
-        <SelectionBar />
-      ) : (
-        <div class="list-title">
-          <h1 dir="auto">{title}</h1>
-          {!search && (
-            <button
-              type="button"
-              class="quiet"
-              aria-pressed={app.unreadOnly.value}
-              onClick={() => (app.unreadOnly.value = !app.unreadOnly.value)}
-            >
-              {t("unreadOnly")}
-            </button>
-          )}
-          {!search && mailbox && <MailboxMenu key={mailbox.id} mailbox={mailbox} />}
-        </div>
-      )}
-      {app.list.value && <MessageListView list={app.list.value} />}
-    </section>
+    </CommandMenu>
   );
 }
 
@@ -134,8 +91,13 @@ export function Shell() {
     app.go({ view });
   };
   const write = () => startWriting(app);
+  const asking = app.asking.value;
+  const { side, list } = layout.value;
   return (
-    <div class={`shell ${threadId ? "reading" : ""} ${isMenuOpen.value ? "menu-open" : ""}`}>
+    <div
+      class={`shell ${threadId ? "reading" : ""} ${isMenuOpen.value ? "menu-open" : ""}`}
+      style={{ "--side-width": side && `${side}px`, "--list-width": list && `${list}px` }}
+    >
       <aside class="side">
         <button type="button" class="primary compose" title="c" onClick={write}>
           <Icon name="drafts" />
@@ -152,6 +114,8 @@ export function Shell() {
           <Icon name="settings" />
           {t("settings")}
         </button>
+        <Account />
+        <Splitter pane="side" />
       </aside>
       {isMenuOpen.value && (
         <button type="button" class="curtain" aria-label={t("close")} onClick={() => (isMenuOpen.value = false)} />
@@ -181,6 +145,7 @@ export function Shell() {
       {editedRule && RuleEditor && <RuleEditor key={editedRule} {...editedRule} />}
       {appliedRules && ApplyDialog && <ApplyDialog key={appliedRules} rules={appliedRules} />}
       {app.isHelpOpen.value && <Help />}
+      {asking && <QuestionDialog key={asking} {...asking} />}
       <NoticeLine />
     </div>
   );

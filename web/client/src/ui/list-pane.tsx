@@ -1,0 +1,154 @@
+/** The middle pane: search field, title or commands for the selection, and the list. */
+import { useEffect } from "preact/hooks";
+import { STARRED, searchRemarks } from "../mail/search.ts";
+import { formatCount, t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
+import { mailboxName } from "./folders.tsx";
+import { IconButton } from "./icons.tsx";
+import { MailboxMenu } from "./mailbox-menu.tsx";
+import { MessageListView } from "./message-list-view.tsx";
+import { MoveMenu } from "./move-menu.tsx";
+import { Reminders } from "./reminders.tsx";
+import { SearchBox } from "./search-box.tsx";
+import { Splitter } from "./splitter.tsx";
+
+/** Prefixes the page title with `text`. */
+function useTabTitle(text: string): void {
+  useEffect(() => {
+    const own = document.title;
+    if (text) document.title = `${text} – ${own}`;
+    return () => {
+      document.title = own;
+    };
+  }, [text]);
+}
+
+function SelectAll() {
+  const { selection, list } = useApp();
+  const { isAll, isEmpty } = selection;
+  return (
+    <label class="select-all" title={t("key.selectAll")}>
+      <input
+        type="checkbox"
+        aria-label={t("key.selectAll")}
+        checked={isAll}
+        indeterminate={!isAll && !isEmpty}
+        disabled={!list.value?.total.value}
+        onClick={() => (isAll ? selection.clear() : selection.selectAll())}
+      />
+    </label>
+  );
+}
+
+function SelectionBar() {
+  const app = useApp();
+  const { size, loading } = app.selection;
+  app.store.revision.value;
+  const clear = <IconButton icon="close" label={t("clearSelection")} onClick={() => app.selection.clear()} />;
+  if (loading.value) {
+    return (
+      <div class="toolbar selection-bar">
+        <span role="status">{t("selecting")}</span>
+        {clear}
+      </div>
+    );
+  }
+  const count = size === null ? t("allSelected") : t("selected", { count: formatCount(size) });
+  const hasUnread = app.targets.some((email) => !email.keywords.$seen);
+  return (
+    <div class="toolbar selection-bar" role="toolbar" aria-label={count}>
+      <span role="status">{count}</span>
+      <IconButton icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
+      <IconButton icon="trash" label={t("deleteAction")} shortcut="#" onClick={() => app.delete()} />
+      <IconButton icon="junk" label={t("junkAction")} shortcut="!" onClick={() => app.junk()} />
+      <IconButton
+        icon={hasUnread ? "read" : "unread"}
+        label={hasUnread ? t("markRead") : t("markUnread")}
+        onClick={() => app.markRead(hasUnread)}
+      />
+      <span class="menu-anchor">
+        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => (app.isMoving.value = true)} />
+        {app.isMoving.value && <MoveMenu />}
+      </span>
+      {clear}
+    </div>
+  );
+}
+
+/** A search is counted only as far as it was scrolled, because a full count makes the server read all mail. */
+function RowCount() {
+  const app = useApp();
+  const list = app.list.value;
+  const total = list?.total.value;
+  app.store.revision.value;
+  if (!list || !total) return null;
+  const kind = list.query.isByThread ? "conversations" : "messages";
+  const count = list.size === null ? `${formatCount(total - 1)}+` : formatCount(total);
+  return <p class="row-count">{t(total === 1 ? `count.${kind}.one` : `count.${kind}`, { count })}</p>;
+}
+
+function SearchRemarks({ search }: { search: string }) {
+  const { unknown, hasFileName } = searchRemarks(search, useApp().store.mailboxes.value);
+  return (
+    <div class="search-remarks" role="status">
+      {unknown.length > 0 && <p class="warning">{t("searchUnknown", { terms: unknown.join(", ") })}</p>}
+      {hasFileName && <p class="muted">{t("searchFileName")}</p>}
+    </div>
+  );
+}
+
+function ListHead({ title }: { title: string }) {
+  const app = useApp();
+  const { search } = app.route.value;
+  const mailbox = search ? undefined : app.mailbox.value;
+  const isSelecting = !app.selection.isEmpty || app.selection.loading.value !== null;
+  return (
+    <div class="list-head">
+      <SelectAll />
+      {isSelecting && <SelectionBar />}
+      <div class={isSelecting ? "visually-hidden" : "list-title"}>
+        <div>
+          <h1 dir="auto">{title}</h1>
+          <RowCount />
+        </div>
+        {mailbox && !isSelecting && (
+          <>
+            <button
+              type="button"
+              class="quiet"
+              aria-pressed={app.unreadOnly.value}
+              onClick={() => (app.unreadOnly.value = !app.unreadOnly.value)}
+            >
+              {t("unreadOnly")}
+            </button>
+            <MailboxMenu key={mailbox.id} mailbox={mailbox} />
+          </>
+        )}
+      </div>
+    </div>
+  );
+}
+
+export function ListPane({ onMenu }: { onMenu: () => void }) {
+  const app = useApp();
+  const { search } = app.route.value;
+  const mailbox = app.mailbox.value;
+  const searchTitle = search === STARRED ? t("flagged") : t("searchResults", { query: search });
+  const title = search ? searchTitle : mailbox ? mailboxName(mailbox) : "";
+  // A background tab shows only the first few characters of the title.
+  const unread = app.store.mailboxByRole("inbox")?.unreadEmails;
+  useTabTitle(`${unread ? `(${formatCount(unread)}) ` : ""}${title}`);
+  return (
+    <section class="list-pane" aria-label={title}>
+      <div class="list-top">
+        <IconButton icon="menu" label={t("menu")} class="open-menu" onClick={onMenu} />
+        <SearchBox />
+      </div>
+      <Reminders />
+      <ListHead title={title} />
+      {search && <SearchRemarks search={search} />}
+      {app.list.value && <MessageListView list={app.list.value} />}
+      <Splitter pane="list" />
+    </section>
+  );
+}

@@ -1,0 +1,36 @@
+/** Dragging rows to a folder. The move menu does the same by keyboard and touch. */
+import type { App } from "../app.ts";
+import type { EmailSummary, Mailbox } from "../jmap/types.ts";
+import { formatCount, t } from "../texts/index.ts";
+
+const TYPE = "application/x-mailrook-rows";
+
+/** Set during a drag that began in this page. Without `emails`, the selection is dragged. */
+let dragged: { emails: EmailSummary[] | undefined } | null = null;
+
+export function startDrag(app: App, event: DragEvent, subject: string, emails: EmailSummary[] | undefined): void {
+  const transfer = event.dataTransfer;
+  if (!transfer) return;
+  dragged = { emails };
+  // The row may leave the DOM during the drag, and the event then does not bubble.
+  event.target?.addEventListener("dragend", () => (dragged = null), { once: true });
+  transfer.clearData();
+  transfer.setData(TYPE, "rows");
+  transfer.effectAllowed = "move";
+  const { size } = app.selection;
+  const label = document.createElement("div");
+  label.className = "drag-label";
+  label.textContent = emails ? subject : size === null ? t("allSelected") : t("selected", { count: formatCount(size) });
+  document.body.append(label);
+  transfer.setDragImage(label, 0, 0);
+  setTimeout(() => label.remove());
+}
+
+export function mayDrop(app: App, event: DragEvent, { id, role }: Mailbox): boolean {
+  const isRows = dragged !== null && event.dataTransfer?.types.includes(TYPE) === true;
+  return isRows && role !== "drafts" && id !== app.list.peek()?.query.mailboxId;
+}
+
+export function drop(app: App, mailbox: Mailbox, folder: string): void {
+  if (dragged) app.commands.move(mailbox, t("moved", { folder }), dragged.emails);
+}

@@ -1,0 +1,170 @@
+/** The message list and the folders: whole-folder commands, dragging, layout and search. */
+import assert from "node:assert/strict";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import axe from "axe-core";
+import type { Browser, Page } from "playwright-core";
+import type { Mailbox } from "../../src/jmap/types.ts";
+import { launchChromium } from "../server/chromium.ts";
+import { WebServer } from "../server/http.ts";
+import { JmapServer } from "../server/jmap.ts";
+
+let server: WebServer;
+let browser: Browser;
+let page: Page;
+
+before(async () => {
+  browser = await launchChromium();
+});
+
+after(() => browser.close());
+
+beforeEach(async () => {
+  server = new WebServer(new JmapServer(1_300));
+  const viewport = { width: 1400, height: 800 };
+  const context = await browser.newContext({ locale: "en-GB", viewport, serviceWorkers: "block" });
+  context.setDefaultTimeout(15_000);
+  page = await context.newPage();
+  page.on("pageerror", (error) => server.leaks.push(String(error)));
+  await page.goto(await server.listen(0));
+  await page.getByLabel("Email address").fill("anna@example.org");
+  await page.getByLabel("Password").fill("right");
+  await page.keyboard.press("Enter");
+  await page.locator(".row time").first().waitFor();
+});
+
+afterEach(async () => {
+  await page.context().close();
+  server.close();
+  assert.deepEqual(server.leaks, []);
+});
+
+const button = (name: string) => page.getByRole("button", { name, exact: true });
+const link = (name: string) => page.locator(".folders").getByRole("link", { name });
+const row = (position: number) => page.locator(`.row[aria-posinset="${position}"]`);
+const notice = (text: string) => page.locator(".notice").getByText(text).waitFor();
+
+function folder(name: string): Mailbox {
+  const [response] = server.jmap.execute(JSON.stringify({ methodCalls: [["Mailbox/get", {}, "c"]] })).methodResponses;
+  const found = ((response?.[1].list ?? []) as Mailbox[]).find((mailbox) => mailbox.name === name);
+  assert.ok(found, name);
+  return found;
+}
+
+async function until(condition: () => boolean): Promise<void> {
+  for (let wait = 0; !condition(); wait += 20) {
+    assert.ok(wait < 15_000, `never came true: ${condition}`);
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+}
+
+async function expectAccessible(): Promise<void> {
+  await page.evaluate(axe.source);
+  const found = await page.evaluate(async () => {
+    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run({ exclude: [["iframe"]] });
+    return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
+  });
+  assert.deepEqual(found, []);
+}
+
+test("a whole folder moves at once during an outage, without later mail, and the move can be undone", async () => {
+  const [inbox, archive] = [folder("Inbox").totalEmails, folder("Archive").totalEmails];
+  assert.ok(inbox > 500, "more than one batch");
+  server.isDown = true;
+  await page.getByLabel("Select all").check();
+  server.jmap.deliver("After the click", "Hello");
+  await page.keyboard.press("e");
+  await page.getByText("All done").waitFor();
+  await page.getByRole("progressbar").waitFor();
+  await expectAccessible();
+  server.isDown = false;
+  await notice("Archived");
+  assert.deepEqual([folder("Inbox").totalEmails, folder("Archive").totalEmails], [1, archive + inbox]);
+  await button("Undo").click();
+  await until(() => folder("Inbox").totalEmails === inbox + 1);
+  assert.equal(folder("Archive").totalEmails, archive);
+});
+
+test("a deselected row stays, and emptying the trash asks first", async () => {
+  server.jmap.deliver("Keep me", "One");
+  server.jmap.deliver("Keep me", "Two");
+  await row(1).locator(".row-members", { hasText: "2" }).waitFor();
+  await row(1).getByText("Keep me").waitFor();
+  await page.keyboard.type("*a");
+  await row(1).getByRole("checkbox").uncheck();
+  await page.keyboard.press("#");
+  await notice("Moved to trash");
+  assert.equal(folder("Inbox").totalEmails, 2);
+  await link("Trash").click();
+  await page.getByText(/^[\d,]{3,} conversations/).waitFor();
+  await page.keyboard.type("*a#");
+  await page.getByRole("dialog").waitFor();
+  await expectAccessible();
+  // Cancel has the focus.
+  await page.keyboard.press("Enter");
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await button("Clear selection").click();
+  assert.ok(folder("Trash").totalEmails > 500);
+  await button("More").click();
+  await button("Delete all for good").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
+  await notice("Deleted for good");
+  assert.deepEqual([folder("Trash").totalEmails, folder("Inbox").totalEmails], [0, 2]);
+});
+
+test("a folder is marked as read, and rows are dragged to a folder", async () => {
+  assert.ok(folder("Inbox").unreadEmails > 0);
+  await button("More").click();
+  await button("Mark all as read").click();
+  await notice("Marked as read");
+  await until(() => folder("Inbox").unreadEmails === 0);
+  for (const subject of ["One", "Two", "Three"]) server.jmap.deliver(subject, "Hello");
+  await row(1).getByText("Three").waitFor();
+  await row(1).dragTo(link("Travel"));
+  await until(() => folder("Travel").totalEmails === 1);
+  await button("Undo").click();
+  await until(() => folder("Travel").totalEmails === 0);
+  for (const position of [1, 2]) await row(position).getByRole("checkbox").check();
+  await row(2).dragTo(link("Receipts"));
+  await until(() => folder("Receipts").totalEmails === 2);
+});
+
+test("pane widths and compact rows are remembered, and going back keeps the place", async () => {
+  const width = async (pane: string) => (await page.locator(pane).boundingBox())?.width ?? 0;
+  const side = await width(".side");
+  await page.getByRole("separator", { name: "folder list" }).press("ArrowRight");
+  await page.getByRole("separator", { name: "message list" }).hover();
+  await page.mouse.down();
+  await page.mouse.move(800, 400);
+  await page.mouse.up();
+  await button("Settings").click();
+  await page.getByLabel("Compact message list").check();
+  await link("Inbox").click();
+  await page.reload();
+  assert.equal((await row(1).boundingBox())?.height, 48);
+  assert.ok(Math.abs((await width(".side")) - side - 16) <= 1);
+  assert.ok(Math.abs((await width(".side")) + (await width(".list-pane")) - 800) <= 1);
+  await page.locator(".list-scroller").evaluate((list) => list.scrollTo(0, 300 * 48));
+  const top = (await row(301).boundingBox())?.y;
+  await link("Starred").click();
+  await page.getByRole("heading", { name: "Starred" }).waitFor();
+  await row(1).getByRole("button", { name: "Remove star" }).waitFor();
+  await page.goBack();
+  assert.equal((await row(301).boundingBox())?.y, top);
+});
+
+test("arrows and Space scroll a long message, and search names an unknown operator", async () => {
+  server.jmap.deliver("Long", "A line\n".repeat(300));
+  await row(1).getByText("Long", { exact: true }).click();
+  await page.locator(".answers").waitFor();
+  for (const [key, least] of [
+    ["ArrowDown", 40],
+    ["Space", 400],
+  ] as const) {
+    await page.keyboard.press(key);
+    await page.waitForFunction((least) => (document.querySelector(".conversation")?.scrollTop ?? 0) > least, least);
+  }
+  await page.getByRole("searchbox").fill("subject:Long OR label:work");
+  await page.keyboard.press("Enter");
+  await page.getByText("searched as plain text: label:work").waitFor();
+  await row(1).locator(".row-subject", { hasText: "Long" }).waitFor();
+});
