@@ -43,8 +43,8 @@ async function checkRules(app: App, mailbox: Mailbox, title: string): Promise<Ru
   return filters.enabledRules.value.filter((rule) => folderActions(rule).some((action) => action.path === path));
 }
 
-export function createFolder(app: App, parentId: Id | null): Promise<void> {
-  return nameFolder(app, t("newFolder"), parentId);
+export function createFolder(app: App, parent: Mailbox | null): Promise<void> {
+  return nameFolder(app, t("newFolder"), parent?.id ?? null);
 }
 
 /** The rules follow the new name: see `Filters.followRenames`. */

@@ -5,8 +5,8 @@ import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
 import { STARRED } from "../mail/search.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { createFolder } from "./folder-commands.ts";
 import { Icon, type IconName } from "./icons.tsx";
+import { requireLazyChunk } from "./lazy-loader.ts";
 import { drop, mayDrop } from "./row-drag.ts";
 
 const ROLE_ORDER: (MailboxRole | null)[] = [
@@ -152,7 +152,11 @@ export function Folders({ onPick }: { onPick: () => void }) {
       <button
         type="button"
         class="quiet folder-new"
-        onClick={() => createFolder(app, null).catch((error) => app.reportFailure(error))}
+        onClick={() =>
+          requireLazyChunk()
+            .then(({ createFolder }) => createFolder(app, null))
+            .catch((error) => app.reportFailure(error))
+        }
       >
         <Icon name="plus" />
         {t("newFolder")}

@@ -3,13 +3,16 @@ import type { Mailbox } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
 import { CommandMenu, type MenuCommand } from "./command-menu.tsx";
 import { useApp } from "./context.ts";
-import { createFolder, deleteFolder, renameFolder } from "./folder-commands.ts";
 import { Icon } from "./icons.tsx";
+import { requireLazyChunk } from "./lazy-loader.ts";
 
 export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
   const app = useApp();
   const rules = app.filters.enabledRules.value;
-  const report = (error: unknown) => app.reportFailure(error);
+  const lazy = (name: "createFolder" | "renameFolder" | "deleteFolder") => () =>
+    requireLazyChunk()
+      .then((chunk) => chunk[name](app, mailbox))
+      .catch((error) => app.reportFailure(error));
   const commands: MenuCommand[] = [[t("markAllRead"), () => app.commands.markMailboxRead(mailbox)]];
   if (rules.length > 0) commands.push([t("applyToThisFolder"), () => (app.appliedRules.value = rules)]);
   if (mailbox.role === "trash" || mailbox.role === "junk") {
@@ -17,9 +20,9 @@ export function MailboxMenu({ mailbox }: { mailbox: Mailbox }) {
   }
   if (!mailbox.role) {
     commands.push(
-      [t("newSubfolder"), () => createFolder(app, mailbox.id).catch(report)],
-      [t("renameFolder"), () => renameFolder(app, mailbox).catch(report)],
-      [t("deleteFolder"), () => deleteFolder(app, mailbox).catch(report)],
+      [t("newSubfolder"), lazy("createFolder")],
+      [t("renameFolder"), lazy("renameFolder")],
+      [t("deleteFolder"), lazy("deleteFolder")],
     );
   }
   return (

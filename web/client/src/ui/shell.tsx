@@ -11,7 +11,6 @@ import { Initials } from "./initials.tsx";
 import { layout } from "./layout.ts";
 import { lazyChunk, requireLazyChunk } from "./lazy-loader.ts";
 import { ListPane } from "./list-pane.tsx";
-import { QuestionDialog } from "./question-dialog.tsx";
 import { Splitter } from "./splitter.tsx";
 
 function JobProgress() {
@@ -82,16 +81,18 @@ export function Shell() {
   const isMenuOpen = useSignal(false);
   const { view, threadId, emailId } = app.route.value;
   const composition = app.composition.value;
+  const asking = app.asking.value;
   const editedRule = app.editedRule.value;
   const appliedRules = app.appliedRules.value;
-  const { ApplyDialog, Composer, Conversation, FiltersView, RuleEditor, SettingsView } = lazyChunk.value ?? {};
-  if (!lazyChunk.value && (composition || threadId || appliedRules || view !== "mail")) void requireLazyChunk();
+  const { ApplyDialog, Composer, Conversation, FiltersView, QuestionDialog, RuleEditor, SettingsView } =
+    lazyChunk.value ?? {};
+  if (!lazyChunk.value && (composition || threadId || appliedRules || asking || view !== "mail"))
+    void requireLazyChunk();
   const open = (view: "settings" | "filters") => {
     isMenuOpen.value = false;
     app.go({ view });
   };
   const write = () => startWriting(app);
-  const asking = app.asking.value;
   const { side, list } = layout.value;
   return (
     <div
@@ -145,7 +146,7 @@ export function Shell() {
       {editedRule && RuleEditor && <RuleEditor key={editedRule} {...editedRule} />}
       {appliedRules && ApplyDialog && <ApplyDialog key={appliedRules} rules={appliedRules} />}
       {app.isHelpOpen.value && <Help />}
-      {asking && <QuestionDialog key={asking} {...asking} />}
+      {asking && QuestionDialog && <QuestionDialog key={asking} {...asking} />}
       <NoticeLine />
     </div>
   );

@@ -128,6 +128,22 @@ test("a folder is marked as read, and rows are dragged to a folder", async () =>
   await until(() => folder("Receipts").totalEmails === 2);
 });
 
+test("a folder is created, renamed and deleted through dialogs", async () => {
+  const enter = async (name: string) => {
+    await page.getByLabel("Name of the folder").fill(name);
+    await page.keyboard.press("Enter");
+    await link(name).click();
+    await button("More").click();
+  };
+  await button("New folder").click();
+  await enter("Plans");
+  await button("Rename").click();
+  assert.equal(await page.getByLabel("Name of the folder").inputValue(), "Plans");
+  await enter("Ideas");
+  await button("Delete folder").click();
+  await link("Ideas").waitFor({ state: "detached" });
+});
+
 test("pane widths and compact rows are remembered, and going back keeps the place", async () => {
   const width = async (pane: string) => (await page.locator(pane).boundingBox())?.width ?? 0;
   const side = await width(".side");
