@@ -33,11 +33,12 @@ function isDisplayable(data: string): Promise<boolean> {
   });
 }
 
-async function loadImage(connection: Connection, part: BodyPart): Promise<[string, string][]> {
+/** The part as a `data:` URL; null if the browser cannot decode it as a raster image. */
+export async function loadImage(connection: Connection, part: BodyPart): Promise<string | null> {
   // Senders mislabel images. Under any raster type, browsers detect the format by content, and never as SVG.
   const type = RASTER.test(part.type) ? part.type : "image/png";
   const data = await dataUrl(await connection.download(part.blobId ?? "", "image", type), type);
-  return (await isDisplayable(data)) ? [[partKey(part), data]] : [];
+  return (await isDisplayable(data)) ? data : null;
 }
 
 /** Loads the images of the body and those that its HTML mentions. One that fails is left out, and so gets listed. */
@@ -46,12 +47,21 @@ export async function loadImages(connection: Connection, email: Email): Promise<
   const mentioned = mentionedCids(email).flatMap((cid) => byCid.get(cid) ?? []);
   const wanted = [...mentioned, ...bodyParts(email).filter(({ type }) => type.startsWith("image/"))];
   let bytes = 0;
-  const loads = [...new Map(wanted.map((part) => [partKey(part), part])).values()].map((part) => {
+  const loads = [...new Map(wanted.map((part) => [partKey(part), part])).values()].map(async (part) => {
     if (bytes + part.size > BYTES_MAX) return [];
     bytes += part.size;
-    return loadImage(connection, part).catch(() => []);
+    const data = await loadImage(connection, part).catch(() => null);
+    return data ? [[partKey(part), data] as const] : [];
   });
   return new Map((await Promise.all(loads)).flat());
+}
+
+/** True if the part claims to be a raster image, by its type or, lacking one, by its name. */
+export function isPicture({ type, name }: BodyPart): boolean {
+  const isUntyped = type === "application/octet-stream";
+  return (
+    RASTER.test(type) || type === "image/bmp" || (isUntyped && /\.(png|jpe?g|gif|webp|avif|bmp)$/i.test(name ?? ""))
+  );
 }
 
 export function imagesByCid(email: Email, images: PartImages): EmbeddedImages {

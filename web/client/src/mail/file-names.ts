@@ -30,7 +30,13 @@ const EXTENSIONS: Record<string, string> = {
 /** Subtypes that double as the extension. An allowlist, so that a sender cannot choose `exe`. */
 const OWN_EXTENSION = /\/(avif|bmp|csv|gif|heic|html|jpg|json|mp4|ogg|pdf|png|rtf|tiff|wav|webm|webp|xml|zip)$/;
 
-function isMessage({ type }: BodyPart): boolean {
+/** Mailrook parses at most this many blobs in one call. */
+const PARSED_AT_ONCE = 16;
+
+/** Each name costs the server a parse before the message is shown. */
+const NAMED_MESSAGES_MAX = 64;
+
+export function isMessage({ type }: BodyPart): boolean {
   return type === "message/rfc822" || type === "message/global";
 }
 
@@ -40,7 +46,9 @@ export function messageFileName(subject: string | null | undefined): string {
 }
 
 export function fileName(part: BodyPart, stem = "unnamed"): string {
-  if (part.name) return part.name;
+  // Senders name attached messages and invitations after the subject. Without an extension, no program opens them.
+  const needed = isMessage(part) ? ".eml" : part.type === "text/calendar" ? ".ics" : "";
+  if (part.name) return part.name.toLowerCase().endsWith(needed) ? part.name : part.name + needed;
   if (isMessage(part)) return messageFileName(null);
   const type = part.type.replace("/x-", "/");
   const fallback = /^(text|message)\//.test(type) ? "txt" : "bin";
@@ -50,13 +58,18 @@ export function fileName(part: BodyPart, stem = "unnamed"): string {
 /** Names unnamed attached messages after their subjects. Unreadable ones stay unnamed. */
 export async function nameAttachedMessages(connection: Connection, emails: Email[]): Promise<void> {
   const parts = emails.flatMap(contentParts).filter((part) => isMessage(part) && !part.name);
-  const blobIds = [...new Set(parts.flatMap(({ blobId }) => blobId ?? []))].slice(0, connection.limits.maxObjectsInGet);
-  if (blobIds.length === 0) return;
+  const blobIds = [...new Set(parts.flatMap(({ blobId }) => blobId ?? []))].slice(0, NAMED_MESSAGES_MAX);
   type ParseResponse = { parsed: Record<Id, Pick<Email, "subject">> | null };
-  const args = { blobIds, properties: ["subject"] };
-  const response = await connection.call<ParseResponse>("Email/parse", args).catch(() => null);
+  const calls = Array.from({ length: Math.ceil(blobIds.length / PARSED_AT_ONCE) }, (_, call) => {
+    const args = {
+      blobIds: blobIds.slice(call * PARSED_AT_ONCE, (call + 1) * PARSED_AT_ONCE),
+      properties: ["subject"],
+    };
+    return connection.call<ParseResponse>("Email/parse", args).catch(() => null);
+  });
+  const parsed = new Map((await Promise.all(calls)).flatMap((response) => Object.entries(response?.parsed ?? {})));
   for (const part of parts) {
-    const subject = response?.parsed?.[part.blobId ?? ""]?.subject;
+    const subject = parsed.get(part.blobId ?? "")?.subject;
     if (subject) part.name = messageFileName(subject);
   }
 }

@@ -5,6 +5,7 @@
  * this one assignment.
  */
 import type { BodyPart, Email } from "../jmap/types.ts";
+import { unflow } from "./flowed-text.ts";
 
 /** Each shown part costs a frame or a download. Later ones are listed. */
 const SHOWN_PARTS_MAX = 50;
@@ -64,7 +65,8 @@ export function layOut(email: Email, images: PartImages, shownCids: Iterable<str
     .slice(0, SHOWN_PARTS_MAX)
     .flatMap((part): Segment[] => {
       const [text, data] = [textOf(email, part), images.get(partKey(part))];
-      if (text !== undefined) return [{ kind: part.type === "text/html" ? "html" : "text", part, text }];
+      if (text !== undefined && part.type === "text/html") return [{ kind: "html", part, text }];
+      if (text !== undefined) return [{ kind: "text", part, text: unflow(text, part["header:Content-Type"]) }];
       return data && !embedded.has(partKey(part)) ? [{ kind: "image", part, data }] : [];
     });
   const texts = new Set(segments.filter(({ kind }) => kind !== "image").map(({ part }) => partKey(part)));
@@ -75,4 +77,9 @@ export function layOut(email: Email, images: PartImages, shownCids: Iterable<str
 /** HTML of all shown parts. */
 export function htmlTexts(email: Email): string[] {
   return layOut(email, new Map(), []).segments.flatMap((segment) => (segment.kind === "html" ? segment.text : []));
+}
+
+/** Text of all shown plain-text parts. */
+export function plainTexts(email: Email): string[] {
+  return layOut(email, new Map(), []).segments.flatMap((segment) => (segment.kind === "text" ? segment.text : []));
 }

@@ -5,6 +5,7 @@
  * blocks all scripts and loads. Each is meant to be sufficient alone.
  */
 import DOMPurify from "dompurify";
+import { normalizeEscapes } from "./style-escapes.ts";
 
 export interface SanitizedHtml {
   /** `<body>` of the message, its style sheets first. */
@@ -110,11 +111,11 @@ function prepareStyles(body: HTMLElement, remote: RemoteImages): void {
     properties.set(address, name);
     return `var(${name}, none)`;
   };
-  // A style that hides URLs behind escapes is dropped entirely. Fonts are not treated as images.
+  // Fonts are not treated as images.
   const withoutAddresses = (style: string) =>
-    style.includes("\\")
-      ? ""
-      : style.replace(/@import[^;]*;?|@font-face[^}]*\}?/gi, " ").replace(ADDRESS_IN_STYLE, propertyFor);
+    normalizeEscapes(style)
+      .replace(/@import[^;]*;?|@font-face[^}]*\}?/gi, " ")
+      .replace(ADDRESS_IN_STYLE, propertyFor);
   const prepare = (style: string) =>
     withoutAddresses(style).replace(VIEWPORT_LENGTH, (_, share) => `${(share * VIEWPORT_HEIGHT_PX) / 100}px`);
   for (const sheet of body.querySelectorAll("style")) sheet.textContent = prepare(sheet.textContent ?? "");

@@ -1,96 +1,22 @@
 /** Conversation view: read messages are collapsed to one line, and the others are expanded. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import type { Email, EmailAddress, EmailSummary, Id } from "../jmap/types.ts";
-import { displayName, formatAddress, isSameAddress } from "../mail/addresses.ts";
-import { messageFileName } from "../mail/file-names.ts";
-import { formatSize, longDate, mediumDate, shortDate, t } from "../texts/index.ts";
+import type { Email, EmailSummary, Id } from "../jmap/types.ts";
+import { displayName } from "../mail/addresses.ts";
+import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
-import { saveFile } from "./download.ts";
+import { ConversationToolbar, canReplyAll } from "./conversation-toolbar.tsx";
 import { continueDraft, writeFrom } from "./drafts.ts";
-import { Icon, IconButton, type IconName } from "./icons.tsx";
-import { calendarPart, InvitationCard } from "./invitation-card.tsx";
-import { MessageBody } from "./message-body.tsx";
-import { MoveMenu } from "./move-menu.tsx";
-import { filterLike } from "./rule-editor.tsx";
-
-function Addresses({ label, addresses }: { label: string; addresses: EmailAddress[] | null }) {
-  if (!addresses?.length) return null;
-  return (
-    <>
-      <dt>{label}</dt>
-      <dd dir="auto">{addresses.map(formatAddress).join(", ")}</dd>
-    </>
-  );
-}
-
-function Details({ email }: { email: Email }) {
-  const app = useApp();
-  const name = messageFileName(email.subject);
-  return (
-    <dl class="details">
-      <Addresses label={t("from")} addresses={email.from} />
-      <Addresses label={t("to")} addresses={email.to} />
-      <Addresses label={t("cc")} addresses={email.cc} />
-      <Addresses label={t("bcc")} addresses={email.bcc} />
-      <dt>{t("date")}</dt>
-      <dd>{longDate(email.sentAt ?? email.receivedAt)}</dd>
-      <dt />
-      <dd>
-        <button type="button" class="quiet" onClick={() => void saveFile(app, email.blobId, name)}>
-          {t("downloadOriginal")} ({formatSize(email.size)})
-        </button>
-      </dd>
-    </dl>
-  );
-}
-
-function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
-  const app = useApp();
-  const hasDetails = useSignal(false);
-  const sender = email.from?.[0];
-  const recipients = [...(email.to ?? []), ...(email.cc ?? [])];
-  const isDraft = email.keywords.$draft;
-  const invitation = calendarPart(email);
-  return (
-    <article class="message" aria-label={sender && displayName(sender)}>
-      <header>
-        <button type="button" class="message-head" data-folds={email.id} aria-expanded="true" onClick={onFold}>
-          <strong dir="auto">{sender ? displayName(sender) : t("noSender")}</strong>
-          {sender?.name && <span class="muted message-address">{sender.email}</span>}
-        </button>
-        <time dateTime={email.receivedAt} title={longDate(email.receivedAt)}>
-          {mediumDate(email.receivedAt)}
-        </time>
-        {isDraft ? (
-          <button type="button" class="primary" onClick={() => writeFrom(app, "continue", email)}>
-            {t("editDraft")}
-          </button>
-        ) : (
-          <IconButton icon="reply" label={t("reply")} shortcut="r" onClick={() => writeFrom(app, "reply", email)} />
-        )}
-        <button
-          type="button"
-          class="message-to quiet"
-          aria-expanded={hasDetails.value}
-          title={t("showDetails")}
-          onClick={() => (hasDetails.value = !hasDetails.value)}
-        >
-          <span dir="auto">{t("toRecipients", { names: recipients.map(displayName).join(", ") })}</span>
-        </button>
-      </header>
-      {hasDetails.value && <Details email={email} />}
-      {invitation && <InvitationCard email={email} part={invitation} />}
-      <MessageBody email={email} />
-    </article>
-  );
-}
+import { Icon, type IconName } from "./icons.tsx";
+import { Initials } from "./initials.tsx";
+import { OpenMessage } from "./open-message.tsx";
 
 function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => void }) {
   const sender = email.from?.[0];
   return (
     <article class="message folded">
       <button type="button" data-folds={email.id} aria-expanded="false" onClick={onOpen}>
+        <Initials address={sender} />
         {email.keywords.$draft ? (
           <strong class="draft">{t("draft")}</strong>
         ) : (
@@ -105,61 +31,8 @@ function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => v
   );
 }
 
-function Toolbar({ emails }: { emails: EmailSummary[] }) {
-  const app = useApp();
-  const isMoving = app.isMoving;
-  const isFlagged = emails.some((email) => email.keywords.$flagged);
-  const isTrash = app.mailbox.value?.role === "trash";
-  const isJunk = app.mailbox.value?.role === "junk";
-  const isOwn = ({ from }: EmailSummary) =>
-    from?.some((sender) => app.identities.value.some((own) => isSameAddress(own, sender)));
-  const received = emails.findLast((email) => !isOwn(email)) ?? emails.at(-1);
-  return (
-    <div class="toolbar" role="toolbar" aria-label={t("more")}>
-      <IconButton icon="back" label={t("back")} shortcut="u" class="to-list" onClick={() => app.closeConversation()} />
-      <IconButton icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
-      <IconButton
-        icon="trash"
-        label={t(isTrash ? "deleteForever" : "deleteAction")}
-        shortcut="#"
-        onClick={() => app.delete()}
-      />
-      <IconButton icon="junk" label={isJunk ? t("notJunk") : t("junkAction")} shortcut="!" onClick={() => app.junk()} />
-      <span class="menu-anchor">
-        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => (isMoving.value = !isMoving.value)} />
-        {isMoving.value && <MoveMenu />}
-      </span>
-      <IconButton
-        icon="star"
-        label={isFlagged ? t("unstar") : t("star")}
-        shortcut="s"
-        isFilled={isFlagged}
-        class={isFlagged ? "starred" : ""}
-        onClick={() => app.toggleStar()}
-      />
-      <IconButton
-        icon="unread"
-        label={t("markUnread")}
-        shortcut="Shift+U"
-        onClick={() => {
-          app.markRead(false);
-          app.closeConversation();
-        }}
-      />
-      {app.filters.isSupported && received && (
-        <IconButton
-          icon="filter"
-          label={t("filterLike")}
-          onClick={() => void filterLike(app, received).catch((error) => app.reportFailure(error))}
-        />
-      )}
-    </div>
-  );
-}
-
 function Answers({ email }: { email: Email }) {
   const app = useApp();
-  const hasOthers = (email.to?.length ?? 0) + (email.cc?.length ?? 0) > 1;
   const button = (kind: "reply" | "replyAll" | "forward", icon: IconName) => (
     <button type="button" onClick={() => writeFrom(app, kind, email)}>
       <Icon name={icon} />
@@ -169,7 +42,7 @@ function Answers({ email }: { email: Email }) {
   return (
     <div class="answers">
       {button("reply", "reply")}
-      {hasOthers && button("replyAll", "replyAll")}
+      {canReplyAll(app, email) && button("replyAll", "replyAll")}
       {button("forward", "forward")}
     </div>
   );
@@ -215,9 +88,10 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     unfolded.value = new Map(unfolded.value).set(id, isOpen);
   };
   const lastFull = last && store.fullEmail(last.id);
+  const answered = lastFull?.keywords.$draft ? undefined : lastFull;
   return (
     <section class="conversation" ref={top} aria-label={subject}>
-      <Toolbar emails={emails} />
+      <ConversationToolbar emails={emails} latest={answered} />
       {emails.length > 0 && <h1 dir="auto">{subject}</h1>}
       {emails.map((email) => {
         const full = store.fullEmail(email.id);
@@ -232,7 +106,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
           />
         );
       })}
-      {lastFull && !lastFull.keywords.$draft && <Answers email={lastFull} />}
+      {answered && <Answers email={answered} />}
     </section>
   );
 }

@@ -1,32 +1,27 @@
 /** Content of a message, part by part: HTML in its own frame, plain text and photos here, then the files. */
 import { useSignal } from "@preact/signals";
-import { useEffect, useMemo } from "preact/hooks";
-import type { Email } from "../jmap/types.ts";
+import { useMemo } from "preact/hooks";
+import type { Email, Id } from "../jmap/types.ts";
+import { packingOf, parseAttached } from "../mail/attached-messages.ts";
 import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.ts";
 import { fileName } from "../mail/file-names.ts";
-import { layOut, type PartImages, partKey, type Segment } from "../mail/message-parts.ts";
-import { type TextBlock, textBlocks, textSpans } from "../mail/plain-text.ts";
+import { layOut, partKey, type Segment } from "../mail/message-parts.ts";
+import { needsFixedWidth } from "../mail/plain-text.ts";
 import { isReplySubject } from "../mail/quote-folding.ts";
-import { loadRemoteImages } from "../mail/remote-images.ts";
 import { type RemoteImages, type SanitizedHtml, shownCids } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
 import { Attachments } from "./attachments.tsx";
 import { useApp } from "./context.ts";
+import { useLoaded } from "./loaded.ts";
+import { MessageDetails } from "./message-details.tsx";
 import { MessageFrame } from "./message-frame.tsx";
+import { PlainText } from "./plain-text-view.tsx";
+import { RemoteImagesLine } from "./remote-images-line.tsx";
+
+/** Messages that are nested more deeply can only be downloaded. */
+const DEPTH_MAX = 4;
 
 const NO_IMAGES: Map<string, string> = new Map();
-
-/** The message's embedded images; null while they load. */
-function useImages(email: Email): PartImages | null {
-  const app = useApp();
-  const images = useSignal<PartImages | null>(null);
-  useEffect(() => {
-    void loadImages(app.connection, email).then((loaded) => {
-      images.value = loaded;
-    });
-  }, [email.id]);
-  return images.value;
-}
 
 function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
   const merged: RemoteImages = new Map();
@@ -36,82 +31,31 @@ function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
   return merged;
 }
 
-/** Banner above a message with remote images: offers to load them, and reports any that failed. */
-function RemoteImagesLine({ images }: { images: RemoteImages }) {
-  const isWanted = useSignal(false);
-  const missing = useSignal(0);
-  useEffect(() => {
-    if (!isWanted.value) return;
-    const abort = new AbortController();
-    const show = (address: string, data: string) => {
-      for (const place of images.get(address) ?? []) place(data);
-    };
-    void loadRemoteImages([...images.keys()], show, abort.signal).then((count) => {
-      if (!abort.signal.aborted) missing.value = count;
-    });
-    return () => abort.abort();
-  }, [images, isWanted.value]);
-  if (isWanted.value) {
-    return missing.value > 0 ? (
-      <p class="images-hidden">{t("imagesMissing", { missing: missing.value, count: images.size })}</p>
-    ) : null;
-  }
-  return (
-    <p class="images-hidden">
-      <span>{t("imagesHidden")}</span>
-      <button type="button" onClick={() => (isWanted.value = true)}>
-        {t("showImages")}
-      </button>
-    </p>
-  );
-}
-
-function Linked({ text }: { text: string }) {
+function AttachedMessage({ blobId, depth }: { blobId: Id; depth: number }) {
+  const { connection } = useApp();
+  const email = useLoaded(blobId, () => parseAttached(connection, blobId));
+  if (!email) return <p class="muted">{t(email === null ? "notAMessage" : "loadingPart")}</p>;
   return (
     <>
-      {textSpans(text).map(({ text: part, link }, index) =>
-        link ? (
-          <a key={index} href={link} target="_blank" rel="noopener noreferrer">
-            {part}
-          </a>
-        ) : (
-          part
-        ),
-      )}
+      <MessageDetails email={email} hasSubject />
+      <MessageBody email={email} depth={depth} />
     </>
   );
 }
 
-function Block({ block }: { block: TextBlock }) {
-  const text = (
-    <div class={`text-${block.kind}`} dir="auto">
-      <Linked text={block.text} />
-    </div>
-  );
-  if (!block.isFolded) return text;
-  return (
-    <details class="quote-fold">
-      <summary aria-label={t("showQuote")} title={t("showQuote")}>
-        •••
-      </summary>
-      {text}
-    </details>
-  );
+interface MessageBodyProps {
+  email: Email;
+  /** The sender's address, if it can be relied on. That of an attached message never can. */
+  sender?: string | undefined;
+  /** Font of plain text. By default, the text decides. */
+  isFixedWidth?: boolean;
+  /** Number of messages that this one is attached to. */
+  depth?: number;
 }
 
-function PlainText({ text, mayFold }: { text: string; mayFold: boolean }) {
-  const blocks = useMemo(() => textBlocks(text, mayFold), [text, mayFold]);
-  return (
-    <div class="plain-text">
-      {blocks.map((block, index) => (
-        <Block key={index} block={block} />
-      ))}
-    </div>
-  );
-}
-
-export function MessageBody({ email }: { email: Email }) {
-  const images = useImages(email);
+export function MessageBody({ email, sender, isFixedWidth, depth = 0 }: MessageBodyProps) {
+  const { connection } = useApp();
+  const images = useLoaded(email.id, () => loadImages(connection, email)) ?? null;
   const frames = useSignal<ReadonlyMap<string, SanitizedHtml>>(new Map());
   const embedded = useMemo(() => {
     const byCid = imagesByCid(email, images ?? NO_IMAGES);
@@ -124,13 +68,17 @@ export function MessageBody({ email }: { email: Email }) {
   }, [images, frames.value]);
   const remoteImages = useMemo(() => mergeRemoteImages(frames.value.values()), [frames.value]);
   const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
+  const packing = files.map(packingOf).find(Boolean);
   const mayFold = isReplySubject(email.subject);
   const show = (segment: Segment) => {
     const key = partKey(segment.part);
     if (segment.kind === "image") {
       return <img key={key} class="message-image" src={segment.data} alt={fileName(segment.part, t("unnamed"))} />;
     }
-    if (segment.kind === "text") return <PlainText key={key} text={segment.text} mayFold={mayFold} />;
+    if (segment.kind === "text") {
+      const { text } = segment;
+      return <PlainText key={key} text={text} mayFold={mayFold} isFixedWidth={isFixedWidth ?? needsFixedWidth(text)} />;
+    }
     return (
       <MessageFrame
         key={key}
@@ -145,11 +93,18 @@ export function MessageBody({ email }: { email: Email }) {
   return (
     <>
       <div class="message-body">
-        {remoteImages.size > 0 && <RemoteImagesLine images={remoteImages} />}
+        {remoteImages.size > 0 && <RemoteImagesLine images={remoteImages} sender={sender} />}
         {segments.map(show)}
         {isTruncated && <p class="muted">{t("truncated")}</p>}
+        {packing && <p class="message-note">{t(packing)}</p>}
       </div>
-      <Attachments parts={files} />
+      <Attachments
+        parts={files}
+        images={images}
+        showMessage={
+          depth < DEPTH_MAX ? ({ blobId }) => <AttachedMessage blobId={blobId ?? ""} depth={depth + 1} /> : null
+        }
+      />
     </>
   );
 }

@@ -1,6 +1,7 @@
 /** Displays a message's HTML in an iframe whose Content Security Policy blocks all scripts and loads. */
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
+import { hasNeutralColours } from "../mail/neutral-colours.ts";
 import { foldQuotes } from "../mail/quote-folding.ts";
 import { type EmbeddedImages, type SanitizedHtml, sanitizeHtml } from "../mail/sanitized-html.ts";
 import { t } from "../texts/index.ts";
@@ -75,6 +76,9 @@ export function MessageFrame({ email, html, images, mayFold, onSanitized }: Mess
     page.documentElement.className = result.hasOwnColours ? "paper" : "plain";
     page.documentElement.dataset.theme = document.documentElement.dataset.theme;
     page.body.replaceWith(body);
+    if (result.hasOwnColours && result.remoteImages.size === 0 && hasNeutralColours(body)) {
+      page.documentElement.className = "plain neutral";
+    }
     for (const [name, value] of Object.entries(CONTENT_HEIGHT)) {
       for (const element of [page.documentElement, body]) element.style.setProperty(name, value, "important");
     }

@@ -1,0 +1,66 @@
+/** The menu of one message, with what is needed less often than the toolbar. */
+import { type Signal, useSignal } from "@preact/signals";
+import type { Email } from "../jmap/types.ts";
+import { messageFileName } from "../mail/file-names.ts";
+import { formatSize, t } from "../texts/index.ts";
+import { BlobText } from "./blob-text.tsx";
+import { CommandMenu, type MenuCommand } from "./command-menu.tsx";
+import { useApp } from "./context.ts";
+import { Dialog } from "./dialog.tsx";
+import { startSaving } from "./download.ts";
+import { writeFrom } from "./drafts.ts";
+import { Icon } from "./icons.tsx";
+import { filterLike } from "./rule-editor.tsx";
+
+/** Prints one message of the conversation: see `print.css`. */
+function printAlone(email: Email): void {
+  const message = document.querySelector(`[data-folds="${CSS.escape(email.id)}"]`)?.closest(".message");
+  message?.setAttribute("data-printed", "");
+  addEventListener("afterprint", () => message?.removeAttribute("data-printed"), { once: true });
+  print();
+}
+
+interface MessageMenuProps {
+  email: Email;
+  canReplyAll: boolean;
+  /** Null if the message has no plain text. */
+  isFixedWidth: Signal<boolean> | null;
+}
+
+export function MessageMenu({ email, canReplyAll, isFixedWidth }: MessageMenuProps) {
+  const app = useApp();
+  const hasSource = useSignal(false);
+  const commands: MenuCommand[] = [];
+  if (!email.keywords.$draft) {
+    if (canReplyAll) commands.push([t("replyAll"), () => writeFrom(app, "replyAll", email)]);
+    commands.push(
+      [t("forward"), () => writeFrom(app, "forward", email)],
+      [t("forwardAsAttachment"), () => writeFrom(app, "forwardAttached", email)],
+    );
+  }
+  if (app.filters.isSupported) {
+    commands.push([t("filterLike"), () => void filterLike(app, email).catch((error) => app.reportFailure(error))]);
+  }
+  if (isFixedWidth) {
+    const label = t(isFixedWidth.value ? "normalFont" : "fixedWidthFont");
+    commands.push([label, () => (isFixedWidth.value = !isFixedWidth.value)]);
+  }
+  const download = () => startSaving(app, email.blobId, messageFileName(email.subject));
+  commands.push(
+    [t("print"), () => printAlone(email)],
+    [t("showSource"), () => (hasSource.value = true)],
+    [`${t("downloadOriginal")} (${formatSize(email.size)})`, download],
+  );
+  return (
+    <>
+      <CommandMenu class="icon-button" label={t("messageActions")} commands={commands}>
+        <Icon name="more" />
+      </CommandMenu>
+      {hasSource.value && (
+        <Dialog title={t("messageSource")} onClose={() => (hasSource.value = false)}>
+          <BlobText blobId={email.blobId} />
+        </Dialog>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,96 @@
+/** An expanded message of a conversation: its header, what the reader should know about it, and its body. */
+import { useSignal } from "@preact/signals";
+import { useMemo } from "preact/hooks";
+import type { Email } from "../jmap/types.ts";
+import { displayName } from "../mail/addresses.ts";
+import { senderVerdict, unsubscribeLink } from "../mail/header-fields.ts";
+import { plainTexts } from "../mail/message-parts.ts";
+import { needsFixedWidth } from "../mail/plain-text.ts";
+import { longDate, mediumDate, shortDate, t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
+import { canReplyAll } from "./conversation-toolbar.tsx";
+import { writeFrom } from "./drafts.ts";
+import { Icon, IconButton } from "./icons.tsx";
+import { Initials } from "./initials.tsx";
+import { calendarPart, InvitationCard } from "./invitation-card.tsx";
+import { MessageBody } from "./message-body.tsx";
+import { MessageDetails, otherReplyTo } from "./message-details.tsx";
+import { MessageMenu } from "./message-menu.tsx";
+import { MessageLink } from "./plain-text-view.tsx";
+import { ScheduledNote } from "./scheduled.tsx";
+
+export function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
+  const app = useApp();
+  const hasDetails = useSignal(false);
+  const { hasText, isAligned, verdict, unsubscribe } = useMemo(() => {
+    const texts = plainTexts(email);
+    return {
+      hasText: texts.length > 0,
+      isAligned: texts.some(needsFixedWidth),
+      verdict: senderVerdict(email.headers),
+      unsubscribe: unsubscribeLink(email.headers),
+    };
+  }, [email.id]);
+  const isFixedWidth = useSignal(isAligned);
+  const sender = email.from?.[0];
+  const recipients = [...(email.to ?? []), ...(email.cc ?? [])];
+  const replyTo = otherReplyTo(email).map((address) => address.email);
+  const invitation = calendarPart(email);
+  const isReliable = (verdict === "passed" || verdict === "unchecked") && email.from?.length === 1;
+  const domain = sender?.email.split("@").at(-1) || t("noSender");
+  return (
+    <article class="message" aria-label={sender && displayName(sender)}>
+      <header>
+        <Initials address={sender} />
+        <button type="button" class="message-head" data-folds={email.id} aria-expanded="true" onClick={onFold}>
+          <strong dir="auto">{sender ? displayName(sender) : t("noSender")}</strong>
+          {sender?.name && <span class="muted message-address">{sender.email}</span>}
+        </button>
+        <time dateTime={email.receivedAt} title={longDate(email.receivedAt)}>
+          <span class="wide">{mediumDate(email.receivedAt)}</span>
+          <span class="narrow">{shortDate(email.receivedAt)}</span>
+        </time>
+        <div class="message-commands">
+          {email.keywords.$draft ? (
+            <button type="button" class="primary" onClick={() => writeFrom(app, "continue", email)}>
+              {t("editDraft")}
+            </button>
+          ) : (
+            <IconButton icon="reply" label={t("reply")} shortcut="r" onClick={() => writeFrom(app, "reply", email)} />
+          )}
+          <MessageMenu
+            email={email}
+            canReplyAll={canReplyAll(app, email)}
+            isFixedWidth={hasText ? isFixedWidth : null}
+          />
+        </div>
+        <div class="message-line">
+          <button
+            type="button"
+            class="message-to quiet"
+            aria-expanded={hasDetails.value}
+            title={t("showDetails")}
+            onClick={() => (hasDetails.value = !hasDetails.value)}
+          >
+            <span dir="auto">{t("toRecipients", { names: recipients.map(displayName).join(", ") })}</span>
+            <Icon name={hasDetails.value ? "up" : "down"} />
+          </button>
+          {unsubscribe && <MessageLink link={unsubscribe}>{t("unsubscribe")}</MessageLink>}
+        </div>
+        {replyTo.length > 0 && !hasDetails.value && (
+          <p class="message-line muted">{t("repliesGoTo", { addresses: replyTo.join(", ") })}</p>
+        )}
+      </header>
+      {hasDetails.value && <MessageDetails email={email} />}
+      {(verdict === "failed" || verdict === "unproven") && (
+        <p class="warning sender-warning">
+          <Icon name="warning" />
+          {t(verdict === "failed" ? "senderFailed" : "senderUnproven", { domain })}
+        </p>
+      )}
+      <ScheduledNote email={email} />
+      {invitation && <InvitationCard email={email} part={invitation} />}
+      <MessageBody email={email} sender={isReliable ? sender?.email : undefined} isFixedWidth={isFixedWidth.value} />
+    </article>
+  );
+}
