@@ -19,11 +19,8 @@ export function isSameAddress(one: EmailAddress, other: EmailAddress): boolean {
 }
 
 export function withoutDuplicates(addresses: EmailAddress[], excluded: EmailAddress[] = []): EmailAddress[] {
-  const kept: EmailAddress[] = [];
-  for (const address of addresses) {
-    if (![...kept, ...excluded].some((other) => isSameAddress(other, address))) kept.push(address);
-  }
-  return kept;
+  const known = new Set(excluded.map(({ email }) => email.toLowerCase()));
+  return addresses.filter(({ email }) => !known.has(email.toLowerCase()) && known.add(email.toLowerCase()));
 }
 
 /** Only catches typos; the server does the real validation. */
@@ -31,19 +28,71 @@ export function isAddress(text: string): boolean {
   return /^[^\s@<>,;]+@[^\s@<>,;]+$/.test(text);
 }
 
-/** Addresses in a pasted or typed list: `Anna <anna@example.org>, ben@example.org`. */
+/** A quoted name, an address in brackets, a comment, a separator, or a word. */
+const TOKEN = /"[^"]*"|<[^<>]*>|\([^()]*\)|[,;]|[^\s,;<"]+/g;
+
+const bareAddress = (word: string) => word.trim().replace(/^'(.*)'$|^mailto:/i, "$1");
+
+/** Text that belongs to no address is returned as an invalid one, so that the user sees it. */
+function parseLine(line: string): EmailAddress[] {
+  const found: EmailAddress[] = [];
+  let words: string[] = [];
+  const takeWords = () => {
+    const text = words.join(" ").replaceAll(" ,", ",");
+    words = [];
+    return text.replace(/^[, ]+|,$/g, "");
+  };
+  const flush = () => {
+    for (const part of takeWords().split(",")) if (part.trim()) found.push({ name: null, email: part.trim() });
+  };
+  const tokens = line.match(TOKEN) ?? [];
+  for (const [index, token] of tokens.entries()) {
+    const last = found.at(-1);
+    if (token.startsWith("<")) {
+      const name = takeWords().replace(/^(["'])(.*)\1$/, "$2");
+      found.push({ name: name || null, email: bareAddress(token.slice(1, -1)) });
+    } else if (token === ";") flush();
+    else if (/^\(.*\)$/.test(token) && last && words.length === 0) last.name ??= token.slice(1, -1);
+    else if (!token.startsWith('"') && token.includes("@")) {
+      // Some programs repeat the address as its name.
+      if (tokens[index + 1] === `<${bareAddress(token)}>`) continue;
+      flush();
+      found.push({ name: null, email: bareAddress(token) });
+    } else words.push(token);
+  }
+  flush();
+  return found;
+}
+
+/** In a spreadsheet's row with one address, the first cells without digits are the name. */
+function parseRow(row: string): EmailAddress[] {
+  const cells = row.split("\t").map((cell) => cell.trim());
+  if (cells.length === 1 || !row.includes("@")) return parseLine(row);
+  const addresses = cells.filter((cell) => cell.includes("@")).flatMap(parseLine);
+  const names = cells.filter((cell) => cell && !/[@\d]/.test(cell));
+  const name = (addresses.length === 1 && names.slice(0, 2).join(" ")) || null;
+  return addresses.map((address) => ({ ...address, name: address.name ?? name }));
+}
+
+/** Addresses in a typed or pasted list, as mail programs and spreadsheets write it. */
 export function parseAddresses(text: string): EmailAddress[] {
-  const parts = text.match(/(?:"[^"]*"|[^,;\n"])+/g) ?? [];
-  return parts.flatMap((part) => {
-    const [, name, email] = /^\s*(.*?)\s*<([^<>]+)>\s*$/.exec(part) ?? [];
-    if (email) return [{ name: name?.replace(/^"(.*)"$/, "$1") || null, email: email.trim() }];
-    return part.trim() ? [{ name: null, email: part.trim() }] : [];
-  });
+  const rows = text.split(/[\r\n]+/).filter((row) => row.trim());
+  const hasHeading = !rows[0]?.includes("@") && text.includes("@");
+  return rows.slice(hasHeading ? 1 : 0).flatMap(parseRow);
+}
+
+/** URL for what a user has typed as the target of a link; null if it is none that mail should link to. */
+export function linkTarget(typed: string): string | null {
+  if (/^\+[\d ()/-]{5,}$/.test(typed)) return `tel:${typed.replace(/[^+\d]/g, "")}`;
+  if (isAddress(typed) && !/[:/]/.test(typed)) return `mailto:${typed}`;
+  const url = /^[^\s:/]+\.[^\s:/]+(:\d+)?([/?#]|$)/.test(typed) ? `https://${typed}` : typed;
+  return /^(https?:\/\/|mailto:|tel:)./i.test(url) && URL.canParse(url) ? url : null;
 }
 
 export interface MailtoLink {
   to: EmailAddress[];
   cc: EmailAddress[];
+  bcc: EmailAddress[];
   subject: string;
   body: string;
 }
@@ -57,6 +106,7 @@ export function parseMailto(link: string): MailtoLink {
   return {
     to: [...parseAddresses(receivers), ...parseAddresses(fields.get("to") ?? "")],
     cc: parseAddresses(fields.get("cc") ?? ""),
+    bcc: parseAddresses(fields.get("bcc") ?? ""),
     subject: fields.get("subject") ?? "",
     body: fields.get("body") ?? "",
   };

@@ -1,17 +1,22 @@
 /** A message being composed. Its draft is saved to the server when the user pauses typing. */
 import { type Signal, signal } from "@preact/signals";
-import { type Batch, MethodError } from "../jmap/connection.ts";
+import { type Batch, type Invocation, MethodError } from "../jmap/connection.ts";
+import { SignedOut } from "../jmap/http.ts";
 import { Canceled, newId } from "../jmap/outbox.ts";
 import type { Email, GetResponse, Id, Identity } from "../jmap/types.ts";
+import { attachmentBytesMax } from "./account-limits.ts";
 import { patchOf } from "./changes.ts";
 import { type Attachment, type Draft, emailOf, type Picture, type SentText } from "./drafts.ts";
 import type { MailStore } from "./store.ts";
-import { createdId, missingBlobs, Submission } from "./submission.ts";
+import { CreationRefused, createdId, missingBlobs, Submission } from "./submission.ts";
 
 const SAVE_DELAY_MS = 2_000;
 
 /** Undo window for discarding a draft. */
 const DISCARD_DELAY_MS = 10_000;
+
+/** A draft whose date is further from the time of sending is saved again first. */
+const DATE_ERROR_MS_MAX = 60_000;
 
 export interface FileUpload {
   id: string;
@@ -24,7 +29,18 @@ export interface FileUpload {
 
 export type SaveState = "clean" | "changed" | "saving" | "saved";
 
-export class FileTooLarge extends Error {}
+/** The attachments would exceed the limit. The message is the file's name. */
+export class FileTooLarge extends Error {
+  constructor(
+    name: string,
+    readonly bytesMax: number,
+  ) {
+    super(name);
+  }
+}
+
+/** Another tab or client has replaced, sent or deleted the draft. */
+export class DraftSuperseded extends Error {}
 
 function fileOf({ name, data }: Picture): File {
   const bytes = Uint8Array.from(atob(data.slice(data.indexOf(",") + 1)), (character) => character.charCodeAt(0));
@@ -48,6 +64,15 @@ export class Composition {
   private isDiscarded = false;
   /** Drafts that the saved one replaces. */
   private readonly earlierIds: Id[] = [];
+  /** Requests that save the draft and have no response yet, by creation id, which is also their outbox id. */
+  private readonly unanswered = new Map<string, (batch: Batch) => void>();
+  /** True if a save has found that the draft was superseded, until the user is told. */
+  private isSuperseded = false;
+  /** True if the session ended while the submission was in the outbox, which sends it after the next sign-in. */
+  private isQueued = false;
+  private sendAt: Date | null = null;
+  /** `Date` field of the saved draft, in milliseconds since 1970; 0 if it is not known. */
+  private savedDateMs = 0;
 
   constructor(
     private readonly store: MailStore,
@@ -63,6 +88,11 @@ export class Composition {
 
   get current(): Draft {
     return this.draft.value;
+  }
+
+  /** True if this email is a version of this draft. */
+  isSavedAs(id: Id): boolean {
+    return id === this.emailId || this.earlierIds.includes(id);
   }
 
   get identity(): Identity | undefined {
@@ -109,19 +139,21 @@ export class Composition {
       this.saveState.value = "saving";
       attachments = this.shownAttachments;
       this.draft.value = { ...this.current, attachments };
-      const email = emailOf(this.current, this.sentText, this.identity, mailbox.id);
-      const responses = await this.store.outbox.send((batch) =>
-        batch.call("Email/set", { create: { [creationId]: email } }),
-      );
+      const date = this.sendAt ?? new Date();
+      const email = emailOf(this.current, this.sentText, this.identity, mailbox.id, date);
+      const ids = this.emailId && [this.emailId];
+      const responses = await this.sendSave(creationId, (batch) => {
+        batch.call("Email/set", { create: { [creationId]: email } });
+        if (ids) batch.call("Email/get", { ids, properties: ["keywords"] });
+      });
       const missing = missingBlobs(responses, creationId);
       if (missing.length > 0) {
         this.forgetMissing(missing);
         this.saveState.value = "changed";
         if (mayRetry) return await this.saveChanges(false);
       }
-      const id = createdId(responses, "Email/set", creationId);
-      if (this.emailId) this.earlierIds.push(this.emailId);
-      this.emailId = id;
+      this.adoptDraft(responses, creationId);
+      this.savedDateMs = date.getTime();
       if (this.saveState.value === "saving") {
         this.saveState.value = "saved";
         this.unsaved.delete(this);
@@ -135,6 +167,42 @@ export class Composition {
       () => void this.removeEarlier().catch(() => {}),
       () => {},
     );
+  }
+
+  private async sendSave(creationId: string, build: (batch: Batch) => void): Promise<Invocation[]> {
+    this.unanswered.set(creationId, build);
+    const responses = await this.store.outbox.send(build, 0, creationId).catch((error) => {
+      if (!(error instanceof SignedOut)) this.unanswered.delete(creationId);
+      throw error;
+    });
+    this.unanswered.delete(creationId);
+    return responses;
+  }
+
+  /** Switches to the draft that was created. The one before is deleted later, unless another tab has sent it. */
+  private adoptDraft(responses: Invocation[], creationId: string): void {
+    const id = createdId(responses, "Email/set", creationId);
+    const before = responses.find(([name]) => name === "Email/get")?.[1] as GetResponse<Email> | undefined;
+    const isGone = before?.notFound?.length === 1 || before?.list.some(({ keywords }) => !keywords.$draft);
+    if (isGone) this.isSuperseded = true;
+    else if (this.emailId) this.earlierIds.push(this.emailId);
+    this.emailId = id;
+  }
+
+  /** Continues this message after the user has signed in again. Null if it is already on its way. */
+  resume(store: MailStore, unsaved: Set<object>): Composition | null {
+    clearTimeout(this.timer);
+    if (this.isQueued) return null;
+    const next = new Composition(store, this.identities, this.current, this.emailId, unsaved);
+    next.sentText = this.sentText;
+    next.earlierIds.push(...this.earlierIds);
+    // The new outbox sends these too. The server executes each once, and tells the repetition which draft it created.
+    for (const [creationId, build] of this.unanswered) {
+      const repeat = async () => next.adoptDraft(await next.sendSave(creationId, build), creationId);
+      next.saving = next.saving.then(repeat).catch(() => {});
+    }
+    if (["changed", "saving"].includes(this.saveState.value)) next.change({});
+    return next;
   }
 
   /** Images whose blobs are gone are uploaded again from the editor. Files cannot be, so the user must decide. */
@@ -168,7 +236,9 @@ export class Composition {
 
   /** Uploads a file; with a `cid`, it is shown inline. */
   async attach(file: File, cid: string | null = null): Promise<void> {
-    if (file.size > this.store.connection.limits.maxSizeUpload) throw new FileTooLarge("tooLarge");
+    const bytesMax = attachmentBytesMax(this.store.connection);
+    const bytes = [...this.shownAttachments, ...this.uploads.value, file].reduce((sum, { size }) => sum + size, 0);
+    if (bytes > bytesMax) throw new FileTooLarge(file.name, bytesMax);
     const upload: FileUpload = {
       id: newId(),
       cid,
@@ -191,14 +261,20 @@ export class Composition {
     }
   }
 
-  /** Sends the message; resolves when the server has accepted it. {@link cancel} works for a few more seconds. */
-  async send(): Promise<void> {
+  /** Resolves when the server has accepted the message. {@link cancel} works until `sendAt`, or for a few seconds. */
+  async send(sendAt: Date | null = null): Promise<void> {
     this.attempt += 1;
     const { attempt } = this;
     this.submission = null;
-    if (!this.emailId) this.saveState.value = "changed";
+    const hasWrongDate = Math.abs((sendAt?.getTime() ?? Date.now()) - this.savedDateMs) > DATE_ERROR_MS_MAX;
+    if (!this.emailId || sendAt || hasWrongDate) this.saveState.value = "changed";
     this.unsaved.add(this);
-    await this.save();
+    this.sendAt = sendAt;
+    await this.save().finally(() => (this.sendAt = null));
+    if (this.isSuperseded) {
+      this.isSuperseded = false;
+      throw new DraftSuperseded();
+    }
     const { store, emailId: draftId, identity } = this;
     const { origin, to, cc, bcc } = this.current;
     if (!draftId || !identity) throw new MethodError("serverFail");
@@ -211,13 +287,22 @@ export class Composition {
       marked && batch.call("Email/set", { update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: true } }) } });
     this.unmark = () => marked && store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
     const email = { draftId, onSent: asDraft(false), onCanceled: asDraft(true) };
-    this.submission = new Submission(store.outbox, { identity, recipients: [...to, ...cc, ...bcc], email, follow });
+    this.submission = new Submission(store.outbox, {
+      identity,
+      recipients: [...to, ...cc, ...bcc],
+      email,
+      sendAt,
+      follow,
+    });
     this.unsaved.delete(this);
     try {
       await this.submission.accepted;
     } catch (error) {
       if (error instanceof MethodError) this.unmark();
-      throw error;
+      this.isQueued = error instanceof SignedOut;
+      if (!(error instanceof CreationRefused && error.refusal.properties?.includes("emailId"))) throw error;
+      this.emailId = null;
+      throw new DraftSuperseded();
     }
     this.removeEarlier().catch(() => {});
   }

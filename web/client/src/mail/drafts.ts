@@ -1,7 +1,8 @@
 /** Drafts of new messages, replies and forwards, and their JMAP representation. */
 import type { BodyPart, Email, EmailAddress, Id, Identity } from "../jmap/types.ts";
 import { isSameAddress, withoutDuplicates } from "./addresses.ts";
-import { fileName } from "./file-names.ts";
+import { fileName, messageFileName } from "./file-names.ts";
+import { toFlowed } from "./flowed-writer.ts";
 
 export interface Attachment {
   blobId: Id;
@@ -11,6 +12,8 @@ export interface Attachment {
   charset?: string;
   /** Set for inline images. */
   cid: string | null;
+  /** Set for an image that became a file when the draft was converted to plain text. */
+  wasInline?: boolean;
 }
 
 /** Image in the editor that is sent as a separate MIME part. */
@@ -36,11 +39,15 @@ export interface Draft {
   subject: string;
   /** The editor's HTML, with images embedded. */
   html: string;
+  /** The text in plain-text mode, where `html` is not sent; otherwise null. */
+  text: string | null;
   attachments: Attachment[];
   inReplyTo: string[] | null;
   references: string[] | null;
   /** The email that this replies to or forwards, and the keyword to set on it. */
   origin: { id: Id; keyword: "$answered" | "$forwarded" } | null;
+  /** The conversation that this answers. */
+  threadId: Id | null;
 }
 
 export function emptyDraft(identity: Identity | undefined): Draft {
@@ -51,10 +58,12 @@ export function emptyDraft(identity: Identity | undefined): Draft {
     bcc: identity?.bcc ?? [],
     subject: "",
     html: `<div><br></div>${signatureHtml(identity)}`,
+    text: null,
     attachments: [],
     inReplyTo: null,
     references: null,
     origin: null,
+    threadId: null,
   };
 }
 
@@ -136,11 +145,23 @@ export function replyTo(
     inReplyTo: email.messageId,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$answered" },
+    threadId: email.threadId,
   };
 }
 
 export function newCid(): string {
   return `${crypto.randomUUID()}@mailrook`;
+}
+
+const LOGO_PREFIX = "logo-";
+
+/** Content-ID for a picture in a signature. */
+export function newLogoCid(): string {
+  return LOGO_PREFIX + newCid();
+}
+
+export function isLogo(cid: string | null | undefined): boolean {
+  return cid?.startsWith(LOGO_PREFIX) ?? false;
 }
 
 export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
@@ -159,7 +180,16 @@ export function forward(email: Email, identities: Identity[], quotation: Quotati
     attachments: quotation.attachments,
     references: [...(email.references ?? []), ...(email.messageId ?? [])],
     origin: { id: email.id, keyword: "$forwarded" },
+    threadId: email.threadId,
   };
+}
+
+/** Forwards the message unchanged, with all its header fields (RFC 2046 §5.2.1). */
+export function forwardAttached(email: Email, identities: Identity[], isInSent = false): Draft {
+  const { blobId, size, subject } = email;
+  const attachments = [{ blobId, size, name: messageFileName(subject), type: "message/rfc822", cid: null }];
+  const { html } = emptyDraft(identityFor(email, identities, isInSent));
+  return { ...forward(email, identities, { introduction: "", html: "", attachments }, isInSent), html };
 }
 
 /** Converts a saved draft for further editing. */
@@ -176,6 +206,7 @@ export function continued(email: Email, html: string, attachments: Attachment[],
     attachments,
     inReplyTo: email.inReplyTo,
     references: email.references,
+    threadId: email.inReplyTo ? email.threadId : null,
   };
 }
 
@@ -192,8 +223,29 @@ export function withCrlf(text: string): string {
   return text.replace(/\r?\n/g, "\r\n");
 }
 
+function bodyOf({ text }: Draft, sent: SentText): object {
+  if (text === null) {
+    return {
+      textBody: [{ partId: "text", type: "text/plain" }],
+      htmlBody: [{ partId: "html", type: "text/html" }],
+      bodyValues: { text: { value: withCrlf(sent.text) }, html: { value: withCrlf(sent.html) } },
+    };
+  }
+  const lines = text.endsWith("\n") ? text : `${text}\n`;
+  const flowed = toFlowed(lines);
+  // Mailrook accepts parameters in `type`; see docs/jmap.md.
+  const type = flowed ? "text/plain; format=flowed" : "text/plain";
+  return { textBody: [{ partId: "text", type }], bodyValues: { text: { value: withCrlf(flowed ?? lines) } } };
+}
+
 /** The Email object that creates a draft (RFC 8621 §4.6). */
-export function emailOf(draft: Draft, sent: SentText, identity: Identity | undefined, mailboxId: Id): object {
+export function emailOf(
+  draft: Draft,
+  sent: SentText,
+  identity: Identity | undefined,
+  mailboxId: Id,
+  date = new Date(),
+): object {
   const orNull = (addresses: EmailAddress[]) => (addresses.length > 0 ? addresses : null);
   return {
     mailboxIds: { [mailboxId]: true },
@@ -204,12 +256,10 @@ export function emailOf(draft: Draft, sent: SentText, identity: Identity | undef
     cc: orNull(draft.cc),
     bcc: orNull(draft.bcc),
     subject: draft.subject,
-    sentAt: localDate(new Date()),
+    sentAt: localDate(date),
     inReplyTo: draft.inReplyTo,
     references: draft.references?.length ? draft.references : null,
-    textBody: [{ partId: "text", type: "text/plain" }],
-    htmlBody: [{ partId: "html", type: "text/html" }],
-    bodyValues: { text: { value: withCrlf(sent.text) }, html: { value: withCrlf(sent.html) } },
+    ...bodyOf(draft, sent),
     attachments: draft.attachments.map(({ blobId, name, type, charset, cid }) => ({
       blobId,
       type,
@@ -221,10 +271,34 @@ export function emailOf(draft: Draft, sent: SentText, identity: Identity | undef
   };
 }
 
-const ATTACHMENT_WORDS =
-  /\b(attach(ed|ment|ments|ing)?|enclosed|anhang|anhänge|angehängt|anbei|beigefügt|im anhang)\b/i;
+const ATTACHMENT_WORDS = [
+  "attach(ed|ments?|ing)?|enclosed",
+  "anhang|anhängen?|angehängt(e[mnrs]?)?|anbei|beigefügt(e[mnrs]?)?|in der anlage",
+  "ci-joint(e?s?)|pièces? jointes?|en pj|je (vous |te )?joins",
+  "adjunt(o|a|os|as|ad[oa]s?|amos|é)",
+];
 
-/** True if the user's own text mentions an attachment and there is none. */
-export function isAttachmentForgotten(draft: Draft, ownText: string): boolean {
-  return draft.attachments.length === 0 && ATTACHMENT_WORDS.test(`${draft.subject}\n${ownText.replace(/^>.*$/gm, "")}`);
+/** `\b` knows only ASCII letters. */
+const MENTIONS_ATTACHMENT = new RegExp(`(?<!\\p{L})(${ATTACHMENT_WORDS.join("|")})(?!\\p{L})`, "iu");
+
+/** The line above forwarded text, in any language. */
+const FORWARD_HEADING = /^-{5,} .* -{5,}$/m;
+
+/** True if the user's own words mention an attachment and there is none. Quotes and the signature do not count. */
+export function isAttachmentForgotten(draft: Draft, text: string, signature = ""): boolean {
+  const [written = ""] = text.split(FORWARD_HEADING, 1);
+  const own = written.replace(/^>.*$/gm, "").replace(signature.trim(), "");
+  // The subject of a reply or a forward is someone else's.
+  const subject = draft.origin || draft.references?.length ? "" : draft.subject;
+  return draft.attachments.length === 0 && MENTIONS_ATTACHMENT.test(`${subject}\n${own}`);
+}
+
+/** Plain text with one sender's signature replaced by another's. */
+export function withSignature(text: string, before: string, after: string): string {
+  const old = `\n${before.trim()}\n`;
+  if (before.trim()) return text.replace(old, () => (after.trim() ? `\n${after.trim()}\n` : "\n"));
+  if (!after.trim()) return text;
+  // It goes above the quote and the line that introduces it, or above forwarded text.
+  const at = text.search(/^(.*\n>|-{5,} .* -{5,}$)/m);
+  return at < 0 ? `${text}\n\n${after.trim()}\n` : `${text.slice(0, at)}${after.trim()}\n\n${text.slice(at)}`;
 }

@@ -2,7 +2,7 @@
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
-import { type Attachment, attachmentOf, escapeHtml, newCid, textToHtml } from "./drafts.ts";
+import { type Attachment, attachmentOf, escapeHtml, isLogo, newCid, textToHtml } from "./drafts.ts";
 import { imagesByCid, loadImages } from "./embedded-images.ts";
 import { fileName } from "./file-names.ts";
 import { layOut, partsByCid } from "./message-parts.ts";
@@ -15,7 +15,7 @@ export interface QuotedContent {
 }
 
 /** Long bodies are truncated for display, but must be sent in full. */
-async function withWholeText(connection: Connection, email: Email): Promise<Email> {
+export async function withWholeText(connection: Connection, email: Email): Promise<Email> {
   if (!Object.values(email.bodyValues).some((value) => value.isTruncated)) return email;
   const args = { ids: [email.id], properties: ["bodyValues"], fetchTextBodyValues: true, fetchHTMLBodyValues: true };
   const { list } = await connection.call<GetResponse<Email>>("Email/get", args);
@@ -23,14 +23,13 @@ async function withWholeText(connection: Connection, email: Email): Promise<Emai
   return { ...email, bodyValues: list[0].bodyValues };
 }
 
-/** Without `hasFiles`, as for a reply, only the text and its inline images are included. */
+/** `email` must be {@link withWholeText}. Without `hasFiles`, as for a reply, only the text and its inline images are included. */
 export async function quotedContent(
   connection: Connection,
-  shown: Email,
+  email: Email,
   hasFiles: boolean,
   inlineStyles: (body: HTMLElement) => Promise<void>,
 ): Promise<QuotedContent> {
-  const email = await withWholeText(connection, shown);
   const images = await loadImages(connection, email);
   const embedded = imagesByCid(email, images);
   const byCid = partsByCid(email);
@@ -42,7 +41,7 @@ export async function quotedContent(
     removeHidden(body);
     for (const image of body.querySelectorAll("img")) {
       const part = byCid.get(image.dataset.cid ?? "");
-      if (part) image.alt ||= fileName(part);
+      if (part && !isLogo(part.cid)) image.alt ||= fileName(part);
     }
     for (const element of body.querySelectorAll("style, img:not([src], [data-remote-src])")) element.remove();
     bodies.set(segment.part, body);

@@ -4,17 +4,19 @@
  */
 import { type Arguments, type Batch, type Invocation, MethodError } from "../jmap/connection.ts";
 import { Canceled, newId, type Outbox } from "../jmap/outbox.ts";
-import type { EmailAddress, Id, Identity, SetResponse } from "../jmap/types.ts";
+import type { EmailAddress, Id, Identity, SetError, SetResponse } from "../jmap/types.ts";
 import { withoutDuplicates } from "./addresses.ts";
 
 /** The ten-second undo window, plus time for the undo request to survive a node failure. */
-const HOLD_SECONDS = 15;
+export const HOLD_SECONDS = 15;
 
 export interface SubmissionPlan {
   identity: Identity;
   recipients: EmailAddress[];
   /** A saved draft, with the patches that mark it as sent and revert it to a draft; or an Email object to create. */
   email: { draftId: Id; onSent: Arguments; onCanceled: Arguments } | { create: object };
+  /** When the server is to send the mail; by default, after the undo window. */
+  sendAt?: Date | null;
   /** Adds calls to the same request, which may be sent after the page has closed. */
   follow?: (batch: Batch) => void;
 }
@@ -28,13 +30,19 @@ export function missingBlobs(responses: Invocation[], creationId: string): Id[] 
   return setResponse(responses, "Email/set").notCreated?.[creationId]?.notFound ?? [];
 }
 
+/** The server has refused to create an object. */
+export class CreationRefused extends MethodError {
+  constructor(readonly refusal: SetError & { invalidRecipients?: string[] }) {
+    super(refusal.type, refusal.description ?? undefined);
+  }
+}
+
 /** Id of the object that a response created; throws if the creation failed. */
 export function createdId(responses: Invocation[], name: string, creationId: string): Id {
   const { created, notCreated } = setResponse(responses, name);
   const id = created?.[creationId]?.id;
   if (id) return id;
-  const error = notCreated?.[creationId];
-  throw new MethodError(error?.type ?? "serverFail", error?.description ?? undefined);
+  throw new CreationRefused(notCreated?.[creationId] ?? { type: "serverFail" });
 }
 
 /** Error for mail that the server has refused after it had queued it for some or all recipients. */
@@ -69,9 +77,10 @@ export class Submission {
 
   private addCalls(batch: Batch): void {
     const { creationId } = this;
-    const { identity, recipients, email, follow } = this.plan;
+    const { identity, recipients, email, sendAt, follow } = this.plan;
+    const parameters = sendAt ? { HOLDUNTIL: `${sendAt.toISOString().slice(0, 19)}Z` } : { HOLDFOR: `${HOLD_SECONDS}` };
     const envelope = {
-      mailFrom: { email: identity.email, parameters: { HOLDFOR: `${HOLD_SECONDS}` } },
+      mailFrom: { email: identity.email, parameters },
       rcptTo: withoutDuplicates(recipients).map((recipient) => ({ email: recipient.email })),
     };
     if ("create" in email) batch.call("Email/set", { create: { [`${creationId}e`]: email.create } });
@@ -96,11 +105,15 @@ export class Submission {
     const { email } = this.plan;
     const then =
       "create" in email ? { onSuccessDestroyEmail: [id] } : { onSuccessUpdateEmail: { [id]: email.onCanceled } };
-    const args = { update: { [id]: { undoStatus: "canceled" } }, ...then };
-    const responses = await this.outbox.send((batch) => batch.call("EmailSubmission/set", args));
-    const refusal = setResponse(responses, "EmailSubmission/set").notUpdated?.[id];
-    if (refusal && refusal.type !== "cannotUnsend")
-      throw new MethodError(refusal.type, refusal.description ?? undefined);
-    return !refusal;
+    return cancelSubmission(this.outbox, id, then);
   }
+}
+
+/** Resolves to false if it is too late. `onSuccess` says what becomes of the email (RFC 8621 §7.5). */
+export async function cancelSubmission(outbox: Outbox, id: Id, onSuccess: Arguments): Promise<boolean> {
+  const args = { update: { [id]: { undoStatus: "canceled" } }, ...onSuccess };
+  const responses = await outbox.send((batch) => batch.call("EmailSubmission/set", args));
+  const refusal = setResponse(responses, "EmailSubmission/set").notUpdated?.[id];
+  if (refusal && refusal.type !== "cannotUnsend") throw new MethodError(refusal.type, refusal.description ?? undefined);
+  return !refusal;
 }

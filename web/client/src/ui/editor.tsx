@@ -1,55 +1,12 @@
-/** Rich-text editor for the message body, based on Squire. */
-import DOMPurify from "dompurify";
+/** Rich-text editor for messages and signatures, based on Squire. */
+import { useSignal } from "@preact/signals";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import Squire from "squire-rte";
-import { newCid, type Picture, type SentText } from "../mail/drafts.ts";
-import { dataUrl } from "../mail/embedded-images.ts";
-import { htmlToText, preservesSpace } from "../mail/html-to-text.ts";
-import { removeHidden } from "../mail/sanitized-html.ts";
+import type { SentText } from "../mail/drafts.ts";
 import { t } from "../texts/index.ts";
+import { sanitizeToFragment, sentText } from "./editor-html.ts";
 import { IconButton } from "./icons.tsx";
-
-/** The outgoing body: inline images are referenced by Content-ID, and remote images by URL. */
-function sentText(root: HTMLElement): SentText {
-  // A document without a window loads no images.
-  const copy = document.implementation.createHTMLDocument().importNode(root, true);
-  copy.querySelector(".squire-image-resize-container")?.remove();
-  copy.querySelector(":scope > [data-signature]")?.removeAttribute("data-signature");
-  const pictures: Picture[] = [];
-  for (const image of copy.querySelectorAll("img")) {
-    const { cid, remoteSrc } = image.dataset;
-    const data = image.getAttribute("src") ?? "";
-    if (cid && /^data:[\w/+.-]+;base64,/.test(data)) {
-      pictures.push({ cid, name: image.alt, data });
-      image.setAttribute("src", `cid:${encodeURI(cid)}`);
-    } else if (remoteSrc && !data) image.setAttribute("src", remoteSrc);
-    image.removeAttribute("tabindex");
-    delete image.dataset.cid;
-    delete image.dataset.remoteSrc;
-  }
-  return { html: copy.innerHTML.replaceAll("\u200b", ""), text: htmlToText(copy), pictures };
-}
-
-/** Squire trims text outside `<pre>`, whatever its style. Zero-width spaces shield it, and are never sent. */
-function shieldSpace(parent: Node, isPreserved: boolean): void {
-  for (const node of parent.childNodes) {
-    if (node instanceof HTMLElement) shieldSpace(node, preservesSpace(node, isPreserved));
-    else if (node instanceof Text && isPreserved) node.data = node.data.replace(/^(?=[ \t])|(?<=[ \t])$/g, "\u200b");
-  }
-}
-
-/** Squire unwraps elements that it does not know, which joins their lines and drops their styles. */
-function keepBlocks(root: DocumentFragment): void {
-  for (const element of root.querySelectorAll<HTMLElement>(
-    "center, details, summary, fieldset, hgroup, main, menu, nav",
-  )) {
-    const block = document.createElement("div");
-    block.style.cssText = element.style.cssText;
-    if (element.localName === "center") block.style.textAlign ||= "center";
-    block.append(...element.childNodes);
-    element.replaceWith(block);
-  }
-}
+import { LinkDialog } from "./link-dialog.tsx";
 
 /**
  * Turns a picture with resize handles into an ordinary selection, before Squire sees the key. Squire would swallow
@@ -66,32 +23,23 @@ function selectFocusedPicture(editor: Squire, { target }: KeyboardEvent): void {
   editor.setSelection(range);
 }
 
-function sanitizeToFragment(html: string): DocumentFragment {
-  const fragment = DOMPurify.sanitize(html, {
-    USE_PROFILES: { html: true },
-    FORBID_TAGS: ["style", "form", "input", "button", "select", "textarea"],
-    FORBID_ATTR: ["class", "id", "tabindex"],
-    RETURN_DOM_FRAGMENT: true,
-  });
-  const imported = fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
-  removeHidden(imported);
-  keepBlocks(imported);
-  shieldSpace(imported, false);
-  return imported;
-}
-
 interface EditorProps {
+  label: string;
   html: string;
   /** Signature of the sending identity. Changing it replaces the signature in the text. */
-  signature: string;
-  hasFocus: boolean;
-  onStart: (sent: SentText) => void;
+  signature?: string;
+  hasFocus?: boolean;
+  onStart?: (sent: SentText) => void;
   onChange: (html: string, sent: SentText) => void;
-  onImage: (file: File, cid: string) => void;
-  onFiles: (files: File[]) => void;
+  /** Resolves to the attributes of the `<img>` to insert, or to null if the picture is refused. */
+  onImage: (file: File) => Promise<{ src: string } | null>;
+  /** Takes pasted and dropped files as attachments. Without it, all files are treated as pictures. */
+  onFiles?: (files: File[]) => void;
 }
 
-export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, onFiles }: EditorProps) {
+export function Editor({ label, html, signature = "", hasFocus, onStart, onChange, onImage, onFiles }: EditorProps) {
+  const isLinking = useSignal(false);
+  const takeFiles = onFiles ?? ((files: File[]) => files.map(insertImage));
   const root = useRef<HTMLDivElement>(null);
   const squire = useRef<Squire | null>(null);
 
@@ -103,7 +51,7 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
     editor.setHTML(html);
     editor.moveCursorToStart();
     if (hasFocus) editor.focus();
-    onStart(sentText(root.current));
+    onStart?.(sentText(root.current));
     let known = editor.getHTML();
     const read = () => {
       const edited = editor.getHTML();
@@ -118,7 +66,7 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
       const files = [...clipboardData.files];
       const isImage = (file: File) => file.type.startsWith("image/");
       for (const file of files.filter(isImage)) void insertImage(file);
-      onFiles(files.filter((file) => !isImage(file)));
+      takeFiles(files.filter((file) => !isImage(file)));
     });
     const onKeyDown = (event: KeyboardEvent) => selectFocusedPicture(editor, event);
     addEventListener("keydown", onKeyDown, true);
@@ -139,9 +87,17 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
   }, [signature]);
 
   async function insertImage(file: File) {
-    const cid = newCid();
-    squire.current?.insertImage(await dataUrl(file, file.type), { "data-cid": cid, alt: file.name });
-    onImage(file, cid);
+    const attributes = await onImage(file);
+    if (attributes) squire.current?.insertImage(attributes.src, attributes);
+  }
+
+  function pickImage() {
+    const picker = Object.assign(document.createElement("input"), { type: "file", accept: "image/*" });
+    picker.onchange = () => {
+      squire.current?.focus();
+      for (const file of picker.files ?? []) void insertImage(file);
+    };
+    picker.click();
   }
 
   function toggle(tag: string, on: (editor: Squire) => void, off: (editor: Squire) => void) {
@@ -150,11 +106,6 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
     if (editor.hasFormat(tag)) off(editor);
     else on(editor);
     editor.focus();
-  }
-
-  function link() {
-    const address = prompt(t("linkPrompt"), "https://");
-    if (address && /^(https?|mailto):/i.test(address)) squire.current?.makeLink(address);
   }
 
   return (
@@ -166,17 +117,22 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
         role="textbox"
         tabIndex={0}
         aria-multiline="true"
-        aria-label={t("body")}
+        aria-label={label}
         dir="auto"
+        onKeyDown={(event) => {
+          if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
+          event.preventDefault();
+          isLinking.value = true;
+        }}
         onDrop={(event) => {
           const files = [...(event.dataTransfer?.files ?? [])];
           if (files.length === 0) return;
           event.preventDefault();
           event.stopPropagation();
-          onFiles(files);
+          takeFiles(files);
         }}
       />
-      <div class="formats" role="toolbar" aria-label={t("body")}>
+      <div class="formats" role="toolbar" aria-label={t("formatting")}>
         <button
           type="button"
           class="icon-button"
@@ -240,8 +196,12 @@ export function Editor({ html, signature, hasFocus, onStart, onChange, onImage, 
             )
           }
         />
-        <IconButton icon="link" label={t("link")} onClick={link} />
+        <IconButton icon="link" label={t("link")} shortcut="Ctrl+K" onClick={() => (isLinking.value = true)} />
+        <IconButton icon="image" label={t("insertPicture")} onClick={pickImage} />
       </div>
+      {isLinking.value && squire.current && (
+        <LinkDialog editor={squire.current} onClose={() => (isLinking.value = false)} />
+      )}
     </>
   );
 }

@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { EmailAddress } from "../jmap/types.ts";
-import { displayName, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
+import { displayName, formatAddress, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
 import { matchingAddresses } from "../mail/contacts.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
@@ -26,6 +26,9 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   useLayoutEffect(() => {
     if (hasFocus) takeFocus(input.current);
   }, []);
+  useLayoutEffect(() => {
+    if (document.activeElement === input.current) input.current?.scrollIntoView({ block: "nearest" });
+  }, [addresses.length]);
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);
 
   function add(added: EmailAddress[]) {
@@ -34,14 +37,24 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
     if (added.length > 0) onChange(withoutDuplicates([...addresses, ...added]));
   }
 
+  /** Puts a chip back into the field as text. */
+  function edit(address: EmailAddress) {
+    onChange(withoutDuplicates([...addresses.filter((other) => other !== address), ...parseAddresses(typed.value)]));
+    typed.value = formatAddress(address);
+  }
+
   function onKeyDown(event: KeyboardEvent) {
     const offer = offers[chosen.value];
+    const last = typed.value === "" ? addresses.at(-1) : undefined;
+    // Before the address, a comma is part of a name such as "Winter, Anna".
+    const ends = typed.value.includes("@") ? ["Enter", ",", ";"] : ["Enter", ";"];
     const steps: Record<string, number> = { ArrowDown: 1, ArrowUp: -1 };
     const step = steps[event.key];
     if (step && offers.length > 0) chosen.value = (chosen.value + step + offers.length) % offers.length;
     else if ((event.key === "Enter" || event.key === "Tab") && offer) add([offer]);
-    else if (["Enter", ",", ";"].includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
-    else if (event.key === "Backspace" && typed.value === "" && addresses.length > 0) onChange(addresses.slice(0, -1));
+    else if (ends.includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
+    else if (event.key === "Backspace" && last && !isAddress(last.email)) edit(last);
+    else if (event.key === "Backspace" && last) onChange(addresses.slice(0, -1));
     else if (event.key === "Escape" && offers.length > 0) typed.value = "";
     else return;
     event.preventDefault();
@@ -55,7 +68,17 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
       <div class="chips">
         {addresses.map((address) => (
           <span key={address.email} class={`chip ${isAddress(address.email) ? "" : "invalid"}`} title={address.email}>
-            <span dir="auto">{displayName(address)}</span>
+            <button
+              type="button"
+              class="chip-name"
+              tabIndex={-1}
+              aria-label={t("editItem", { name: displayName(address) })}
+              // Keeps the focus in the field: its blur would move the chips under the pointer.
+              onMouseDown={(event) => event.preventDefault()}
+              onClick={() => edit(address)}
+            >
+              <span dir="auto">{displayName(address)}</span>
+            </button>
             <button
               type="button"
               aria-label={t("removeItem", { name: displayName(address) })}
@@ -83,9 +106,10 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
           }}
           onPaste={(event) => {
             const pasted = parseAddresses(event.clipboardData?.getData("text/plain") ?? "");
-            if (pasted.length === 0 || !pasted.every((address) => isAddress(address.email))) return;
+            // A single address may complete what is typed.
+            if (!pasted.some(({ email }) => isAddress(email)) || (typed.value && pasted.length === 1)) return;
             event.preventDefault();
-            add(pasted);
+            add([...parseAddresses(typed.value), ...pasted]);
           }}
           onBlur={() => add(parseAddresses(typed.value))}
         />

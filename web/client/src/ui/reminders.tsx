@@ -1,9 +1,10 @@
-/** Lines above the message list, for settings that act on mail unseen and are easy to forget. */
+/** Lines above the message list, for what acts on mail unseen and is easy to forget. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { firstDay, lastDay, type VacationStatus, vacationStatus } from "../mail/vacation.ts";
 import { formatDay, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
+import { lazyChunk } from "./lazy-loader.ts";
 
 /** Interval for checking whether the out-of-office period has begun or ended. */
 const CLOCK_TICK_MS = 60_000;
@@ -36,6 +37,17 @@ export function useBlockedForwardingText(): string | null {
 }
 
 export function Reminders() {
+  const role = useApp().mailbox.value?.role;
+  const ScheduledLine = (role === "sent" || role === "drafts") && lazyChunk.value?.ScheduledLine;
+  return (
+    <>
+      <FilterReminders />
+      {ScheduledLine && <ScheduledLine />}
+    </>
+  );
+}
+
+function FilterReminders() {
   const app = useApp();
   const { filters } = app;
   const vacation = useVacationText();

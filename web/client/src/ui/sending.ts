@@ -1,9 +1,11 @@
 /** Notices shown while mail is sent, and on undo send. */
 import type { App } from "../app.ts";
 import { failureReason } from "../failure-reason.ts";
+import { MethodError } from "../jmap/connection.ts";
 import { Canceled } from "../jmap/outbox.ts";
-import { PerhapsSent } from "../mail/submission.ts";
-import { t } from "../texts/index.ts";
+import { DraftSuperseded, FileTooLarge } from "../mail/composition.ts";
+import { CreationRefused, PerhapsSent } from "../mail/submission.ts";
+import { formatSize, t } from "../texts/index.ts";
 
 export interface Sending {
   /** Resolves when the server has accepted the mail. */
@@ -14,6 +16,32 @@ export interface Sending {
   doneText: string;
   /** Called if the mail is not sent to anyone, because it was refused or canceled. */
   onUnsent: () => void;
+}
+
+/** Codes at the start of an SMTP reply; the group is the subject and detail of the enhanced one (RFC 3463 §2). */
+const SMTP_CODES = /^\d{3}[ -](?:\d\.(\d+\.\d+) )?/;
+
+/** Why a message was not sent, in plain words. The server's own words are added where only they explain it. */
+export function sendFailure(error: unknown): string {
+  if (error instanceof DraftSuperseded) return t("draftSuperseded");
+  if (error instanceof FileTooLarge) {
+    return t("attachmentsOverLimit", { name: error.message, size: formatSize(error.bytesMax) });
+  }
+  if (!(error instanceof MethodError)) return failureReason(error);
+  const [codes, status] = SMTP_CODES.exec(error.message) ?? [];
+  const words = codes ? error.message.slice(codes.length).trim() : "";
+  const explained = (text: string) => (words ? `${text} ${t("serverSays", { reason: words })}` : text);
+  const refused = error instanceof CreationRefused ? error.refusal.invalidRecipients : undefined;
+  const addresses = refused?.join(", ") ?? /[^\s<]+@[^\s>,]+/.exec(words)?.[0];
+  if (addresses && status === "2.2") return t("recipientFull", { addresses });
+  if (addresses && status === "1.1") return t("recipientUnknown", { addresses });
+  if (refused) return explained(t("recipientRefused", { addresses: refused.join(", ") }));
+  if (error.type === "tooLarge" || status === "3.4") return t("messageTooLarge");
+  if (error.type === "tooManyRecipients" || status === "5.3") return t("tooManyRecipients");
+  if (error.type === "overQuota") return t("storageFull");
+  if (error.type === "rateLimit") return explained(t("sendDeferred"));
+  if (error.type === "forbiddenMailFrom") return explained(t("senderRefused"));
+  return codes ? explained(t("messageRefused")) : failureReason(error);
 }
 
 export function followSending(app: App, { accepted, cancel, doneText, onUnsent }: Sending): void {
@@ -44,7 +72,7 @@ export function followSending(app: App, { accepted, cancel, doneText, onUnsent }
       if (isCanceled || error instanceof Canceled) return;
       if (error instanceof PerhapsSent) return app.notify(t("perhapsSent"), undo);
       onUnsent();
-      app.notify(t("notSent", { reason: failureReason(error) }));
+      app.notify(t("notSent", { reason: sendFailure(error) }));
     },
   );
 }

@@ -2,13 +2,17 @@
 import { useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import { useEffect } from "preact/hooks";
-import type { GetResponse, Identity, Quota, SetResponse } from "../jmap/types.ts";
-import { textToHtml } from "../mail/drafts.ts";
+import type { GetResponse, Quota } from "../jmap/types.ts";
 import { changeSettings, type Settings, settings } from "../mail/settings.ts";
-import { formatSize, LANGUAGES, t } from "../texts/index.ts";
+import { canHandleMailto, offerToHandleMailto } from "../mailto-handler.ts";
+import { formatSize, t } from "../texts/index.ts";
+import { LANGUAGES, languageName } from "../texts/languages.ts";
+import { CompactSetting } from "./compact-setting.tsx";
 import { useApp } from "./context.ts";
 import { IconButton } from "./icons.tsx";
+import { IdentityForm } from "./identity-form.tsx";
 import { Logins } from "./logins.tsx";
+import { ImageSenders } from "./remote-images-line.tsx";
 import { Group } from "./settings-group.tsx";
 
 function Appearance() {
@@ -19,14 +23,12 @@ function Appearance() {
         <span>{t("language")}</span>
         <select
           value={language ?? ""}
-          onChange={(event) =>
-            changeSettings({ language: (event.currentTarget.value || null) as Settings["language"] })
-          }
+          onChange={(event) => changeSettings({ language: event.currentTarget.value || null })}
         >
           <option value="">{t("themeAuto")}</option>
-          {Object.entries(LANGUAGES).map(([code, name]) => (
-            <option key={code} value={code}>
-              {name}
+          {LANGUAGES.map((tag) => (
+            <option key={tag} value={tag} lang={tag}>
+              {languageName(tag)}
             </option>
           ))}
         </select>
@@ -42,6 +44,7 @@ function Appearance() {
           <option value="dark">{t("themeDark")}</option>
         </select>
       </label>
+      <CompactSetting />
       <label class="setting">
         <span>{t("conversations")}</span>
         <input
@@ -59,6 +62,14 @@ function Appearance() {
         />
       </label>
       <Notifications />
+      {canHandleMailto && (
+        <div class="setting">
+          <span>{t("mailtoHint")}</span>
+          <button type="button" onClick={offerToHandleMailto}>
+            {t("mailtoHandle")}
+          </button>
+        </div>
+      )}
     </Group>
   );
 }
@@ -82,42 +93,6 @@ function Notifications() {
       </label>
       {isBlocked.value && <p class="warning">{t("notificationsBlocked")}</p>}
     </>
-  );
-}
-
-function IdentityForm({ identity }: { identity: Identity }) {
-  const app = useApp();
-  const isChanged = useSignal(false);
-  async function save(event: SubmitEvent) {
-    event.preventDefault();
-    const form = new FormData(event.currentTarget as HTMLFormElement);
-    const textSignature = String(form.get("signature"));
-    const htmlSignature = textSignature && textToHtml(textSignature);
-    const change = { name: String(form.get("name")), textSignature, htmlSignature };
-    const update = { [identity.id]: change };
-    const response = await app.connection.call<SetResponse<Identity>>("Identity/set", { update });
-    const refusal = response.notUpdated?.[identity.id];
-    if (refusal) return app.reportFailure(new Error(refusal.description ?? refusal.type));
-    app.identities.value = app.identities.value.map((other) => (other === identity ? { ...other, ...change } : other));
-    isChanged.value = false;
-  }
-  return (
-    <form class="identity" onSubmit={(event) => void save(event)} onInput={() => (isChanged.value = true)}>
-      <p class="muted">{identity.email}</p>
-      <label>
-        {t("name")}
-        <input name="name" value={identity.name} autocomplete="name" dir="auto" />
-      </label>
-      <label>
-        {t("signature")}
-        <textarea name="signature" rows={4} dir="auto" defaultValue={identity.textSignature} />
-      </label>
-      {isChanged.value && (
-        <button type="submit" class="primary">
-          {t("save")}
-        </button>
-      )}
-    </form>
   );
 }
 
@@ -155,6 +130,7 @@ export function SettingsView() {
         <h1>{t("settings")}</h1>
       </header>
       <Appearance />
+      <ImageSenders />
       {app.identities.value.length > 0 && (
         <Group title={t("identities")}>
           {app.identities.value.map((identity) => (

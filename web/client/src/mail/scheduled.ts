@@ -1,0 +1,72 @@
+/** Mail that the server holds until a time that the user chose (RFC 4865). Its submissions are the only record. */
+import type { Connection } from "../jmap/connection.ts";
+import type { EmailSummary, GetResponse, Id, QueryResponse } from "../jmap/types.ts";
+import { accountLimit } from "./account-limits.ts";
+import type { MailStore } from "./store.ts";
+import { cancelSubmission, HOLD_SECONDS } from "./submission.ts";
+
+interface EmailSubmission {
+  id: Id;
+  emailId: Id;
+  sendAt: string;
+  envelope: { mailFrom: { parameters?: Record<string, unknown> | null }; rcptTo: { email: string }[] } | null;
+}
+
+export interface ScheduledMessage {
+  id: Id;
+  emailId: Id;
+  sendAt: string;
+  recipients: string[];
+  /** Absent if the user has deleted the email, which does not stop the sending. */
+  email: Pick<EmailSummary, "subject"> | undefined;
+}
+
+/** Longest delay that the server allows; 0 if it cannot send later (RFC 8621 §1.3.2). */
+export function delayMsMax(connection: Connection): number {
+  return (accountLimit(connection, "submission", "maxDelayedSend") ?? 0) * 1_000;
+}
+
+export type PresetName = "thisEvening" | "tomorrowMorning" | "tomorrowAfternoon" | "mondayMorning";
+
+/** Suggested times, in the browser's time zone. */
+export function presetTimes(now: Date, delayMs: number): [PresetName, Date][] {
+  const at = (days: number, hour: number) => new Date(now.getFullYear(), now.getMonth(), now.getDate() + days, hour);
+  const daysToMonday = (8 - now.getDay()) % 7 || 7;
+  const presets: [PresetName, Date][] = [
+    ["thisEvening", at(0, 18)],
+    ["tomorrowMorning", at(1, 8)],
+    ["tomorrowAfternoon", at(1, 13)],
+  ];
+  if (daysToMonday > 1) presets.push(["mondayMorning", at(daysToMonday, 8)]);
+  return presets.filter(([, time]) => time > now && time.getTime() <= now.getTime() + delayMs);
+}
+
+/** The earliest first. Leaves out mail that is held only for undo send. */
+export async function loadScheduled(connection: Connection): Promise<ScheduledMessage[]> {
+  const batch = connection.separateBatch();
+  const filter = { undoStatus: "pending" };
+  const query = batch.call<QueryResponse>("EmailSubmission/query", {
+    filter,
+    limit: connection.limits.maxObjectsInGet,
+  });
+  const submissions = batch.call<GetResponse<EmailSubmission>>("EmailSubmission/get", { "#ids": query.at("/ids") });
+  const args = { "#ids": submissions.at("/list/*/emailId"), properties: ["subject"] };
+  const emails = await batch.call<GetResponse<EmailSummary>>("Email/get", args).result;
+  return (await submissions.result).list
+    .filter(({ envelope }) => !(Number(envelope?.mailFrom.parameters?.HOLDFOR) <= HOLD_SECONDS))
+    .map(({ id, emailId, sendAt, envelope }) => ({
+      id,
+      emailId,
+      sendAt,
+      recipients: envelope?.rcptTo.map(({ email }) => email) ?? [],
+      email: emails.list.find((email) => email.id === emailId),
+    }))
+    .sort((a, b) => Date.parse(a.sendAt) - Date.parse(b.sendAt));
+}
+
+/** Turns the message back into a draft. Resolves to false if it is too late. */
+export async function cancelScheduled(store: MailStore, { id }: ScheduledMessage): Promise<boolean> {
+  const drafts = await store.roleMailbox("drafts");
+  const asDraft = { "keywords/$draft": true, mailboxIds: { [drafts.id]: true } };
+  return cancelSubmission(store.outbox, id, { onSuccessUpdateEmail: { [id]: asDraft } });
+}

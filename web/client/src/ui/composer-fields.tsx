@@ -1,0 +1,80 @@
+/** The composer's sender, recipients and subject. */
+import { useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
+import type { EmailAddress, Id } from "../jmap/types.ts";
+import { formatAddress } from "../mail/addresses.ts";
+import type { Composition } from "../mail/composition.ts";
+import { loadContacts } from "../mail/contacts.ts";
+import { withSignature } from "../mail/drafts.ts";
+import { t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
+import { Recipients } from "./recipients.tsx";
+
+export function HeaderFields({ composition }: { composition: Composition }) {
+  const app = useApp();
+  const draft = composition.draft.value;
+  const known = useSignal<EmailAddress[]>([]);
+  const hasCopies = useSignal(draft.cc.length + draft.bcc.length > 0);
+
+  useEffect(() => {
+    loadContacts(app.store).then(
+      (contacts) => (known.value = contacts),
+      () => {},
+    );
+  }, []);
+
+  function changeSender(identityId: Id) {
+    const before = composition.identity?.textSignature ?? "";
+    composition.change({ identityId });
+    // The rich-text editor replaces its signature itself.
+    if (draft.text === null) return;
+    composition.change({ text: withSignature(draft.text, before, composition.identity?.textSignature ?? "") });
+  }
+
+  const recipients = (key: "to" | "cc" | "bcc") => (
+    <Recipients
+      label={t(key)}
+      name={key}
+      addresses={draft[key]}
+      contacts={known.value}
+      hasFocus={key === "to" && draft.to.length === 0}
+      onChange={(addresses) => composition.change({ [key]: addresses })}
+    />
+  );
+
+  return (
+    <>
+      {composition.identities.length > 1 && (
+        <label class="field">
+          <span>{t("from")}</span>
+          <select value={composition.identity?.id} onChange={(event) => changeSender(event.currentTarget.value)}>
+            {composition.identities.map((identity) => (
+              <option key={identity.id} value={identity.id}>
+                {formatAddress(identity)}
+              </option>
+            ))}
+          </select>
+        </label>
+      )}
+      <div class="first-recipients">
+        {recipients("to")}
+        {!hasCopies.value && (
+          <button type="button" class="quiet" onClick={() => (hasCopies.value = true)}>
+            {t("cc")}/{t("bcc")}
+          </button>
+        )}
+      </div>
+      {hasCopies.value && recipients("cc")}
+      {hasCopies.value && recipients("bcc")}
+      <label class="field">
+        <span>{t("subject")}</span>
+        <input
+          type="text"
+          dir="auto"
+          value={draft.subject}
+          onInput={(event) => composition.change({ subject: event.currentTarget.value })}
+        />
+      </label>
+    </>
+  );
+}

@@ -1,0 +1,73 @@
+/** Plain-text mode: its editor, and the conversion of a draft to it and back. */
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { readStored, writeStored } from "../jmap/storage.ts";
+import type { Composition } from "../mail/composition.ts";
+import { type Draft, isLogo, type SentText, textToHtml } from "../mail/drafts.ts";
+import { t } from "../texts/index.ts";
+import { sentTextOfHtml } from "./editor-html.ts";
+
+const PREFERENCE_KEY = "mailrook.writesPlainText";
+
+/** Pictures become files, so that none is dropped unseen. A signature's logo is left out. */
+function asPlain(draft: Draft, { text, pictures }: SentText): Draft {
+  const attachments = draft.attachments.flatMap((file) => {
+    if (!file.cid) return file;
+    const isKept = !isLogo(file.cid) && pictures.some(({ cid }) => cid === file.cid);
+    return isKept ? { ...file, cid: null, wasInline: true } : [];
+  });
+  // The conversion trims the empty lines that are there to write in.
+  const room = draft.html.startsWith("<div><br></div>") && text.trim() ? "\n\n" : "";
+  return { ...draft, attachments, text: text.trim() ? room + text : "" };
+}
+
+/** Converts a new draft to plain text if the user has last chosen that. */
+export function inPreferredFormat(draft: Draft): Draft {
+  if (!readStored(localStorage, PREFERENCE_KEY, false)) return draft;
+  const sent = sentTextOfHtml(draft.html);
+  // A reply does not send the original's pictures back as files.
+  return asPlain(draft, draft.inReplyTo ? { ...sent, pictures: [] } : sent);
+}
+
+export function toggleFormat(composition: Composition): void {
+  const draft = composition.current;
+  writeStored(localStorage, PREFERENCE_KEY, draft.text === null);
+  if (draft.text === null) {
+    composition.change(asPlain(draft, composition.sentText));
+    composition.sentText = { html: "", text: "", pictures: [] };
+  } else if (draft.text === asPlain(draft, sentTextOfHtml(draft.html)).text) {
+    // The text is unchanged, so its formatting and pictures return.
+    composition.change({ text: null, attachments: draft.attachments.filter(({ wasInline }) => !wasInline) });
+  } else {
+    const attachments = draft.attachments.map((file) => ({ ...file, wasInline: false }));
+    composition.change({ text: null, html: textToHtml(draft.text), attachments });
+  }
+}
+
+interface PlainEditorProps {
+  text: string;
+  hasFocus: boolean;
+  onChange: (text: string) => void;
+  onFiles: (files: File[]) => void;
+}
+
+export function PlainEditor({ text, hasFocus, onChange, onFiles }: PlainEditorProps) {
+  const field = useRef<HTMLTextAreaElement>(null);
+  useLayoutEffect(() => {
+    field.current?.setSelectionRange(0, 0);
+    if (hasFocus) field.current?.focus();
+  }, []);
+  return (
+    <textarea
+      ref={field}
+      class="editor"
+      aria-label={t("body")}
+      dir="auto"
+      value={text}
+      onInput={(event) => onChange(event.currentTarget.value)}
+      onPaste={({ clipboardData }) => {
+        // Office programs put a picture of the copied text beside it.
+        if (clipboardData && !clipboardData.getData("text/plain")) onFiles([...clipboardData.files]);
+      }}
+    />
+  );
+}

@@ -1,0 +1,119 @@
+/** Shows the mail that waits to be sent, and cancels it. */
+import { signal, useSignal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
+import type { App } from "../app.ts";
+import type { Email } from "../jmap/types.ts";
+import { cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
+import { formatCount, mediumDate, t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
+import { Dialog } from "./dialog.tsx";
+import { continueDraft } from "./drafts.ts";
+import { Icon } from "./icons.tsx";
+
+/** Bounds of the wait for the next release. The browser's clock may differ from the server's. */
+const RELOAD_MS_MIN = 5_000;
+const RELOAD_MS_MAX = 3_600_000;
+
+/** Incremented to reload all views of scheduled mail. */
+const revision = signal(0);
+
+function useScheduled(): ScheduledMessage[] {
+  const { connection, store } = useApp();
+  const messages = useSignal<ScheduledMessage[]>([]);
+  // Scheduling and canceling change this count, also when another browser does it.
+  const sentCount = store.mailboxByRole("sent")?.totalEmails;
+  useEffect(() => {
+    if (delayMsMax(connection) === 0) return;
+    let isCurrent = true;
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    loadScheduled(connection).then(
+      (list) => {
+        if (!isCurrent) return;
+        messages.value = list;
+        if (!list[0]) return;
+        const wait = Math.min(Math.max(Date.parse(list[0].sendAt) - Date.now(), RELOAD_MS_MIN), RELOAD_MS_MAX);
+        timer = setTimeout(() => (revision.value += 1), wait);
+      },
+      () => {},
+    );
+    return () => {
+      isCurrent = false;
+      clearTimeout(timer);
+    };
+  }, [sentCount, revision.value]);
+  return messages.value;
+}
+
+async function cancel(app: App, message: ScheduledMessage): Promise<void> {
+  const wasCanceled = await cancelScheduled(app.store, message);
+  revision.value += 1;
+  app.notify(t(wasCanceled ? "sendingCanceled" : "tooLate"));
+  if (wasCanceled) await Promise.all([continueDraft(app, { id: message.emailId }), app.sync()]);
+}
+
+function CancelButton({ message, onClick }: { message: ScheduledMessage; onClick?: () => void }) {
+  const app = useApp();
+  return (
+    <button
+      type="button"
+      onClick={() => {
+        onClick?.();
+        cancel(app, message).catch((error) => app.reportFailure(error));
+      }}
+    >
+      {t("cancelSending")}
+    </button>
+  );
+}
+
+/** Line above the message list, which opens the list of scheduled mail. */
+export function ScheduledLine() {
+  const messages = useScheduled();
+  const isOpen = useSignal(false);
+  const close = () => (isOpen.value = false);
+  if (messages.length === 0) return null;
+  return (
+    <div class="reminders">
+      <p class="reminder">
+        <span>{t("scheduledCount", { count: formatCount(messages.length) })}</span>
+        <button type="button" onClick={() => (isOpen.value = true)}>
+          {t("showScheduled")}
+        </button>
+      </p>
+      {isOpen.value && (
+        <Dialog title={t("scheduled")} onClose={close}>
+          <ul class="scheduled-list">
+            {messages.map((message) => (
+              <li key={message.id}>
+                <div>
+                  <strong dir="auto">{message.email?.subject || t("noSubject")}</strong>
+                  <p class="muted">{t("toRecipients", { names: message.recipients.join(", ") })}</p>
+                  <p>{t("scheduledFor", { date: mediumDate(message.sendAt) })}</p>
+                </div>
+                <CancelButton message={message} onClick={close} />
+              </li>
+            ))}
+          </ul>
+        </Dialog>
+      )}
+    </div>
+  );
+}
+
+function PendingNote({ email }: { email: Email }) {
+  const message = useScheduled().find(({ emailId }) => emailId === email.id);
+  if (!message) return null;
+  return (
+    <p class="scheduled-note">
+      <Icon name="clock" />
+      <span>{t("scheduledFor", { date: mediumDate(message.sendAt) })}</span>
+      <CancelButton message={message} />
+    </p>
+  );
+}
+
+/** Says in an open message that it is not sent yet. Only mail dated in the future costs a request. */
+export function ScheduledNote({ email }: { email: Email }) {
+  const mayBePending = !email.keywords.$draft && Date.parse(email.sentAt ?? "") > Date.now();
+  return mayBePending ? <PendingNote email={email} /> : null;
+}

@@ -1,0 +1,214 @@
+/** The composer, in Chromium. */
+import assert from "node:assert/strict";
+import { after, afterEach, before, beforeEach, test } from "node:test";
+import axe from "axe-core";
+import type { Browser, Page } from "playwright-core";
+import { sleep } from "../../src/jmap/http.ts";
+import type { Email } from "../../src/jmap/types.ts";
+import { launchChromium } from "../server/chromium.ts";
+import { WebServer } from "../server/http.ts";
+import { JmapServer } from "../server/jmap.ts";
+
+let server: WebServer;
+let browser: Browser;
+let page: Page;
+
+before(async () => {
+  browser = await launchChromium();
+});
+
+after(() => browser.close());
+
+beforeEach(async () => {
+  server = new WebServer(new JmapServer(20));
+  const viewport = { width: 1440, height: 900 };
+  const context = await browser.newContext({ locale: "en-GB", viewport, serviceWorkers: "block" });
+  context.setDefaultTimeout(20_000);
+  page = await context.newPage();
+  page.on("pageerror", (error) => server.leaks.push(String(error)));
+  await page.goto(await server.listen(0));
+  await signIn();
+});
+
+afterEach(async () => {
+  await page.context().close();
+  server.close();
+  assert.deepEqual(server.leaks, []);
+});
+
+const button = (name: string) => page.getByRole("button", { name, exact: true });
+const editor = () => page.locator(".editor");
+const recipients = () => page.getByLabel("To", { exact: true });
+
+async function signIn(): Promise<void> {
+  await page.getByLabel("Email address").fill("anna@example.org");
+  await page.getByLabel("Password").fill("right");
+  await page.keyboard.press("Enter");
+  await page.locator(".row time").first().waitFor();
+}
+
+async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
+  for (let wait = 0; !(await condition()); wait += 20) {
+    assert.ok(wait < 20_000, `never came true: ${condition}`);
+    await sleep(20);
+  }
+}
+
+async function write(subject: string, to = "ben@example.org"): Promise<void> {
+  await page.keyboard.press("c");
+  await recipients().fill(to);
+  await page.getByLabel("Subject", { exact: true }).fill(subject);
+}
+
+async function sentEmail(): Promise<Email> {
+  await until(() => server.jmap.sent.length > 0);
+  return server.jmap.email(server.jmap.sent[0] ?? "") as Email;
+}
+
+async function expectAccessible(selector: string): Promise<void> {
+  await page.evaluate(axe.source);
+  const found = await page.evaluate(`axe.run("${selector}").then((result) => result.violations.map(({ id }) => id))`);
+  assert.deepEqual(found, []);
+}
+
+test("a reply opens below its message, and keeps its text in every size and place", async () => {
+  server.jmap.deliver("Question", "Tea?");
+  await page.locator(".row a", { hasText: "Question" }).click();
+  await page.locator(".answers").getByText("Reply", { exact: true }).click();
+  await editor().waitFor();
+  await page.keyboard.type("Yes.");
+  const conversation = await page.locator(".conversation").boundingBox();
+  const composer = await page.locator(".composer").boundingBox();
+  assert.ok(conversation && composer && conversation.y + conversation.height <= composer.y + 1);
+  assert.ok(composer.x >= conversation.x);
+  await page.locator(".row a").nth(2).click();
+  await page.locator(".composer.normal").waitFor();
+  await button("Minimise").click();
+  await editor().waitFor({ state: "hidden" });
+  await button("Maximise").click();
+  await expectAccessible(".composer");
+  await button("Send").click();
+  assert.match((await sentEmail()).bodyValues.text?.value ?? "", /^Yes\./);
+});
+
+test("Send stays in reach of many recipients, and waits for a dropped file", async () => {
+  const many = Array.from({ length: 90 }, (_, index) => `colleague.${index}@example.org`);
+  await write("Minutes", many.join(" "));
+  let release = () => {};
+  const released = new Promise<void>((resolve) => (release = resolve));
+  await page.route("**/jmap/upload/**", (route) => released.then(() => route.continue()));
+  const dataTransfer = await page.evaluateHandle(() => new DataTransfer());
+  await dataTransfer.evaluate(({ items }) => items.add(new File(["a"], "a.txt")));
+  await editor().dispatchEvent("dragover", { dataTransfer });
+  await page.locator(".composer.dropping").waitFor();
+  await editor().dispatchEvent("drop", { dataTransfer });
+  await page.locator(".composer:not(.dropping) progress").waitFor();
+  assert.ok(((await button("Send").boundingBox())?.y ?? 900) < 880);
+  await button("Send").click();
+  await page.getByText("when the upload has finished").waitFor();
+  release();
+  const { to, attachments } = await sentEmail();
+  assert.deepEqual([to?.length, attachments[0]?.name], [90, "a.txt"]);
+});
+
+test("a refusal names the recipient without codes; Back closes the composer on a phone", async () => {
+  await page.setViewportSize({ width: 390, height: 800 });
+  await page.route("**/jmap/api", (route) => {
+    const [[name, args, callId]] = route.request().postDataJSON().methodCalls;
+    if (name !== "EmailSubmission/set") return route.continue();
+    const description = "550 5.1.1 no such user here: bne@example.org";
+    const refusal = { type: "invalidRecipients", description, invalidRecipients: ["bne@example.org"] };
+    const notCreated = { [Object.keys(args.create)[0] ?? ""]: refusal };
+    return route.fulfill({ json: { methodResponses: [[name, { notCreated }, callId]] } });
+  });
+  await write("Typo", "bne@example.org");
+  await button("Send").click();
+  await page.getByText("Not sent: There is no mailbox for bne@example.org. Check the spelling.").waitFor();
+  await page.waitForFunction(() => history.state?.isCovered);
+  await page.goBack();
+  await page.locator(".composer").waitFor({ state: "detached" });
+  await page.getByText("Kept in Drafts").waitFor();
+});
+
+test("plain text is sent alone, and is remembered", async () => {
+  await write("Plain");
+  await button("Plain text").click();
+  await page.locator("textarea.editor").fill("word ".repeat(30).trim());
+  await button("Send").click();
+  const { bodyValues } = await sentEmail();
+  assert.deepEqual(Object.keys(bodyValues), ["text"]);
+  assert.match(bodyValues.text?.value ?? "", /^(word ){14}\r\n/);
+  assert.ok(server.jmap.requests.some((request) => request.includes("format=flowed")));
+  await page.keyboard.press("c");
+  assert.equal(await page.locator("textarea.editor").inputValue(), "\n\nAnna Winter\n");
+});
+
+test("a scheduled message is found after a reload, and canceled into a draft", async () => {
+  await write("Birthday");
+  await button("Send later").click();
+  await page.getByLabel("Date and time").fill("2020-01-01T08:00");
+  await button("Schedule").click();
+  await page.getByText("Choose a time between now and").waitFor();
+  await expectAccessible("dialog");
+  await page.getByRole("button", { name: "Tomorrow morning" }).click();
+  await page.getByText(/Will be sent on .* 0?8:00/).waitFor();
+  const { id, sentAt } = await sentEmail();
+  assert.equal(Date.parse(sentAt ?? ""), Date.parse([...server.jmap.submissions.values()][0]?.sendAt ?? ""));
+  await page.reload();
+  await page.getByRole("link", { name: "Sent" }).click();
+  await button("Show").click();
+  await expectAccessible("dialog");
+  await button("Cancel sending").click();
+  await page.locator(".composer").getByRole("heading", { name: "Birthday" }).waitFor();
+  assert.deepEqual([server.jmap.sent, server.jmap.email(id)?.keywords.$draft], [[], true]);
+  await button("Show").waitFor({ state: "detached" });
+});
+
+test("a signature has a link and a logo, which is sent as a part and is not taken for an attachment", async () => {
+  const [own] = server.jmap.identities;
+  assert.ok(own);
+  own.htmlSignature = '<div>Anna<img src="/leak" onerror="fetch(`/leak`)"></div>';
+  await page.goto(new URL("#/settings", page.url()).href);
+  await page.reload();
+  await editor().click();
+  await page.keyboard.press("Control+k");
+  await page.getByLabel("Address of the link").fill("example.org");
+  await page.getByLabel("Text to show").fill("Our site");
+  await page.keyboard.press("Enter");
+  const [chooser] = await Promise.all([page.waitForEvent("filechooser"), button("Insert a picture").click()]);
+  await chooser.setFiles({ name: "logo.png", mimeType: "image/png", buffer: await page.screenshot() });
+  await editor().locator("img[src^=data]").waitFor();
+  await expectAccessible(".identity");
+  await button("Save").click();
+  await button("Save").waitFor({ state: "detached" });
+  assert.ok(JSON.stringify(server.jmap.identities).length < 30_000);
+  await page.getByRole("link", { name: "Inbox" }).click();
+  await write("Plan attached");
+  await button("Send").click();
+  await button("Send without").click();
+  const { attachments, bodyValues } = await sentEmail();
+  const html = bodyValues.html?.value ?? "";
+  assert.match(html, /<a href="https:\/\/example.org">Our site/);
+  assert.doesNotMatch(html, /onerror|leak|data:/);
+  assert.deepEqual(
+    attachments.map(({ cid }) => cid),
+    [/src="cid:([^"]+)"/.exec(html)?.[1]],
+  );
+});
+
+test("the composer returns after a sign-in, and leaves one draft", async () => {
+  await write("Before");
+  await page.locator(".composer").getByText("Saved", { exact: true }).waitFor();
+  await page.route("**/jmap/api", (route) =>
+    route.request().postData()?.includes("After") ? route.fulfill({ status: 401 }) : route.continue(),
+  );
+  await page.getByLabel("Subject", { exact: true }).fill("After");
+  await page.getByLabel("Password").waitFor();
+  await page.unroute("**/jmap/api");
+  await signIn();
+  await page.locator(".composer").getByText("Saved", { exact: true }).waitFor();
+  assert.equal(await page.getByLabel("Subject", { exact: true }).inputValue(), "After");
+  await page.getByRole("link", { name: "Drafts" }).click();
+  await page.getByRole("heading", { name: "Drafts" }).waitFor();
+  await until(async () => (await page.locator(".row-subject", { hasText: /^(Before|After)$/ }).count()) === 1);
+});
