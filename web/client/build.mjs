@@ -3,7 +3,7 @@
 // `--bench [MESSAGES]` measures it against the program MAILROOK_BIN.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, extname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync } from "node:zlib";
@@ -31,6 +31,7 @@ const pagePolicy = (page) =>
     "connect-src 'self'",
     "frame-src 'self'",
     "worker-src 'self'",
+    "manifest-src 'self'",
     "form-action 'self'",
     "base-uri 'none'",
     "frame-ancestors 'none'",
@@ -86,6 +87,23 @@ function writePage(folder, outputs) {
   return page;
 }
 
+/** Writes each translation under a name with its hash, and returns those names by language tag. */
+function writeLanguages(folder) {
+  const files = {};
+  for (const name of readdirSync(source("texts/languages")).filter((name) => name.endsWith(".json"))) {
+    const tag = basename(name, ".json");
+    try {
+      if (Intl.getCanonicalLocales(tag)[0] !== tag) throw new Error("name it like fr.json or pt-BR.json");
+      const content = JSON.stringify(JSON.parse(readFileSync(source(`texts/languages/${name}`), "utf8").trim()));
+      files[tag] = `${tag}-${createHash("sha256").update(content).digest("hex").slice(0, 8).toUpperCase()}.json`;
+      writeFileSync(join(folder, files[tag]), content);
+    } catch (error) {
+      throw new Error(`src/texts/languages/${name}: ${error.message}`);
+    }
+  }
+  return files;
+}
+
 async function buildClient(folder) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
@@ -102,8 +120,10 @@ async function buildClient(folder) {
     minify: true,
     metafile: true,
     legalComments: "linked",
+    define: { LANGUAGE_FILES: JSON.stringify(writeLanguages(folder)) },
   });
   const page = writePage(folder, metafile.outputs);
+  for (const name of ["app.webmanifest", "icon.svg"]) copyFileSync(source(name), join(folder, name));
   const files = readdirSync(folder).filter((name) => !name.endsWith(".txt"));
   await build({
     ...options,
@@ -122,7 +142,10 @@ async function buildClient(folder) {
 const MEDIA_TYPES = {
   ".html": "text/html; charset=utf-8",
   ".js": "text/javascript; charset=utf-8",
+  ".json": "application/json",
+  ".svg": "image/svg+xml",
   ".txt": "text/plain; charset=utf-8",
+  ".webmanifest": "application/manifest+json",
 };
 
 /** Policy that a file is served with. A frame's stands in itself, too, for servers that send no such header. */

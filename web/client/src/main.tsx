@@ -7,12 +7,14 @@ import { isSignedOut, SignedOut, sleep } from "./jmap/http.ts";
 import { Outbox } from "./jmap/outbox.ts";
 import { listenForKeys } from "./keyboard.ts";
 import { settings } from "./mail/settings.ts";
+import { takeMailtoLink } from "./mailto-handler.ts";
 import { syncMailCache } from "./offline/mail-cache.ts";
 import { readSnapshot, removeSnapshot } from "./offline/snapshot.ts";
 import { followPush } from "./push.ts";
 import { language, t } from "./texts/index.ts";
+import { followLanguage } from "./texts/languages.ts";
 import { AppContext } from "./ui/context.ts";
-import { prefetchLazyChunk } from "./ui/lazy-loader.ts";
+import { prefetchLazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
 import { Shell } from "./ui/shell.tsx";
 import { SignIn } from "./ui/sign-in.tsx";
 import { resumeAfterSignOn } from "./ui/single-sign-on.ts";
@@ -30,13 +32,22 @@ const ROWS_WAIT_MS_MAX = 1_000;
 /** Time for the browser to draw the first rows. */
 const DRAWING_MS = 100;
 
+/** Maximum time that the page waits for a translation. It then starts in English. */
+const LANGUAGE_WAIT_MS_MAX = 1_000;
+
+const languageReady = Promise.race([followLanguage(), sleep(LANGUAGE_WAIT_MS_MAX)]);
+
 const place = signal<Place | null>(null);
 
 /** Reason why single sign-on has failed, until the user is signed in. */
 let signOnFailure = resumeAfterSignOn();
 
+/** The session that has ended, if any. A message that was being written in it returns after the next sign-in. */
+let interrupted: App | null = null;
+
 /** Handles a missing or revoked session. The device may be lost, so only pending changes are kept in the browser. */
 function leave(isReturn: boolean): void {
+  interrupted = place.peek()?.app ?? interrupted;
   place.peek()?.app?.stop();
   place.peek()?.app?.store.forget();
   removeSnapshot().catch(() => {});
@@ -47,6 +58,7 @@ function leave(isReturn: boolean): void {
 async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   const loaded = app.load();
   if (!hasKeptMail) await Promise.race([loaded, sleep(BLANK_MS_MAX)]);
+  await languageReady;
   place.value = { app };
   // A user who is still signed in has tried to confirm a change.
   if (signOnFailure) app.notify(t(signOnFailure));
@@ -59,6 +71,8 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   followPush(app, stop);
   const parts = await prefetchLazyChunk().catch(() => null);
   parts?.prepareFrame();
+  if (interrupted) parts?.resumeWriting(app, interrupted);
+  interrupted = null;
   installWorker();
   void syncMailCache(app);
 }
@@ -75,8 +89,10 @@ async function enter(): Promise<void> {
     const connection = await Connection.open(snapshot?.session ?? null);
     // Another user may have signed in from another tab.
     const own = snapshot?.session.username === connection.session.username ? snapshot : null;
+    const link = takeMailtoLink();
     const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
     await begin(app, own !== null);
+    if (link) (await requireLazyChunk()).writeTo(app, link);
   } catch (error) {
     if (!(error instanceof SignedOut)) throw error;
     leave(false);
@@ -106,5 +122,5 @@ function Root() {
   );
 }
 
-render(<Root />, document.body);
+void languageReady.then(() => render(<Root />, document.body));
 void enter();

@@ -66,11 +66,19 @@ export interface BodyPart {
   disposition: string | null;
   cid: string | null;
   subParts?: BodyPart[] | null;
+  /** Raw, for the parameters that JMAP has no property for. */
+  "header:Content-Type"?: string | null;
 }
 
 export interface BodyValue {
   value: string;
   isTruncated?: boolean;
+}
+
+/** A header field with its raw value. */
+export interface EmailHeader {
+  name: string;
+  value: string;
 }
 
 /** Email with all properties needed for reading and replying. */
@@ -84,6 +92,8 @@ export interface Email extends EmailSummary {
   sentAt: string | null;
   /** Absent in mail that an older version cached for offline use. */
   bodyStructure?: BodyPart;
+  /** In the message's order. May be absent, like `bodyStructure`. */
+  headers?: EmailHeader[];
   textBody: BodyPart[];
   htmlBody: BodyPart[];
   attachments: BodyPart[];

@@ -3,8 +3,8 @@ import { effect, signal } from "@preact/signals";
 import { readStored, writeStored } from "../jmap/storage.ts";
 
 export interface Settings {
-  /** Null means the browser's language. */
-  language: "en" | "de" | null;
+  /** Language tag; null means the browser's language. */
+  language: string | null;
   theme: "auto" | "light" | "dark";
   isByThread: boolean;
   hasNotifications: boolean;

@@ -1,27 +1,17 @@
 /** Texts, numbers and dates in the user's language. */
-import { computed } from "@preact/signals";
-import { settings } from "../mail/settings.ts";
-import { de } from "./de.ts";
+import { computed, signal } from "@preact/signals";
 import { en, type Texts } from "./en.ts";
 
-export const LANGUAGES = { en: "English", de: "Deutsch" };
+/** The language that is shown; `languages.ts` sets it. */
+export const translation = signal<{ tag: string; texts: Texts }>({ tag: "en", texts: en });
 
-export type Language = keyof typeof LANGUAGES;
-
-const TABLES: Record<Language, Texts> = { en, de };
-
-function browserLanguage(): Language {
-  const known = navigator.languages.map((name) => name.slice(0, 2)).find((name) => name in TABLES);
-  return (known as Language) ?? "en";
-}
-
-export const language = computed<Language>(() => settings.value.language ?? browserLanguage());
+export const language = computed(() => translation.value.tag);
 
 /** Uses the browser's region, because date formats differ between countries with the same language. */
 const locale = computed(() => navigator.languages.find((name) => name.startsWith(language.value)) ?? language.value);
 
 export function t(key: keyof Texts, values: Record<string, string | number> = {}): string {
-  return TABLES[language.value][key].replace(/\{(\w+)\}/g, (_, name: string) => String(values[name] ?? ""));
+  return translation.value.texts[key].replace(/\{(\w+)\}/g, (_, name: string) => String(values[name] ?? ""));
 }
 
 const formats = new Map<string, Intl.DateTimeFormat>();

@@ -1,9 +1,12 @@
 /** Code that the list does not need: reader, composer, settings. One chunk, because each request delays the others. */
 export { ApplyDialog } from "./apply-dialog.tsx";
-export { answer, writeNew, writeTo } from "./compose.ts";
+export { answer, resumeWriting, writeNew, writeTo } from "./compose.ts";
 export { Composer } from "./composer.tsx";
 export { Conversation } from "./conversation.tsx";
 export { prepareFrame } from "./empty-frames.ts";
 export { FiltersView } from "./filters-view.tsx";
+export { createFolder, deleteFolder, renameFolder } from "./folder-commands.ts";
+export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
+export { ScheduledLine } from "./scheduled.tsx";
 export { SettingsView } from "./settings-view.tsx";

@@ -126,9 +126,9 @@ function ScriptStatus({
 }) {
   const app = useApp();
   const { filters } = app;
-  const command = (label: string, run: () => Promise<void> | false) => (
+  const command = (label: string, run: () => Promise<void>) => (
     <p class="buttons">
-      <button type="button" onClick={() => void (run() || null)?.then(onChanged, (error) => app.reportFailure(error))}>
+      <button type="button" onClick={() => void run().then(onChanged, (error) => app.reportFailure(error))}>
         {label}
       </button>
     </p>
@@ -147,7 +147,9 @@ function ScriptStatus({
         {!isRunning && <p class="hint">{t("runBothHint")}</p>}
         {!isRunning && command(t("runBoth"), () => filters.activate())}
         {own?.isActive &&
-          command(t("scriptStop"), () => confirm(t("scriptStopConfirm", { name })) && filters.removeInclude(name))}
+          command(t("scriptStop"), async () => {
+            if (await app.confirm(t("scriptStop"), t("scriptStopConfirm", { name }))) await filters.removeInclude(name);
+          })}
       </div>
     );
   }

@@ -109,7 +109,7 @@ export const TASKS: Record<string, (place: Place) => Promise<void>> = {
     await open(place, "Offer");
     await page.keyboard.press("e");
     await strike();
-    await page.getByText("Archived").waitFor();
+    await page.locator(".notice").getByText("Archived").waitFor();
   },
 
   async "delete, and take it back"(place) {

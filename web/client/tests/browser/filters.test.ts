@@ -126,7 +126,8 @@ test("filters: out of office replies and forwarding act on delivered mail", { sk
   await page.getByText("Automatic replies stay on until you save.").waitFor();
   await expectAccessible(".settings");
   for (const leave of [() => openFolder("Inbox"), () => page.evaluate(() => history.back())]) {
-    await Promise.all([page.waitForEvent("dialog").then((dialog) => dialog.dismiss()), leave()]);
+    await leave();
+    await page.getByRole("dialog", { name: "Discard changes" }).getByRole("button", { name: "Cancel" }).click();
     await page.waitForFunction(() => location.hash === "#/filters");
   }
   await button("Cancel").click();
@@ -149,6 +150,7 @@ test("filters: a rule made from a message files old and new mail, and follows it
   await cluster.addMessage(anna, "inbox", { subject: 'Bill "55\\" other', from: [{ email: ben.user }] });
   await openFolder("Inbox");
   await page.getByText(`${tricky} old`).click();
+  await button("Actions for this message").click();
   await button("Filter messages like this").click();
   assert.equal(await page.getByLabel("Value").inputValue(), ben.user);
   await button("Add condition").click();
@@ -165,9 +167,10 @@ test("filters: a rule made from a message files old and new mail, and follows it
 
   await openFolder("Büro");
   await button("More").click();
-  page.once("dialog", (dialog) => void dialog.accept("Office"));
   const rewritten = page.waitForResponse((response) => /SieveScript\/set/.test(response.request().postData() ?? ""));
   await button("Rename").click();
+  await page.getByLabel("Name of the folder").fill("Office");
+  await button("Save").click();
   await rewritten;
   await send(`${tricky} new`);
   await expectMail(anna, "Bill", ['Inbox: Bill "55\\" other', `Office: ${tricky} new`, `Office: ${tricky} old`]);

@@ -27,6 +27,8 @@ const TRICKS = [
   "<div style='background:url(\u00a0data:/../URL)'>x</div><div style='background:u\\72l(URL)'>y</div>",
   "<input type=image src='URL'><form action='URL'><button autofocus onfocus=\"fetch('URL')\">x</button></form>",
   "<details open ontoggle=\"fetch('URL')\"><summary>x</summary></details>",
+  "<style>@\\69mport 'URL'; p { background: \\55 \\r\\00006c(URL) } b { background: image\\-set('URL' 1x) }</style><b>x</b>",
+  "<style>i { content: '\\\\'; background: \\75rl(URL) }</style><i>x</i>",
   "<a href=\"javascript:fetch('URL')\">x</a><a href='URL' ping='URL'>y</a>",
   "<marquee onstart=\"fetch('URL')\">x</marquee>",
   "<noscript><p title='</noscript><img src=URL>'></noscript>",

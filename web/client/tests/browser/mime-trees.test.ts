@@ -86,7 +86,7 @@ function visibleContent(selector: string): string {
 async function listedContent(): Promise<string> {
   const texts: string[] = [];
   HTMLAnchorElement.prototype.click = () => {};
-  for (const button of document.querySelectorAll<HTMLElement>(".message .attachments button")) {
+  for (const button of document.querySelectorAll<HTMLElement>(".message .attachments button[title^=Download]")) {
     const saved = new Promise<Blob>((resolve) => {
       URL.createObjectURL = (blob) => {
         resolve(blob as Blob);

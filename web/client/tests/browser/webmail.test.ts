@@ -218,8 +218,9 @@ test("the signature follows the sender", async () => {
 test("a folder is made within another", async () => {
   await page.getByRole("link", { name: "Travel" }).click();
   await page.locator(".list-title").getByRole("button", { name: "More" }).click();
-  page.once("dialog", (dialog) => void dialog.accept("Ghent"));
   await button("New folder in this one").click();
+  await page.getByLabel("Name of the folder").fill("Ghent");
+  await button("Create").click();
   await page.getByRole("link", { name: "Ghent", exact: true }).waitFor();
   assert.match(jmap.requests.findLast((request) => request.includes('"Ghent"')) ?? "", /"parentId":"/);
 });
@@ -471,7 +472,7 @@ test("without any server, the page opens with the latest mail, and changes wait"
   await page.locator(".row a", { hasText: first }).first().click();
   await page.locator(".answers").waitFor();
   await page.keyboard.press("e");
-  await page.getByText("Archived").waitFor();
+  await page.locator(".notice").getByText("Archived").waitFor();
   server.isDown = false;
   await until(() => jmap.requests.at(-1)?.includes("Email/query") ?? false);
   assert.ok(!(await subjects()).includes(first));

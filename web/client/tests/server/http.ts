@@ -128,7 +128,9 @@ export class WebServer {
     }
     if (pathname === "/jmap/session") return answer(response, 200, jmap.session(""));
     if (pathname === "/jmap/events") return sendEvents(jmap, request, response);
-    const body = await bodyOf(request);
+    // A page that closes may break off its request.
+    const body = await bodyOf(request).catch(() => null);
+    if (!body) return response.destroy();
     if (pathname === "/jmap/api") {
       if (this.storeMisses > 0 && String(body).includes("EmailSubmission/set")) {
         this.storeMisses -= 1;

@@ -8,6 +8,7 @@ import { inventedMail, ME } from "./mail.ts";
 type Arguments = Record<string, unknown>;
 type Invocation = [string, Arguments, string];
 type Patch = Record<string, unknown>;
+type Envelope = { mailFrom: { parameters?: { HOLDUNTIL?: string } } };
 
 class Refusal extends Error {}
 
@@ -44,6 +45,8 @@ export class JmapServer {
   readonly sent: Id[] = [];
   /** Emails among them that can still be taken back, by their submissions. */
   readonly held = new Map<Id, Id>();
+  /** Submissions, with the times at which they are to be sent. */
+  readonly submissions = new Map<Id, { id: Id; emailId: Id; envelope: Envelope; sendAt: string }>();
   readonly requests: string[] = [];
   readonly listeners = new Set<(states: Record<string, string>) => void>();
   /** There is no room for new emails. */
@@ -65,6 +68,8 @@ export class JmapServer {
   private modseq = 1;
   private memory = { modseq: 0, results: new Map<string, unknown>() };
   private lastId = 0;
+  /** The last id that was given out in each state that a client has seen. */
+  private readonly lastIds = new Map<string, number>();
   /** Answers to requests that created something, as they may be sent again. */
   private readonly answers = new Map<string, Invocation[]>();
 
@@ -129,8 +134,8 @@ export class JmapServer {
         maxObjectsInGet: 500,
         maxObjectsInSet: 500,
       },
-      "urn:ietf:params:jmap:mail": {},
-      "urn:ietf:params:jmap:submission": {},
+      "urn:ietf:params:jmap:mail": { maxSizeAttachmentsPerEmail: 36_538_425 },
+      "urn:ietf:params:jmap:submission": { maxDelayedSend: 30 * 86_400 },
       "urn:ietf:params:jmap:quota": {},
     };
     return {
@@ -269,12 +274,23 @@ export class JmapServer {
         return [[name, this.getThreads(args.ids as Id[])]];
       case "Email/get":
         return [[name, this.get(this.emails, args)]];
+      case "Email/changes": {
+        // The client reads only `created`.
+        const known = this.lastIds.get(String(args.sinceState));
+        if (known === undefined) throw new Refusal("cannotCalculateChanges");
+        const created = [...this.emails.keys()].filter((id) => Number(id.slice(1)) > known);
+        return [[name, { newState: this.state, hasMoreChanges: false, created }]];
+      }
       case "Email/query":
         return [[name, this.queryEmails(args)]];
       case "Email/set":
         return [[name, this.setEmails(args, createdIds)]];
       case "SearchSnippet/get":
         return [[name, this.snippets(args)]];
+      case "EmailSubmission/query":
+        return [[name, { ids: [...this.held.keys()] }]];
+      case "EmailSubmission/get":
+        return [[name, this.get(this.submissions, args)]];
       case "EmailSubmission/set":
         return this.submit(args, createdIds);
       default:
@@ -290,6 +306,7 @@ export class JmapServer {
   }
 
   private get<T extends { id: Id }>(all: T[] | Map<Id, T>, { ids, properties }: Arguments): Arguments {
+    this.lastIds.set(this.state, this.lastId);
     const byId = all instanceof Map ? all : new Map(all.map((object) => [object.id, object]));
     const wanted = [...new Set((ids as Id[] | null) ?? byId.keys())];
     if (wanted.length > 500) throw new Refusal("requestTooLarge");
@@ -352,7 +369,8 @@ export class JmapServer {
       email.bodyValues.text?.value ??
       email.bodyValues.html?.value.replace(/<(style|head)[\s\S]*?<\/\1>|<[^>]+>/g, " ") ??
       "";
-    const [textBody, htmlBody] = [email.textBody, email.htmlBody];
+    const withoutParameters = (part: BodyPart) => ({ ...part, type: part.type.replace(/;.*/, "") });
+    const [textBody, htmlBody] = [email.textBody.map(withoutParameters), email.htmlBody];
     this.emails.set(id, {
       ...email,
       id,
@@ -364,7 +382,7 @@ export class JmapServer {
       bcc: email.bcc ?? null,
       replyTo: null,
       receivedAt,
-      sentAt: receivedAt,
+      sentAt: email.sentAt ?? receivedAt,
       preview: text
         .replace(/&lt;.*?&gt;|\s+/g, " ")
         .trim()
@@ -411,7 +429,8 @@ export class JmapServer {
       text: () => ["from", "to", "subject", "body"].map((name) => fields[name]?.()).join(" "),
     };
     return Object.entries(filter).every(([name, value]) => {
-      if (name in fields) return fields[name]?.().toLowerCase().includes(String(value).toLowerCase());
+      const phrase = String(value).replace(/^"(.*)"$/, "$1");
+      if (name in fields) return fields[name]?.().toLowerCase().includes(phrase.toLowerCase());
       if (name === "inMailbox") return value in email.mailboxIds;
       if (name === "inMailboxOtherThan") return Object.keys(email.mailboxIds).some((id) => !value.includes(id));
       if (name === "hasKeyword") return value in email.keywords;
@@ -502,12 +521,20 @@ export class JmapServer {
     this.modseq += 1;
     const patches = (args.onSuccessUpdateEmail ?? {}) as Record<string, Patch>;
     const update: Record<Id, Patch> = {};
-    const created = Object.entries((args.create ?? {}) as Record<string, { emailId: Id }>).map(([key, { emailId }]) => {
+    const create = (args.create ?? {}) as Record<string, { emailId: Id; envelope: Envelope }>;
+    const notCreated: Arguments = {};
+    const created = Object.entries(create).flatMap(([key, { emailId, envelope }]) => {
       const id = emailId.startsWith("#") ? (createdIds.get(emailId.slice(1)) ?? "") : emailId;
+      if (!this.emails.has(id)) {
+        notCreated[key] = { type: "invalidProperties", properties: ["emailId"] };
+        return [];
+      }
       this.sent.push(id);
       this.held.set(`S${++this.lastId}`, id);
+      const sendAt = envelope.mailFrom.parameters?.HOLDUNTIL ?? new Date().toISOString();
+      this.submissions.set(`S${this.lastId}`, { id: `S${this.lastId}`, emailId: id, envelope, sendAt });
       update[id] = patches[`#${key}`] ?? {};
-      return [key, { id: `S${this.lastId}`, undoStatus: "pending" }];
+      return [[key, { id: `S${this.lastId}`, undoStatus: "pending" }]];
     });
     const [updated, notUpdated, destroy]: [Arguments, Arguments, Id[]] = [{}, {}, []];
     for (const id of Object.keys(args.update ?? {})) {
@@ -523,7 +550,7 @@ export class JmapServer {
       else update[emailId] = patches[id] ?? {};
     }
     return [
-      ["EmailSubmission/set", { newState: this.state, created: Object.fromEntries(created), updated, notUpdated }],
+      ["EmailSubmission/set", { created: Object.fromEntries(created), notCreated, updated, notUpdated }],
       ["Email/set", this.setEmails({ update, destroy }, createdIds)],
     ];
   }

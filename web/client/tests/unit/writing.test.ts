@@ -82,6 +82,7 @@ test("a link for a message keeps plus signs, and says who gets it", () => {
   assert.deepEqual(link, {
     to: [person("anna+work@example.org"), person("50%@x")],
     cc: [person("ben@example.org")],
+    bcc: [],
     subject: "1+1 = 2",
     body: "a\r\nb",
   });
@@ -104,7 +105,7 @@ test("search terms become a filter, and anything else is searched as text", () =
     parseSearch("from:ben has:attachment", mailboxes),
     and({ from: "ben" }, { hasAttachment: true }, hidden),
   );
-  assert.deepEqual(parseSearch('in:travel "two words"', mailboxes), and({ inMailbox: "F2" }, { text: "two words" }));
+  assert.deepEqual(parseSearch('in:travel "two words"', mailboxes), and({ inMailbox: "F2" }, { text: '"two words"' }));
   assert.deepEqual(parseSearch("larger:5M", []), { minSize: 5_000_000 });
   assert.deepEqual(parseSearch("-is:unread", []), { operator: "NOT", conditions: [{ notKeyword: "$seen" }] });
   assert.deepEqual(
