@@ -75,6 +75,7 @@ async function begin(app: App, hasKeptMail: boolean): Promise<void> {
   interrupted = null;
   installWorker();
   void syncMailCache(app);
+  await loaded;
 }
 
 /** The service worker caches the client's files for the next visit. */
@@ -92,6 +93,7 @@ async function enter(): Promise<void> {
     const link = takeMailtoLink();
     const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
     await begin(app, own !== null);
+    // Only now are the identities known, without which the message could not be sent.
     if (link) (await requireLazyChunk()).writeTo(app, link);
   } catch (error) {
     if (!(error instanceof SignedOut)) throw error;

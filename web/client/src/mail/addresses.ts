@@ -48,14 +48,17 @@ function parseLine(line: string): EmailAddress[] {
   const tokens = line.match(TOKEN) ?? [];
   for (const [index, token] of tokens.entries()) {
     const last = found.at(-1);
-    if (token.startsWith("<")) {
+    const next = tokens[index + 1];
+    // Some programs repeat the address in its name.
+    if (next === `<${bareAddress(token.replace(/^\((.*)\)$/, "$1"))}>`) continue;
+    const isName = next?.startsWith("<") || token.startsWith('"');
+    const isComment = /^\(.*\)$/.test(token);
+    if (token.startsWith("<") || (isComment && !isName && words.length > 0 && isAddress(token))) {
       const name = takeWords().replace(/^(["'])(.*)\1$/, "$2");
       found.push({ name: name || null, email: bareAddress(token.slice(1, -1)) });
     } else if (token === ";") flush();
-    else if (/^\(.*\)$/.test(token) && last && words.length === 0) last.name ??= token.slice(1, -1);
-    else if (!token.startsWith('"') && token.includes("@")) {
-      // Some programs repeat the address as its name.
-      if (tokens[index + 1] === `<${bareAddress(token)}>`) continue;
+    else if (isComment && last && words.length === 0) last.name ??= token.slice(1, -1);
+    else if (!isName && isAddress(token)) {
       flush();
       found.push({ name: null, email: bareAddress(token) });
     } else words.push(token);
@@ -114,5 +117,5 @@ export function parseMailto(link: string): MailtoLink {
 
 export function formatAddress({ name, email }: EmailAddress): string {
   if (!name) return email;
-  return /[,;<>"]/.test(name) ? `"${name.replaceAll('"', "")}" <${email}>` : `${name} <${email}>`;
+  return /[,;<>"@]/.test(name) ? `"${name.replaceAll('"', "")}" <${email}>` : `${name} <${email}>`;
 }

@@ -146,6 +146,7 @@ export class Composition {
         batch.call("Email/set", { create: { [creationId]: email } });
         if (ids) batch.call("Email/get", { ids, properties: ["keywords"] });
       });
+      this.noteSuperseded(responses);
       const missing = missingBlobs(responses, creationId);
       if (missing.length > 0) {
         this.forgetMissing(missing);
@@ -179,13 +180,18 @@ export class Composition {
     return responses;
   }
 
-  /** Switches to the draft that was created. The one before is deleted later, unless another tab has sent it. */
+  /** Lets go of the saved draft if another tab has replaced, sent or deleted it. */
+  private noteSuperseded(responses: Invocation[]): void {
+    const saved = responses.find(([name]) => name === "Email/get")?.[1] as GetResponse<Email> | undefined;
+    if (!saved?.notFound?.length && !saved?.list.some(({ keywords }) => !keywords.$draft)) return;
+    this.isSuperseded = true;
+    this.emailId = null;
+  }
+
+  /** Switches to the draft that was created. The one before is deleted later. */
   private adoptDraft(responses: Invocation[], creationId: string): void {
     const id = createdId(responses, "Email/set", creationId);
-    const before = responses.find(([name]) => name === "Email/get")?.[1] as GetResponse<Email> | undefined;
-    const isGone = before?.notFound?.length === 1 || before?.list.some(({ keywords }) => !keywords.$draft);
-    if (isGone) this.isSuperseded = true;
-    else if (this.emailId) this.earlierIds.push(this.emailId);
+    if (this.emailId) this.earlierIds.push(this.emailId);
     this.emailId = id;
   }
 
@@ -195,6 +201,7 @@ export class Composition {
     if (this.isQueued) return null;
     const next = new Composition(store, this.identities, this.current, this.emailId, unsaved);
     next.sentText = this.sentText;
+    next.isSuperseded = this.isSuperseded;
     next.earlierIds.push(...this.earlierIds);
     // The new outbox sends these too. The server executes each once, and tells the repetition which draft it created.
     for (const [creationId, build] of this.unanswered) {
@@ -261,16 +268,32 @@ export class Composition {
     }
   }
 
+  /** Saves an unchanged draft again if its date is wrong. A lack of room for that must not prevent sending. */
+  private async updateDate(): Promise<void> {
+    const { attempt, sendAt, savedDateMs } = this;
+    const isRight = sendAt ? sendAt.getTime() === savedDateMs : Math.abs(Date.now() - savedDateMs) <= DATE_ERROR_MS_MAX;
+    if (isRight) return;
+    this.change({});
+    await this.save().catch((error) => {
+      if (!(error instanceof MethodError)) throw error;
+      if (this.emailId && attempt === this.attempt) this.saveState.value = "saved";
+    });
+  }
+
   /** Resolves when the server has accepted the message. {@link cancel} works until `sendAt`, or for a few seconds. */
   async send(sendAt: Date | null = null): Promise<void> {
     this.attempt += 1;
     const { attempt } = this;
     this.submission = null;
-    const hasWrongDate = Math.abs((sendAt?.getTime() ?? Date.now()) - this.savedDateMs) > DATE_ERROR_MS_MAX;
-    if (!this.emailId || sendAt || hasWrongDate) this.saveState.value = "changed";
+    if (!this.emailId) this.saveState.value = "changed";
     this.unsaved.add(this);
     this.sendAt = sendAt;
-    await this.save().finally(() => (this.sendAt = null));
+    try {
+      await this.save();
+      if (attempt === this.attempt) await this.updateDate();
+    } finally {
+      if (this.sendAt === sendAt) this.sendAt = null;
+    }
     if (this.isSuperseded) {
       this.isSuperseded = false;
       throw new DraftSuperseded();

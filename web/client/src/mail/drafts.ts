@@ -184,7 +184,7 @@ export function forward(email: Email, identities: Identity[], quotation: Quotati
   };
 }
 
-/** Forwards the message unchanged, with all its header fields (RFC 2046 §5.2.1). */
+/** Forwards the message with its header fields (RFC 2046 §5.2.1). */
 export function forwardAttached(email: Email, identities: Identity[], isInSent = false): Draft {
   const { blobId, size, subject } = email;
   const attachments = [{ blobId, size, name: messageFileName(subject), type: "message/rfc822", cid: null }];

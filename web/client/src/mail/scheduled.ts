@@ -64,6 +64,11 @@ export async function loadScheduled(connection: Connection): Promise<ScheduledMe
     .sort((a, b) => Date.parse(a.sendAt) - Date.parse(b.sendAt));
 }
 
+/** Cancels a message that stays in its folder. Resolves to false if it is too late. */
+export function cancelInPlace(store: MailStore, { id }: ScheduledMessage): Promise<boolean> {
+  return cancelSubmission(store.outbox, id, { onSuccessUpdateEmail: { [id]: { "keywords/$draft": true } } });
+}
+
 /** Turns the message back into a draft. Resolves to false if it is too late. */
 export async function cancelScheduled(store: MailStore, { id }: ScheduledMessage): Promise<boolean> {
   const drafts = await store.roleMailbox("drafts");

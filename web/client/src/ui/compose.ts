@@ -16,6 +16,7 @@ import {
 } from "../mail/drafts.ts";
 import { layOut } from "../mail/message-parts.ts";
 import { quotedContent, withWholeText } from "../mail/quoted-content.ts";
+import { withoutBcc } from "../mail/without-bcc.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import type { AnswerKind } from "./drafts.ts";
 import { inlineStyles } from "./inline-styles.ts";
@@ -68,7 +69,9 @@ export async function answer(app: App, kind: AnswerKind, email: Email): Promise<
   const identities = app.identities.value;
   const sent = app.store.mailboxByRole("sent");
   const isInSent = sent !== undefined && sent.id in email.mailboxIds;
-  if (kind === "forwardAttached") return write(app, forwardAttached(email, identities, isInSent));
+  if (kind === "forwardAttached") {
+    return write(app, forwardAttached(await withoutBcc(app.connection, email), identities, isInSent));
+  }
   if (kind === "continue" && app.composition.peek()?.isSavedAs(email.id)) {
     composerSize.value = "normal";
     return;

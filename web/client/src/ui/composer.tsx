@@ -79,6 +79,10 @@ export function Composer({ composition }: { composition: Composition }) {
 
   useLayoutEffect(() => {
     composerSize.value = "normal";
+    return () => {
+      // The user has pressed Send, and may think that the message is on its way.
+      if (waiting.peek()) app.notify(t("notSent", { reason: t("draftKept") }));
+    };
   }, []);
   useBackButton(size !== "minimised" && matchMedia("(max-width: 760px)").matches, close);
   useEffect(() => {
@@ -113,6 +117,7 @@ export function Composer({ composition }: { composition: Composition }) {
   }
 
   function discard() {
+    waiting.value = null;
     app.composition.value = null;
     void composition.discard().then(() => app.list.peek()?.withdrawMoved());
     app.notify(t("discarded"), () => {

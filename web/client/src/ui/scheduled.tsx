@@ -2,8 +2,8 @@
 import { signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import type { App } from "../app.ts";
-import type { Email } from "../jmap/types.ts";
-import { cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
+import type { Email, EmailSummary } from "../jmap/types.ts";
+import { cancelInPlace, cancelScheduled, delayMsMax, loadScheduled, type ScheduledMessage } from "../mail/scheduled.ts";
 import { formatCount, mediumDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
@@ -49,6 +49,22 @@ async function cancel(app: App, message: ScheduledMessage): Promise<void> {
   revision.value += 1;
   app.notify(t(wasCanceled ? "sendingCanceled" : "tooLate"));
   if (wasCanceled) await Promise.all([continueDraft(app, { id: message.emailId }), app.sync()]);
+}
+
+/** Asks whether to cancel the scheduled messages among emails that the user deletes. */
+export function offerToCancel(app: App, emails: EmailSummary[]): void {
+  const sent = app.store.mailboxByRole("sent");
+  const ids = new Set(emails.filter(({ mailboxIds }) => sent && sent.id in mailboxIds).map(({ id }) => id));
+  if (ids.size === 0 || delayMsMax(app.connection) === 0) return;
+  const offer = async () => {
+    const messages = (await loadScheduled(app.connection)).filter(({ emailId }) => ids.has(emailId));
+    if (messages.length === 0) return;
+    if ((await app.ask({ title: t("scheduled"), text: t("stillScheduled"), action: t("doNotSend") })) === null) return;
+    const results = await Promise.all(messages.map((message) => cancelInPlace(app.store, message)));
+    revision.value += 1;
+    app.notify(t(results.every(Boolean) ? "sendingCanceled" : "tooLate"));
+  };
+  offer().catch((error) => app.reportFailure(error));
 }
 
 function CancelButton({ message, onClick }: { message: ScheduledMessage; onClick?: () => void }) {

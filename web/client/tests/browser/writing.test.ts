@@ -164,6 +164,30 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   await button("Show").waitFor({ state: "detached" });
 });
 
+test("deleting a scheduled message offers to cancel it", async () => {
+  await write("Regret");
+  await button("Send later").click();
+  await page.getByRole("button", { name: "Tomorrow morning" }).click();
+  await page.getByText("Will be sent on").waitFor();
+  await page.getByRole("link", { name: "Sent" }).click();
+  await page.locator(".row a", { hasText: "Regret" }).click();
+  await page.locator(".conversation .scheduled-note").waitFor();
+  await page.keyboard.press("#");
+  await button("Do not send").click();
+  await page.getByText("Sending cancelled").waitFor();
+  assert.deepEqual(server.jmap.sent, []);
+});
+
+test("a message that waits for an upload is not displaced in silence", async () => {
+  await write("Slow");
+  await page.route("**/jmap/upload/**", () => {});
+  await page.locator("input[type=file]").setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("a") });
+  await button("Send").click();
+  await page.getByText("when the upload has finished").waitFor();
+  await button("Write").first().click();
+  await page.getByText("Not sent: Kept in Drafts").waitFor();
+});
+
 test("a signature has a link and a logo, which is sent as a part and is not taken for an attachment", async () => {
   const [own] = server.jmap.identities;
   assert.ok(own);

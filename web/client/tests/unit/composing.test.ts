@@ -7,6 +7,7 @@ import { emptyDraft, isAttachmentForgotten, withSignature } from "../../src/mail
 import { unflow } from "../../src/mail/flowed-text.ts";
 import { toFlowed } from "../../src/mail/flowed-writer.ts";
 import { presetTimes } from "../../src/mail/scheduled.ts";
+import { removeBcc } from "../../src/mail/without-bcc.ts";
 import { TestAccount } from "./account.ts";
 
 const ANNA = { id: "i1", name: "Anna", email: "anna@example.org", textSignature: "" } as Identity;
@@ -19,6 +20,8 @@ test("address lists are read as mail programs and spreadsheets write them", () =
     "a@x.example b@x.example\tc@x.example": "a@x.example|b@x.example|c@x.example",
     "Name\tEmail\r\nAda\tLund\t4711\ta@x.example\r\nb@x.example\tBo\r\n": "Ada Lund <a@x.example>|Bo <b@x.example>",
     "'a@x.example' <a@x.example>, mailto:b@x.example (Bo)": "a@x.example|Bo <b@x.example>",
+    "Ada (a@x.example) <a@x.example>; Bo (b@x.example)": "Ada <a@x.example>|Bo <b@x.example>",
+    "Ada @ Home <a@x.example>, old@x.example <b@x.example>": '"Ada @ Home" <a@x.example>|"old@x.example" <b@x.example>',
     "a@x.example, bo, c d@x.example": "a@x.example|bo|c|d@x.example",
   };
   for (const [text, expected] of Object.entries(cases)) {
@@ -80,6 +83,13 @@ test("suggested times lie ahead, and within the server's limit", () => {
   assert.deepEqual(times(1), ["9. 8h", "9. 13h"]);
 });
 
+test("a forwarded message loses its Bcc fields, and no other byte", async () => {
+  const bytes = (text: string) => Buffer.from(text, "latin1");
+  const [first, second] = ["Subject: \xe9\x80\r\n", "X-Bcc: x\r\n\r\nBcc: \xff\r\n"];
+  const message = new Blob([bytes(`Bcc: a@x.example\r\n${first}BCC: b@x.example,\r\n\tc@x.example\r\n${second}`)]);
+  assert.deepEqual(Buffer.from(await (await removeBcc(message)).arrayBuffer()), bytes(first + second));
+});
+
 async function openInTwoTabs() {
   const account = new TestAccount();
   const { store, outbox } = account.connect();
@@ -114,6 +124,24 @@ test("a draft that another tab has replaced is sent at the second attempt", asyn
   await first.send();
   const sent = account.server.sent.map((id) => (account.server.email(id) as Email).subject);
   assert.deepEqual(sent, ["First"]);
+});
+
+test("without room, an unchanged draft is sent with its old date, and a changed one is not sent", async () => {
+  const { account, id, first, second } = await openInTwoTabs();
+  account.server.isFull = true;
+  first.change({ subject: "Changed" });
+  await assert.rejects(first.send(), { type: "overQuota" });
+  await second.send();
+  assert.deepEqual(account.server.sent, [id]);
+});
+
+test("without room, a draft that another tab has sent is not sent again", async () => {
+  const { account, id, first, second } = await openInTwoTabs();
+  await first.send();
+  account.server.isFull = true;
+  await assert.rejects(second.send(), DraftSuperseded);
+  await assert.rejects(second.send(), { type: "overQuota" });
+  assert.deepEqual(account.server.sent, [id]);
 });
 
 test("attachments count together against the limit after encoding", async () => {
