@@ -10,6 +10,7 @@ import type { Email, EmailSummary, GetResponse, Id, Identity, Mailbox, MailboxRo
 import type { EmailChange } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
 import { Filters } from "./mail/filters.ts";
+import { forgetImageSenders } from "./mail/image-senders.ts";
 import { MessageList } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
 import { parseSearch } from "./mail/search.ts";
@@ -170,6 +171,7 @@ export class App {
     // Leave no account data on the screen or in browser storage.
     this.stop();
     this.store.forget();
+    forgetImageSenders(this.connection.session.username);
     await removeSnapshot().catch(() => {});
     location.replace(next?.location ?? "./");
   }

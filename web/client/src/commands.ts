@@ -7,12 +7,13 @@ import type { App } from "./app.ts";
 import type { EmptiedFolder } from "./bulk-jobs.ts";
 import { newId } from "./jmap/outbox.ts";
 import type { EmailSummary, Id, Mailbox, MailboxRole } from "./jmap/types.ts";
-import { type EmailState, type Plan, queryExisting } from "./mail/bulk-change.ts";
+import { changedSince, type EmailState, type Plan, queryExisting } from "./mail/bulk-change.ts";
 import { type EmailChange, type EmailChanges, removalFrom } from "./mail/changes.ts";
 import type { Route } from "./route.ts";
 import type { BulkTargets } from "./selection.ts";
 import { formatCount, t } from "./texts/index.ts";
 import { isNarrow } from "./ui/layout.ts";
+import { lazyChunk } from "./ui/lazy-loader.ts";
 
 /** Duration of the undo window. */
 export const UNDO_MS = 10_000;
@@ -55,6 +56,7 @@ export class Commands {
   delete(given?: EmailSummary[]): void {
     const { app } = this;
     const { emails, bulk } = this.targets(given);
+    lazyChunk.peek()?.offerToCancel(app, emails);
     const trash = app.store.mailboxByRole("trash");
     const isShown = trash?.id === app.list.peek()?.query.mailboxId;
     const isGarbage = ({ mailboxIds }: EmailState) =>
@@ -167,12 +169,23 @@ export class Commands {
 
   /** This may be too large to undo, so the user confirms first. */
   private async destroyMany(mailbox: Mailbox, targets: BulkTargets, text: string, isEmptied: boolean): Promise<void> {
-    targets.ids.catch(() => {});
+    const ids = this.withoutMovedIn(targets.ids);
+    ids.catch(() => {});
     const emptied = isEmptied ? this.emptied(mailbox.id) : undefined;
     if (!(await this.app.confirm(t("deleteForever"), text))) return;
     const plan: Plan = (email) => removalFrom(mailbox.id, [email]).leaving.get(email.id) ?? "destroy";
     this.app.closeConversation();
-    this.app.jobs.start({ ...targets, plan, text: t("deletedForever"), undoLoaded: null, emptied });
+    this.app.jobs.start({ ...targets, ids, plan, text: t("deletedForever"), undoLoaded: null, emptied });
+  }
+
+  /** A query that an outage delays also finds mail that was moved into the folder after the user's click. */
+  private async withoutMovedIn(queried: Promise<Id[]>): Promise<Id[]> {
+    const list = this.app.list.peek();
+    const state = list?.state ?? "";
+    const shown = new Set(list?.loadedIds.flatMap((row) => list.rowEmails(row).map(({ id }) => id)));
+    const ids = await queried;
+    const updated = await changedSince(this.app.connection, state, "updated");
+    return ids.filter((id) => shown.has(id) || !updated.has(id));
   }
 
   private emptied(mailboxId: Id): EmptiedFolder {

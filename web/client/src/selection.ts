@@ -27,7 +27,8 @@ export interface BulkTargets {
 export class Selection {
   /** Set while the rows of a range are loaded. Commands have no targets until then. */
   readonly loading = signal<AbortController | null>(null);
-  private readonly rows = signal<ReadonlySet<Id>>(new Set());
+  /** Each row with the emails that it had when it was selected, because a reply may join its conversation later. */
+  private readonly rows = signal<ReadonlyMap<Id, Id[]>>(new Map());
   private readonly whole = signal<WholeList | null>(null);
   private lastToggled: Id | null = null;
 
@@ -61,7 +62,8 @@ export class Selection {
   /** The selected emails that are loaded. */
   get emails(): EmailSummary[] {
     const whole = this.whole.peek();
-    if (!whole) return this.rowEmails([...this.rows.peek()]);
+    const chosen = ([row, ids]: [Id, Id[]]) => this.rowEmails([row]).filter(({ id }) => ids.includes(id));
+    if (!whole) return [...this.rows.peek()].flatMap(chosen);
     return this.rowEmails(this.list.peek()?.loadedIds ?? []).filter((email) => this.isIn(whole, email));
   }
 
@@ -86,7 +88,7 @@ export class Selection {
     const whole = this.whole.peek();
     if (whole) this.toggleInWhole(whole, row);
     else {
-      const rows = new Set(this.rows.peek());
+      const rows = new Set(this.rows.peek().keys());
       if (!rows.delete(row)) rows.add(row);
       this.set(rows, null);
     }
@@ -103,7 +105,7 @@ export class Selection {
     this.loading.value = abort;
     try {
       const ids = list.loadedRange(ends) ?? (await loadRows(this.store, list.query, ends, abort.signal));
-      if (!abort.signal.aborted) this.set([...this.rows.peek(), ...ids], null);
+      if (!abort.signal.aborted) this.set([...this.rows.peek().keys(), ...ids], null);
     } catch (error) {
       if (abort.signal.aborted) return;
       this.loading.value = null;
@@ -152,9 +154,10 @@ export class Selection {
 
   private set(rows: Iterable<Id>, whole: WholeList | null): void {
     this.loading.peek()?.abort();
+    const emailIds = (row: Id) => this.rows.peek().get(row) ?? this.rowEmails([row]).map(({ id }) => id);
     batch(() => {
       this.loading.value = null;
-      this.rows.value = new Set(rows);
+      this.rows.value = new Map([...rows].map((row) => [row, emailIds(row)]));
       this.whole.value = whole;
     });
   }

@@ -1,4 +1,5 @@
 /** Changes to more emails than the page holds: the ids are fixed first, and then changed in batches. */
+import type { Connection } from "../jmap/connection.ts";
 import type { EmailSummary, Filter, GetResponse, Id, QueryResponse, SetResponse } from "../jmap/types.ts";
 import { type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
 import { SORT } from "./message-list.ts";
@@ -25,8 +26,19 @@ export interface Outcome {
 
 interface ChangesResponse {
   created: Id[];
+  updated: Id[];
   newState: string;
   hasMoreChanges: boolean;
+}
+
+export async function changedSince(connection: Connection, state: string, kind: "created" | "updated") {
+  const ids = new Set<Id>();
+  for (let sinceState = state, hasMore = true; hasMore; ) {
+    const changes = await connection.call<ChangesResponse>("Email/changes", { sinceState });
+    for (const id of changes[kind]) ids.add(id);
+    [sinceState, hasMore] = [changes.newState, changes.hasMoreChanges];
+  }
+  return ids;
 }
 
 /**
@@ -43,11 +55,7 @@ export async function queryExisting({ connection, outbox }: MailStore, filter: F
     position += found.ids.length;
     hasMore = found.ids.length > 0 && found.ids.length >= (found.limit ?? QUERY_IDS);
   }
-  for (let sinceState = state, hasMore = true; hasMore; ) {
-    const changes = await connection.call<ChangesResponse>("Email/changes", { sinceState });
-    for (const id of changes.created) ids.delete(id);
-    [sinceState, hasMore] = [changes.newState, changes.hasMoreChanges];
-  }
+  for (const id of await changedSince(connection, state, "created")) ids.delete(id);
   return [...ids];
 }
 

@@ -1,11 +1,11 @@
 /** What a message's header says about its sender: whether it is authenticated, and how to unsubscribe. */
-import type { EmailHeader } from "../jmap/types.ts";
+import type { Email, EmailHeader } from "../jmap/types.ts";
 
 /**
  * - `passed`: the domain in From is authenticated.
  * - `failed`: that domain publishes a DMARC policy, and the message fails it.
- * - `unproven`: neither SPF nor DKIM passed, for any domain.
- * - `inconclusive`: only another domain is authenticated, or DNS failed.
+ * - `unproven`: neither SPF nor DKIM passed for any domain, or the results are about another author.
+ * - `inconclusive`: only another domain is authenticated, or DNS or the filter failed.
  * - `unchecked`: the message did not pass the server's checks: it was submitted, saved or imported.
  */
 export type SenderVerdict = "passed" | "failed" | "unproven" | "inconclusive" | "unchecked";
@@ -21,15 +21,18 @@ function isNamed(field: EmailHeader | undefined, name: string): field is EmailHe
 }
 
 /**
- * Results in the `Authentication-Results` field (RFC 8601) that the server added, each as its words. The server writes
- * it directly below its own `Received`, which is the first. A field anywhere else, or with another host's name,
- * came with the message.
+ * The server's name and the field directly below its own `Received`, which is the first. The filter writes there;
+ * a field anywhere else came with the message.
  */
-function ownResults(headers: EmailHeader[]): string[][] | null {
+function filterField(headers: EmailHeader[]): { host: string; field: EmailHeader | undefined } {
   const at = headers.findIndex((field) => isNamed(field, "received"));
-  const [received, field] = [headers[at], headers[at + 1]];
-  const host = OWN_RECEIVED.exec(received?.value ?? "")?.[1];
-  if (!host || !isNamed(field, "authentication-results")) return null;
+  const host = OWN_RECEIVED.exec(headers[at]?.value ?? "")?.[1] ?? "";
+  return { host, field: host ? headers[at + 1] : undefined };
+}
+
+/** Results in an `Authentication-Results` field (RFC 8601), each as its words. Null unless `host` wrote it. */
+function resultsOf(field: EmailHeader | undefined, host: string): string[][] | null {
+  if (!isNamed(field, "authentication-results")) return null;
   // Quoted strings may repeat the sender's words.
   const text = field.value.slice(0, FIELD_CHARS_MAX).replace(/"[^"]*"/g, "");
   const [server = "", ...results] = text.toLowerCase().split(";");
@@ -41,15 +44,27 @@ function property(result: string[] | undefined, name: string): string {
   return result?.find((word) => word.startsWith(`${name}=`))?.slice(name.length + 1) ?? "";
 }
 
-export function senderVerdict(headers: EmailHeader[] | undefined): SenderVerdict {
+/** The domain of an address as the server writes it: in lower case, with A-labels. Null if it is no domain. */
+function asciiDomain(address: string): string | null {
+  const domain = address.slice(address.lastIndexOf("@") + 1);
+  const url = `https://${domain}`;
+  return !/[\s/\\?#:%]/.test(domain) && URL.canParse(url) ? new URL(url).hostname : null;
+}
+
+/** The verdict on the first address in From, which is the one that is displayed. */
+export function senderVerdict({ headers, from }: Pick<Email, "headers" | "from">): SenderVerdict {
   if (!headers) return "inconclusive";
-  const results = ownResults(headers);
-  if (!results) return "unchecked";
+  const { host, field } = filterField(headers);
+  const results = resultsOf(field, host);
+  // A filter that has failed writes only its status.
+  if (!results) return isNamed(field, "x-spam-status") ? "inconclusive" : "unchecked";
   const dmarc = results.findLast(([outcome]) => outcome?.startsWith("dmarc="));
-  if (dmarc?.[0] === "dmarc=pass") return "passed";
   if (dmarc?.[0] === "dmarc=fail") return "failed";
-  const passes = results.filter(([outcome]) => outcome === "spf=pass" || outcome === "dkim=pass");
+  // The server reports on one domain, but a malformed From can name the forger's own beside the displayed one.
   const author = property(dmarc, "header.from");
+  if (author && author !== asciiDomain(from?.[0]?.email ?? "")) return "unproven";
+  if (author && dmarc?.[0] === "dmarc=pass") return "passed";
+  const passes = results.filter(([outcome]) => outcome === "spf=pass" || outcome === "dkim=pass");
   const domains = passes.map((result) => property(result, "header.d") || property(result, "smtp.mailfrom"));
   if (author && domains.some((domain) => domain === author || domain.endsWith(`.${author}`))) return "passed";
   const isTemporary = results.some(([outcome]) => outcome?.endsWith("=temperror"));

@@ -1,4 +1,4 @@
-/** Senders whose remote images are loaded without asking. The list is kept per user in this browser. */
+/** Senders whose remote images are loaded without asking. The list is kept per user in this browser, until sign-out. */
 import { signal } from "@preact/signals";
 import { readStored, writeStored } from "../jmap/storage.ts";
 
@@ -27,4 +27,8 @@ export function setImageSender(username: string, address: string, isAllowed: boo
   const senders = isAllowed ? [...others, sender].slice(-SENDERS_MAX) : others;
   writeStored(localStorage, KEY_PREFIX + username, senders.length > 0 ? senders : null);
   revision.value += 1;
+}
+
+export function forgetImageSenders(username: string): void {
+  writeStored(localStorage, KEY_PREFIX + username, null);
 }

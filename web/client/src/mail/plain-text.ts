@@ -33,7 +33,9 @@ export function textBlocks(text: string, mayFold = true): TextBlock[] {
     if (last && (last.kind === kind || (kind === "text" && line.trim() === ""))) last.lines.push(line);
     else blocks.push({ kind, lines: [line] });
   }
-  if (blocks.length > BLOCKS_MAX) return [{ kind: "text", text: body, isFolded: false }];
+  // The limit on links applies to each block, so many blocks would multiply it.
+  const isCrowded = blocks.length > BLOCKS_MAX || 2 * (body.match(LINK)?.length ?? 0) > SPANS_MAX;
+  if (isCrowded) return [{ kind: "text", text: body, isFolded: false }];
   const result = blocks.flatMap((block, index): TextBlock[] => {
     // Only a trailing quote is folded: inline replies need their context.
     const isFolded = mayFold && block.kind === "quote" && index === blocks.length - 1 && index > 0;

@@ -27,7 +27,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
     return {
       hasText: texts.length > 0,
       isAligned: texts.some(needsFixedWidth),
-      verdict: senderVerdict(email.headers),
+      verdict: senderVerdict(email),
       unsubscribe: unsubscribeLink(email.headers),
     };
   }, [email.id]);

@@ -32,5 +32,7 @@ export function mayDrop(app: App, event: DragEvent, { id, role }: Mailbox): bool
 }
 
 export function drop(app: App, mailbox: Mailbox, folder: string): void {
-  if (dragged) app.commands.move(mailbox, t("moved", { folder }), dragged.emails);
+  // Without a selection, which may end during the drag, the command would move the open conversation.
+  if (dragged && (dragged.emails || !app.selection.isEmpty))
+    app.commands.move(mailbox, t("moved", { folder }), dragged.emails);
 }

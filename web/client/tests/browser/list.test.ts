@@ -1,12 +1,12 @@
 /** The message list and the folders: whole-folder commands, dragging, layout and search. */
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import type { Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
+import { expectAccessible } from "./accessibility.ts";
 
 let server: WebServer;
 let browser: Browser;
@@ -50,20 +50,16 @@ function folder(name: string): Mailbox {
   return found;
 }
 
+function moveOnServer(id: string, name: string): void {
+  const update = { [id]: { mailboxIds: { [folder(name).id]: true } } };
+  server.jmap.execute(JSON.stringify({ methodCalls: [["Email/set", { update }, "c"]] }));
+}
+
 async function until(condition: () => boolean): Promise<void> {
   for (let wait = 0; !condition(); wait += 20) {
     assert.ok(wait < 15_000, `never came true: ${condition}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
-}
-
-async function expectAccessible(): Promise<void> {
-  await page.evaluate(axe.source);
-  const found = await page.evaluate(async () => {
-    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run({ exclude: [["iframe"]] });
-    return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
-  });
-  assert.deepEqual(found, []);
 }
 
 test("a whole folder moves at once during an outage, without later mail, and the move can be undone", async () => {
@@ -75,7 +71,7 @@ test("a whole folder moves at once during an outage, without later mail, and the
   await page.keyboard.press("e");
   await page.getByText("All done").waitFor();
   await page.getByRole("progressbar").waitFor();
-  await expectAccessible();
+  await expectAccessible(page);
   server.isDown = false;
   await notice("Archived");
   assert.deepEqual([folder("Inbox").totalEmails, folder("Archive").totalEmails], [1, archive + inbox]);
@@ -98,7 +94,7 @@ test("a deselected row stays, and emptying the trash asks first", async () => {
   await page.getByText(/^[\d,]{3,} conversations/).waitFor();
   await page.keyboard.type("*a#");
   await page.getByRole("dialog").waitFor();
-  await expectAccessible();
+  await expectAccessible(page);
   // Cancel has the focus.
   await page.keyboard.press("Enter");
   await page.getByRole("dialog").waitFor({ state: "detached" });
@@ -109,6 +105,46 @@ test("a deselected row stays, and emptying the trash asks first", async () => {
   await page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
   await notice("Deleted for good");
   assert.deepEqual([folder("Trash").totalEmails, folder("Inbox").totalEmails], [0, 2]);
+});
+
+test("emptying the trash during an outage spares mail that is put there later", async () => {
+  const [early, late] = [server.jmap.deliver("Early", "One"), server.jmap.deliver("Late", "Two")];
+  moveOnServer(early, "Trash");
+  await page.goto(`${page.url().split("#")[0]}#/trash`);
+  await page.getByRole("heading", { name: "Trash" }).waitFor();
+  await row(1).getByText("Early").waitFor();
+  server.isDown = true;
+  await button("More").click();
+  await button("Delete all for good").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
+  await page.getByRole("progressbar").waitFor();
+  moveOnServer(late, "Trash");
+  server.isDown = false;
+  await notice("Deleted for good");
+  assert.deepEqual([server.jmap.email(early)?.subject, server.jmap.email(late)?.subject], [undefined, "Late"]);
+});
+
+test("a reply that arrives in a selected conversation is not moved with it", async () => {
+  const first = server.jmap.deliver("Selected", "One");
+  await row(1).getByText("Selected").waitFor();
+  await row(1).getByRole("checkbox").check();
+  const reply = server.jmap.deliver("Selected", "Two");
+  await row(1).locator(".row-members", { hasText: "2" }).waitFor();
+  await page.locator(".selection-bar").getByRole("button", { name: "Archive" }).click();
+  const isArchived = (id: string) => folder("Archive").id in (server.jmap.email(id)?.mailboxIds ?? {});
+  await until(() => isArchived(first));
+  assert.ok(!isArchived(reply));
+});
+
+test("signing out removes the senders whose images are always shown", async () => {
+  const key = "mailrook.imageSenders.anna@example.org";
+  await page.evaluate((key) => localStorage.setItem(key, '["ben@a.example"]'), key);
+  await button("Settings").click();
+  await page.getByText("ben@a.example").waitFor();
+  await page.locator(".account").click();
+  await page.locator(".side").getByRole("button", { name: "Sign out" }).click();
+  await page.getByLabel("Email address").waitFor();
+  assert.equal(await page.evaluate((key) => localStorage.getItem(key), key), null);
 });
 
 test("a folder is marked as read, and rows are dragged to a folder", async () => {

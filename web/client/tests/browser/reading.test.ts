@@ -4,13 +4,13 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import type { Email, Mailbox } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
 import { DOT } from "../server/mail.ts";
+import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
 const program = process.env.MAILROOK_BIN;
@@ -69,15 +69,6 @@ function multipart(subtype: string, parts: string[]): string {
   return `Content-Type: multipart/${subtype}; boundary=${subtype}\n\n${body}--${subtype}--\n`;
 }
 
-async function expectAccessible(): Promise<void> {
-  await page.evaluate(axe.source);
-  const found = await page.evaluate(async () => {
-    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run({ exclude: [["iframe"]] });
-    return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
-  });
-  assert.deepEqual(found, []);
-}
-
 test("a bounce opens in place, and its HTML stays behind both walls", { skip }, async () => {
   const html = '<p>Returned text</p><script>parent.hacked = 1</script><img src="https://a.example/bounce.png">';
   await open(
@@ -94,7 +85,7 @@ test("a bounce opens in place, and its HTML stays behind both walls", { skip }, 
   assert.equal(await frame.locator("script, img[src]").count(), 0);
   await button("Show images").waitFor();
   assert.equal(await button("Always from this sender").count(), 0);
-  await expectAccessible();
+  await expectAccessible(page);
 });
 
 test("a digest names all its messages, and nesting ends", { skip }, async () => {
@@ -119,7 +110,7 @@ test("pictures have thumbnails and a preview; SVG and winmail.dat are files", { 
   await button("Preview b.png").locator("img").click();
   await page.getByRole("dialog").getByRole("img", { name: "b.png" }).waitFor();
   assert.deepEqual([await page.locator(".thumbnail").count(), await page.locator(".thumbnail img").count()], [2, 1]);
-  await expectAccessible();
+  await expectAccessible(page);
   await page.keyboard.press("ArrowRight");
   await page.getByRole("dialog", { name: "a.png" }).getByText("cannot be shown").waitFor();
   await page.keyboard.press("Escape");
@@ -131,7 +122,7 @@ test("images load for an allowed sender, unless the message fails authentication
     open(
       name,
       `Content-Type: text/html\n\nHello <img src="https://a.example/${name}">`,
-      `Received: from a.example ([192.0.2.1])\n\tby mx.example.org with ESMTP id 1\nAuthentication-Results: mx.example.org; dmarc=${dmarc}\n`,
+      `Received: from a.example ([192.0.2.1])\n\tby mx.example.org with ESMTP id 1\nAuthentication-Results: mx.example.org; dmarc=${dmarc} header.from=a.example\n`,
     );
   const image = page.frameLocator(".message iframe").locator("img[src]");
   await openChecked("first", "pass");
@@ -194,7 +185,7 @@ test("flowed text, Reply-To, the source, the font and unsubscribing", { skip }, 
 
   await open("Short", `${fields}\nHello`);
   await button("Actions for this message").click();
-  await expectAccessible();
+  await expectAccessible(page);
   await page.keyboard.press("Escape");
   await page.locator(".message .menu").waitFor({ state: "detached" });
   await page.keyboard.press("Enter");

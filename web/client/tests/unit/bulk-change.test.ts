@@ -27,10 +27,12 @@ test("a bulk change survives lost answers, and its inverse undoes it", async () 
   const { account, store, state, marked } = await open();
   const ids = await queryExisting(store, {}, state);
   const steps: number[] = [];
-  const { inverse } = await changeInBatches(store, ids, mark, (done) => {
+  // A plan runs between a batch's `Email/get` and its `Email/set`, whose answer is then lost.
+  const markAndLose = () => {
     account.lostAnswers = 1;
-    return steps.push(done) > 0;
-  });
+    return mark();
+  };
+  const { inverse } = await changeInBatches(store, ids, markAndLose, (done) => steps.push(done) > 0);
   assert.deepEqual([steps, marked(ids)], [[0, 50, 100], 120]);
   await changeInBatches(
     store,

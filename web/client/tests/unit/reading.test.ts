@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { BodyPart } from "../../src/jmap/types.ts";
+import type { BodyPart, EmailHeader } from "../../src/jmap/types.ts";
 import { fileName } from "../../src/mail/file-names.ts";
 import { unflow } from "../../src/mail/flowed-text.ts";
 import { senderVerdict, unsubscribeLink } from "../../src/mail/header-fields.ts";
@@ -29,6 +29,7 @@ test("quotes lose their marks and keep their depth and indentation", () => {
 test("text with endless quotes or links gives a bounded number of elements", () => {
   assert.equal(textBlocks("a\n> b\n".repeat(50_000)).length, 1);
   assert.equal(quoteRuns("> a\n>> b\n".repeat(50_000)).length, 1);
+  assert.equal(textBlocks(`${"www.a.example ".repeat(1_000)}\n> b\n`.repeat(50)).length, 1);
   const links = "www.a.example ".repeat(50_000);
   const spans = textSpans(links);
   assert.ok(spans.length < 11_000);
@@ -78,23 +79,26 @@ const results = (text: string, host = "mx.example.org") => ({
   value: ` ${host};\r\n\t${text}`,
 });
 
+const verdictOf = (headers: EmailHeader[], email = "ben@a.example") =>
+  senderVerdict({ headers, from: [{ name: null, email }] });
+
 test("the sender's verdict follows the server's results", () => {
   const none = "dmarc=none header.from=a.example";
   for (const [text, verdict] of [
-    ["spf=fail; dkim=pass header.d=a.example; dmarc=pass (p=none)", "passed"],
+    ["spf=fail; dkim=pass header.d=a.example; dmarc=pass (p=none) header.from=a.example", "passed"],
     ["spf=pass smtp.mailfrom=b.example; dkim=none; dmarc=fail (p=none)", "failed"],
     [`spf=pass smtp.mailfrom=news.a.example; dkim=none; ${none}`, "passed"],
     [`spf=pass smtp.mailfrom=nota.example; dkim=none; ${none}`, "inconclusive"],
     [`spf=temperror; dkim=none; ${none}`, "inconclusive"],
     [`spf=softfail; dkim=fail reason="x; dkim=pass header.d=a.example ;"; ${none}`, "unproven"],
   ] as const) {
-    assert.equal(senderVerdict([received(), results(text)]), verdict, text);
+    assert.equal(verdictOf([received(), results(text)]), verdict, text);
   }
 });
 
 test("results that the server did not write are ignored", () => {
   const [pass, fail] = [results("dmarc=pass"), results("dmarc=fail")];
-  assert.equal(senderVerdict([received(), fail, received(), pass]), "failed");
+  assert.equal(verdictOf([received(), fail, received(), pass]), "failed");
   for (const headers of [
     [fail],
     [fail, received()],
@@ -103,8 +107,23 @@ test("results that the server did not write are ignored", () => {
     [received(), results("dmarc=fail", "other.example")],
     [{ name: "Received", value: " from a\r\n\tby mx.example.org (Postfix) with ESMTP id 1" }, fail],
   ]) {
-    assert.equal(senderVerdict(headers), "unchecked", JSON.stringify(headers));
+    assert.equal(verdictOf(headers), "unchecked", JSON.stringify(headers));
   }
+});
+
+test("results for another domain do not vouch for the displayed sender", () => {
+  for (const dmarc of ["pass", "none", "temperror"]) {
+    const headers = [received(), results(`spf=pass smtp.mailfrom=b.example; dmarc=${dmarc} header.from=b.example`)];
+    assert.equal(verdictOf(headers), "unproven", dmarc);
+  }
+  const international = [received(), results("dmarc=pass header.from=xn--bcher-kva.example")];
+  assert.equal(verdictOf(international, "ben@Bücher.example"), "passed");
+  assert.equal(verdictOf(international, "ben@bücher.example/a.example"), "unproven");
+});
+
+test("mail that a failed filter let through is not taken for trusted mail", () => {
+  const status = { name: "X-Spam-Status", value: " Unknown, not scored because the filter failed" };
+  assert.equal(verdictOf([received(), status, results("dmarc=pass header.from=a.example")]), "inconclusive");
 });
 
 test("only https and mailto links unsubscribe", () => {
