@@ -249,6 +249,8 @@ export const en = {
   scheduled: "Scheduled messages",
   scheduledCount: "Scheduled messages: {count}",
   showScheduled: "Show",
+  stillScheduled: "Deleting a scheduled message does not stop it from being sent.",
+  doNotSend: "Do not send",
   cancelSending: "Cancel sending",
   sendingCanceled: "Sending cancelled",
   logoUnreadable: "{name} is not a picture that this browser can read.",

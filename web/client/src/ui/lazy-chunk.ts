@@ -8,5 +8,5 @@ export { FiltersView } from "./filters-view.tsx";
 export { createFolder, deleteFolder, renameFolder } from "./folder-commands.ts";
 export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
-export { ScheduledLine } from "./scheduled.tsx";
+export { offerToCancel, ScheduledLine } from "./scheduled.tsx";
 export { SettingsView } from "./settings-view.tsx";

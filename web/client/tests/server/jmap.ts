@@ -70,6 +70,8 @@ export class JmapServer {
   private lastId = 0;
   /** The last id that was given out in each state that a client has seen. */
   private readonly lastIds = new Map<string, number>();
+  /** The state in which `Email/set` last updated each email. */
+  private readonly updatedIn = new Map<Id, number>();
   /** Answers to requests that created something, as they may be sent again. */
   private readonly answers = new Map<string, Invocation[]>();
 
@@ -275,11 +277,12 @@ export class JmapServer {
       case "Email/get":
         return [[name, this.get(this.emails, args)]];
       case "Email/changes": {
-        // The client reads only `created`.
+        // The client does not read `destroyed`.
         const known = this.lastIds.get(String(args.sinceState));
         if (known === undefined) throw new Refusal("cannotCalculateChanges");
         const created = [...this.emails.keys()].filter((id) => Number(id.slice(1)) > known);
-        return [[name, { newState: this.state, hasMoreChanges: false, created }]];
+        const updated = [...this.updatedIn].flatMap(([id, state]) => (state > Number(args.sinceState) ? id : []));
+        return [[name, { newState: this.state, hasMoreChanges: false, created, updated }]];
       }
       case "Email/query":
         return [[name, this.queryEmails(args)]];
@@ -484,6 +487,7 @@ export class JmapServer {
     const notUpdated: Arguments = {};
     for (const [id, patch] of Object.entries(update as Record<Id, Patch>)) {
       const email = this.emails.get(id);
+      if (email) this.updatedIn.set(id, this.modseq);
       if (email) this.emails.set(id, applyPatch(email, patch));
       else notUpdated[id] = { type: "notFound" };
     }
