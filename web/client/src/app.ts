@@ -41,8 +41,8 @@ export class App {
   readonly composition = signal<Composition | null>(null);
   readonly unreadOnly = signal(false);
   readonly identities = signal<Identity[]>([]);
-  /** True while the "move to folder" menu is open. */
-  readonly isMoving = signal(false);
+  /** What the "move to folder" menu is open for. */
+  readonly moving = signal<"selection" | "conversation" | null>(null);
   readonly isHelpOpen = signal(false);
   /** The rule that the rule editor was opened with. */
   readonly editedRule = signal<{ rule: Rule; isNew: boolean } | null>(null);
@@ -273,7 +273,11 @@ export class App {
   /** Loaded emails that a command applies to: those of the selected rows, or of the open conversation. */
   get targets(): EmailSummary[] {
     if (this.selection.loading.peek()) return [];
-    if (!this.selection.isEmpty) return this.selection.emails;
+    return this.selection.isEmpty ? this.openEmails : this.selection.emails;
+  }
+
+  /** Emails that a command on the open conversation applies to. */
+  get openEmails(): EmailSummary[] {
     const list = this.list.peek();
     const { threadId, emailId } = this.route.peek();
     if (!threadId || !list) return [];
@@ -319,7 +323,7 @@ export class App {
   }
 
   closeConversation(): void {
-    this.isMoving.value = false;
+    this.moving.value = null;
     this.selection.clear();
     this.go({ threadId: null, emailId: null });
   }
@@ -341,7 +345,8 @@ export class App {
   }
 
   startMoving(): void {
-    this.isMoving.value = !this.selection.isEmpty || this.targets.length > 0;
+    if (!this.selection.isEmpty) this.moving.value = "selection";
+    else if (this.targets.length > 0) this.moving.value = "conversation";
   }
 
   isInConversation(email: EmailSummary): boolean {

@@ -156,7 +156,7 @@ export class Commands {
     const origin = this.app.route.peek();
     const outboxId = newId();
     const next = this.nextAfter(emails.map((email) => email.id));
-    if (destroyed.length > 0) store.destroy(destroyed, UNDO_MS, outboxId);
+    if (destroyed.length > 0) store.destroy(destroyed, UNDO_MS, outboxId, trash.id);
     if (leaving.size > 0) store.change(leaving);
     this.leaveMoved(next);
     this.app.notify(t("deletedForever"), () => {

@@ -30,6 +30,8 @@ interface Waiting {
   isAbandoned: boolean;
   /** True once the server may have received the entry, which then cannot be canceled. */
   hasLeft?: boolean;
+  /** Runs when the entry is due, and may still rewrite it. */
+  check?: () => Promise<void>;
   resolve: (responses: Invocation[]) => void;
   reject: (error: unknown) => void;
 }
@@ -105,12 +107,28 @@ export class Outbox {
 
   /** Cancels an entry. Returns true if it had not been sent yet. */
   cancel(id: string): boolean {
-    const found = this.entries.find((waiting) => waiting.entry.id === id && !waiting.hasLeft);
+    const found = this.unsent(id);
     if (!found) return false;
     this.remove(found);
     found.reject(new Canceled());
     this.sendNext();
     return true;
+  }
+
+  /** Replaces the calls of an entry that has not been sent yet. */
+  rewrite(id: string, build: (batch: Batch) => void): void {
+    const found = this.unsent(id);
+    if (!found) return;
+    const batch = this.connection.emptyBatch();
+    build(batch);
+    found.entry.body = this.connection.encode(batch);
+    this.store();
+  }
+
+  /** Runs `check` just before a delayed entry is sent. A page that unloads has no time for it. */
+  checkFirst(id: string, check: () => Promise<void>): void {
+    const found = this.unsent(id);
+    if (found) found.check = check;
   }
 
   /** Sends all remaining entries, ignoring their delays. */
@@ -141,6 +159,10 @@ export class Outbox {
     for (const { id, body } of entries) fetchOnce(url, { ...apiRequest(body, id), keepalive: true }).catch(() => {});
   }
 
+  private unsent(id: string): Waiting | undefined {
+    return this.entries.find((waiting) => waiting.entry.id === id && !waiting.hasLeft);
+  }
+
   private store(): void {
     const entries = this.entries.map((waiting) => waiting.entry);
     writeStored(this.storage, this.key, entries.length > 0 ? entries : null);
@@ -158,7 +180,16 @@ export class Outbox {
     const next = this.entries.reduce((first, other) => (other.entry.notBefore < first.entry.notBefore ? other : first));
     const wait = next.entry.notBefore - Date.now();
     if (wait > 0) this.timer = setTimeout(() => this.sendNext(), wait);
+    else if (next.check) void this.checkEntry(next, next.check);
     else void this.sendEntry(next);
+  }
+
+  private async checkEntry(waiting: Waiting, check: () => Promise<void>): Promise<void> {
+    this.isSending = true;
+    delete waiting.check;
+    await check().catch(() => {});
+    this.isSending = false;
+    if (!this.life.signal.aborted) this.sendNext();
   }
 
   /** True if a closed page sent the entry on unload, possibly too long ago for the server to deduplicate it. */

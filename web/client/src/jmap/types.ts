@@ -68,6 +68,7 @@ export interface BodyPart {
   subParts?: BodyPart[] | null;
   /** Raw, for the parameters that JMAP has no property for. */
   "header:Content-Type"?: string | null;
+  "header:Content-Transfer-Encoding"?: string | null;
 }
 
 export interface BodyValue {

@@ -77,11 +77,15 @@ function parseRow(row: string): EmailAddress[] {
   return addresses.map((address) => ({ ...address, name: address.name ?? name }));
 }
 
+/** Heading of a column of addresses. Any other first line may be a recipient whose address is missing or mistyped. */
+const ADDRESS_HEADING = /\b(e?mails?|(e?mail)?add?ress(es?|en)?|courriels?|correos?)\b/i;
+
 /** Addresses in a typed or pasted list, as mail programs and spreadsheets write it. */
 export function parseAddresses(text: string): EmailAddress[] {
   const rows = text.split(/[\r\n]+/).filter((row) => row.trim());
-  const hasHeading = !rows[0]?.includes("@") && text.includes("@");
-  return rows.slice(hasHeading ? 1 : 0).flatMap(parseRow);
+  const [first = "", ...others] = rows;
+  const isHeading = !/[@.]/.test(first) && ADDRESS_HEADING.test(first) && others.some((row) => row.includes("@"));
+  return (isHeading ? others : rows).flatMap(parseRow);
 }
 
 /** URL for what a user has typed as the target of a link; null if it is none that mail should link to. */

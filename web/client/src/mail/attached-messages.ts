@@ -1,6 +1,7 @@
 /** Parts that hold a message, or a report about one. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, Id } from "../jmap/types.ts";
+import { decodedPart } from "./encoded-messages.ts";
 import { isMessage, nameAttachedMessages } from "./file-names.ts";
 import { BODY_ARGUMENTS } from "./store.ts";
 
@@ -37,8 +38,9 @@ export function packingOf({ type, name }: BodyPart): "packedByOutlook" | "packed
   return isSmime ? "packedBySmime" : undefined;
 }
 
-/** The message in a blob, with its header addresses and body only; null if the blob is no message. */
-export async function parseAttached(connection: Connection, blobId: Id): Promise<Email | null> {
+/** The message in a part, with its header addresses and body only; null if the part is no message. */
+export async function parseAttached(connection: Connection, part: BodyPart): Promise<Email | null> {
+  const blobId = (await decodedPart(connection, part)).blobId ?? "";
   const args = { blobIds: [blobId], properties: PROPERTIES, ...BODY_ARGUMENTS };
   const { parsed } = await connection.call<{ parsed: Record<Id, Email> | null }>("Email/parse", args);
   const email = parsed?.[blobId];

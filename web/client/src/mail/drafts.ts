@@ -165,7 +165,10 @@ export function isLogo(cid: string | null | undefined): boolean {
 }
 
 export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
-  const { blobId, type, size, charset } = part;
+  const { blobId, size, charset } = part;
+  // An invalid type is reported as text/plain (RFC 2045 §5.2), whose line ends the recipient's client may convert.
+  const isInvalid = part.type === "text/plain" && !/text\s*\/\s*plain/i.test(part["header:Content-Type"] ?? part.type);
+  const type = isInvalid ? "application/octet-stream" : part.type;
   // JMAP reports us-ascii also for a text that names no charset (RFC 8621 §4.1.4).
   const hasCharset = charset && charset.toLowerCase() !== "us-ascii";
   return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...(hasCharset && { charset }) };

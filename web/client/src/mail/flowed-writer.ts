@@ -6,8 +6,12 @@ const WRAP_CHARS = 72;
 
 const SIGNATURE_SEPARATOR = "-- ";
 
-/** Null if no line needs wrapping. Such text is better sent as it is: space-stuffing would damage a patch. */
+/** A line that only a patch has: the start of a Git diff, or of a unified or context hunk. */
+const PATCH_LINE = /^(diff --git |@@+ -\d|\*{3} \d+(,\d+)? \*{4})/m;
+
+/** Null if the text is better sent as it is: no line needs wrapping, or it has a patch, in which every space counts. */
 export function toFlowed(text: string): string | null {
+  if (PATCH_LINE.test(text)) return null;
   const lines = text.split(/\r?\n/);
   const paragraphs = lines.map(flowLine);
   return paragraphs.some((wrapped) => wrapped.length > 1) ? paragraphs.flat().join("\n") : null;

@@ -71,10 +71,24 @@ export function senderVerdict({ headers, from }: Pick<Email, "headers" | "from">
   return passes.length > 0 || isTemporary ? "inconclusive" : "unproven";
 }
 
+/** Decodes the ASCII in encoded words (RFC 2047), which some senders use even for URLs. */
+function decodeWords(text: string): string {
+  return text.replace(/=\?[\w*-]+\?([bq])\?([^?\s]*)\?=/gi, (word, encoding: string, encoded: string) => {
+    if (encoding.toLowerCase() === "q") {
+      return encoded.replace(/=([\da-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
+    }
+    try {
+      return atob(encoded);
+    } catch {
+      return word;
+    }
+  });
+}
+
 /** The first `https:` or `mailto:` URL in List-Unsubscribe (RFC 2369). */
 export function unsubscribeLink(headers: EmailHeader[] | undefined): string | undefined {
   const field = headers?.find((header) => isNamed(header, "list-unsubscribe"));
-  const text = field?.value.slice(0, FIELD_CHARS_MAX).replace(/\s/g, "") ?? "";
+  const text = decodeWords(field?.value.slice(0, FIELD_CHARS_MAX) ?? "").replace(/\s/g, "");
   const links = [...text.matchAll(/<((?:https:\/\/|mailto:)[^<>]+)>/gi)].map(([, link = ""]) => link);
   return links.find((link) => URL.canParse(link));
 }

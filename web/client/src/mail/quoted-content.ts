@@ -4,6 +4,7 @@ import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
 import { t } from "../texts/index.ts";
 import { type Attachment, attachmentOf, escapeHtml, isLogo, newCid, textToHtml } from "./drafts.ts";
 import { imagesByCid, loadImages } from "./embedded-images.ts";
+import { decodedPart } from "./encoded-messages.ts";
 import { fileName } from "./file-names.ts";
 import { layOut, partsByCid } from "./message-parts.ts";
 import { removeHidden, sanitizeHtml, shownCids } from "./sanitized-html.ts";
@@ -58,8 +59,9 @@ export async function quotedContent(
     return `<div><img src="${segment.data}" data-cid="${picture.cid}" alt="${escapeHtml(picture.name)}"></div>`;
   });
   const others = hasFiles ? files.filter((file) => !pictures.some(({ blobId }) => blobId === file.blobId)) : [];
+  const decoded = await Promise.all(others.map((file) => decodedPart(connection, file)));
   // Drop a file's Content-ID: with one, recipients' clients would treat it as inline and not list it.
-  const attachments = [...pictures, ...others.map((file) => attachmentOf(file, null))];
+  const attachments = [...pictures, ...decoded.map((file) => attachmentOf(file, null))];
   const only = segments.length === 1 && segments[0] && bodies.get(segments[0].part);
   return { html: only ? only.innerHTML : html.join(""), attachments };
 }

@@ -70,7 +70,8 @@ export function cancelInPlace(store: MailStore, { id }: ScheduledMessage): Promi
 }
 
 /** Turns the message back into a draft. Resolves to false if it is too late. */
-export async function cancelScheduled(store: MailStore, { id }: ScheduledMessage): Promise<boolean> {
+export async function cancelScheduled(store: MailStore, { id, emailId }: ScheduledMessage): Promise<boolean> {
+  store.spare(emailId);
   const drafts = await store.roleMailbox("drafts");
   const asDraft = { "keywords/$draft": true, mailboxIds: { [drafts.id]: true } };
   return cancelSubmission(store.outbox, id, { onSuccessUpdateEmail: { [id]: asDraft } });

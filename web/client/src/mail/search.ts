@@ -58,6 +58,21 @@ function combine(operator: "AND" | "OR", conditions: Filter[]): Filter {
   return conditions.length > 1 ? { operator, conditions } : (conditions[0] ?? {});
 }
 
+/** The folder with this path, such as `travel/spain`, or else with a path that ends so. `path` is in lower case. */
+function findMailbox(mailboxes: Mailbox[], path: string): Mailbox | undefined {
+  const matches = (mailbox: Mailbox | undefined, rest: string, isWhole: boolean): boolean => {
+    if (!mailbox) return false;
+    const name = mailbox.name.toLowerCase();
+    if (mailbox.role === (rest === "spam" ? "junk" : rest)) return true;
+    if (rest === name) return !isWhole || !mailbox.parentId;
+    if (!rest.endsWith(`/${name}`)) return false;
+    const parent = mailboxes.find(({ id }) => id === mailbox.parentId);
+    return matches(parent, rest.slice(0, -name.length - 1), isWhole);
+  };
+  const find = (isWhole: boolean) => mailboxes.find((mailbox) => matches(mailbox, path, isWhole));
+  return find(true) ?? find(false);
+}
+
 /** A parsed query. OR binds more tightly than the implied AND, as in Gmail. */
 class Query {
   readonly conditions: Filter[];
@@ -130,11 +145,8 @@ class Query {
         return /^(attachment|anhang)s?$/.test(lower) ? { hasAttachment: true } : null;
       case "is":
         return STATES.get(lower) ?? null;
-      case "in": {
-        const wanted = lower === "spam" ? "junk" : lower;
-        const found = this.mailboxes.find(({ role, name }) => role === wanted || name.toLowerCase() === lower);
-        return lower === "anywhere" ? {} : condition("inMailbox", found?.id);
-      }
+      case "in":
+        return lower === "anywhere" ? {} : condition("inMailbox", findMailbox(this.mailboxes, lower)?.id);
       case "before":
       case "after":
         return condition(operator, dateOf(value));

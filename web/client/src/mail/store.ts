@@ -59,7 +59,7 @@ const BODY_BYTES_MAX = 1_000_000;
 
 /** Arguments of `Email/get` and `Email/parse` for a body that will be displayed. */
 export const BODY_ARGUMENTS = {
-  bodyProperties: [...BODY_PROPERTIES, "header:Content-Type"],
+  bodyProperties: [...BODY_PROPERTIES, "header:Content-Type", "header:Content-Transfer-Encoding"],
   fetchTextBodyValues: true,
   fetchHTMLBodyValues: true,
   maxBodyValueBytes: BODY_BYTES_MAX,
@@ -97,6 +97,8 @@ export class MailStore {
   private readonly loading = new Map<Id, Promise<void>>();
   private readonly threads = new Map<Id, Id[]>();
   private readonly pending = new Set<EmailChanges>();
+  /** For each pending deletion, a function that takes emails out of it. */
+  private readonly sparers = new Set<(ids: Id[]) => void>();
 
   constructor(
     readonly connection: Connection,
@@ -261,13 +263,34 @@ export class MailStore {
     );
   }
 
-  /** Permanently deletes emails after a delay, during which this can be canceled. */
-  destroy(ids: Id[], delayMs: number, outboxId: string): void {
+  /**
+   * Permanently deletes emails after a delay, during which this can be canceled. With `mailboxId`, emails that are in
+   * another mailbox by then are spared.
+   */
+  destroy(ids: Id[], delayMs: number, outboxId: string, mailboxId?: Id): void {
     const removal = (id: Id): EmailChange => ({
       mailboxIds: Object.fromEntries(Object.keys(this.emails.get(id)?.mailboxIds ?? {}).map((name) => [name, false])),
     });
     const calls = inParts(ids, this.connection.limits.maxObjectsInSet).map((destroy) => ({ destroy }));
-    void this.carryOut(new Map(ids.map((id) => [id, removal(id)])), calls, delayMs, outboxId);
+    const changes = new Map(ids.map((id) => [id, removal(id)]));
+    const spare = (spared: Id[]) => {
+      if (spared.filter((id) => changes.delete(id)).length === 0) return;
+      for (const call of calls) call.destroy = call.destroy.filter((id) => changes.has(id));
+      const first = calls.slice(0, this.connection.limits.maxCallsInRequest);
+      this.outbox.rewrite(outboxId, (batch) => first.map((args) => batch.call("Email/set", args)));
+    };
+    this.sparers.add(spare);
+    void this.carryOut(changes, calls, delayMs, outboxId).finally(() => this.sparers.delete(spare));
+    if (!mailboxId) return;
+    const hasMoved = ({ mailboxIds }: EmailSummary) => Object.keys(mailboxIds).some((id) => id !== mailboxId);
+    this.outbox.checkFirst(outboxId, async () => {
+      spare((await this.readPlaces(ids)).filter(hasMoved).map(({ id }) => id));
+    });
+  }
+
+  /** Takes an email out of all pending deletions. */
+  spare(id: Id): void {
+    for (const spare of this.sparers) spare([id]);
   }
 
   /** The changes that restore the emails' current state. */
@@ -300,7 +323,7 @@ export class MailStore {
       if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
     } catch (error) {
       this.pending.delete(changes);
-      this.showChanges(inverse);
+      this.showChanges(new Map([...inverse].filter(([id]) => changes.has(id))));
       this.onRefusal(error);
     }
     // Responses that were already in flight lack the change, so it stays applied until a newer one arrives.

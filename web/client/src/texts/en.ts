@@ -253,6 +253,8 @@ export const en = {
   doNotSend: "Do not send",
   cancelSending: "Cancel sending",
   sendingCanceled: "Sending cancelled",
+  canceledWithoutDraft: "Sending cancelled. The message was deleted, so there is no draft.",
+  deletedMessage: "(deleted message)",
   logoUnreadable: "{name} is not a picture that this browser can read.",
   signatureTooLarge: "The signatures of all your addresses can be 64 kB in total. Remove a picture or some text.",
   // Search

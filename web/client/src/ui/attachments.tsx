@@ -10,7 +10,7 @@ import { type PartImages, partKey } from "../mail/message-parts.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { BlobText } from "./blob-text.tsx";
 import { useApp } from "./context.ts";
-import { startSaving } from "./download.ts";
+import { startSavingPart } from "./download.ts";
 import { Icon, IconButton, type IconName } from "./icons.tsx";
 import { PicturePreview } from "./picture-preview.tsx";
 
@@ -51,7 +51,7 @@ function SaveButton({ part }: { part: BodyPart }) {
   const app = useApp();
   const name = nameOf(part);
   return (
-    <IconButton icon="download" label={t("download", { name })} onClick={() => startSaving(app, part.blobId, name)} />
+    <IconButton icon="download" label={t("download", { name })} onClick={() => startSavingPart(app, part, name)} />
   );
 }
 
@@ -158,7 +158,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
     }
     return (
       <li key={key}>
-        <button type="button" title={t("download", { name })} onClick={() => startSaving(app, part.blobId, name)}>
+        <button type="button" title={t("download", { name })} onClick={() => startSavingPart(app, part, name)}>
           <Label part={part} />
         </button>
       </li>

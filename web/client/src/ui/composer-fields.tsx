@@ -14,7 +14,8 @@ export function HeaderFields({ composition }: { composition: Composition }) {
   const app = useApp();
   const draft = composition.draft.value;
   const known = useSignal<EmailAddress[]>([]);
-  const hasCopies = useSignal(draft.cc.length + draft.bcc.length > 0);
+  const hasBcc = useSignal(draft.bcc.length > 0);
+  const startedWithCc = useSignal(draft.cc.length > 0);
 
   useEffect(() => {
     loadContacts(app.store).then(
@@ -58,14 +59,14 @@ export function HeaderFields({ composition }: { composition: Composition }) {
       )}
       <div class="first-recipients">
         {recipients("to")}
-        {!hasCopies.value && (
-          <button type="button" class="quiet" onClick={() => (hasCopies.value = true)}>
-            {t("cc")}/{t("bcc")}
+        {!hasBcc.value && (
+          <button type="button" class="quiet" onClick={() => (hasBcc.value = true)}>
+            {startedWithCc.value ? t("bcc") : `${t("cc")}/${t("bcc")}`}
           </button>
         )}
       </div>
-      {hasCopies.value && recipients("cc")}
-      {hasCopies.value && recipients("bcc")}
+      {(startedWithCc.value || hasBcc.value) && recipients("cc")}
+      {hasBcc.value && recipients("bcc")}
       <label class="field">
         <span>{t("subject")}</span>
         <input

@@ -84,6 +84,12 @@ export function Composer({ composition }: { composition: Composition }) {
       if (waiting.peek()) app.notify(t("notSent", { reason: t("draftKept") }));
     };
   }, []);
+  // Docking shortens the conversation, which may hide the message that is answered.
+  useEffect(() => {
+    if (!isInline || !draft.origin) return;
+    const head = document.querySelector(`[data-folds="${CSS.escape(draft.origin.id)}"]`);
+    head?.closest("article")?.scrollIntoView({ block: "nearest" });
+  }, [composition]);
   useBackButton(size !== "minimised" && matchMedia("(max-width: 760px)").matches, close);
   useEffect(() => {
     if (waiting.value && !isUploading) send(waiting.value.sendAt);

@@ -1,4 +1,4 @@
-/** Actions on the open conversation. */
+/** Actions on the open conversation, whatever is selected in the list. */
 import type { App } from "../app.ts";
 import type { Email, EmailAddress, EmailSummary } from "../jmap/types.ts";
 import { isSameAddress } from "../mail/addresses.ts";
@@ -43,7 +43,7 @@ function Action({ icon, label, shortcut, onClick }: ActionProps) {
 /** `latest` is the message that is answered. */
 export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]; latest: Email | undefined }) {
   const app = useApp();
-  const isMoving = app.isMoving;
+  const isMoving = app.moving.value === "conversation";
   const isFlagged = emails.some((email) => email.keywords.$flagged);
   const isTrash = app.mailbox.value?.role === "trash";
   const isJunk = app.mailbox.value?.role === "junk";
@@ -52,17 +52,27 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
   return (
     <div class="toolbar" role="toolbar" aria-label={t("conversationActions")}>
       <IconButton icon="back" label={t("back")} shortcut="u" class="to-list" onClick={() => app.closeConversation()} />
-      <Action icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
+      <Action icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive(app.openEmails)} />
       <Action
         icon="trash"
         label={t(isTrash ? "deleteForever" : "deleteAction")}
         shortcut="#"
-        onClick={() => app.delete()}
+        onClick={() => app.delete(app.openEmails)}
       />
-      <IconButton icon="junk" label={isJunk ? t("notJunk") : t("junkAction")} shortcut="!" onClick={() => app.junk()} />
+      <IconButton
+        icon="junk"
+        label={isJunk ? t("notJunk") : t("junkAction")}
+        shortcut="!"
+        onClick={() => app.junk(app.openEmails)}
+      />
       <span class="menu-anchor">
-        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => (isMoving.value = !isMoving.value)} />
-        {isMoving.value && <MoveMenu />}
+        <IconButton
+          icon="move"
+          label={t("moveTo")}
+          shortcut="v"
+          onClick={() => (app.moving.value = isMoving ? null : "conversation")}
+        />
+        {isMoving && <MoveMenu />}
       </span>
       <IconButton
         icon="star"
@@ -70,14 +80,14 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
         shortcut="s"
         isFilled={isFlagged}
         class={isFlagged ? "starred" : ""}
-        onClick={() => app.toggleStar()}
+        onClick={() => app.toggleStar(app.openEmails)}
       />
       <IconButton
         icon="unread"
         label={t("markUnread")}
         shortcut="Shift+U"
         onClick={() => {
-          app.markRead(false);
+          app.markRead(false, app.openEmails);
           app.closeConversation();
         }}
       />

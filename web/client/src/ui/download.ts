@@ -1,10 +1,11 @@
 /** Attachments are always saved to disk, whatever their type, and never opened in this page's origin. */
 import type { App } from "../app.ts";
-import type { Id } from "../jmap/types.ts";
+import type { BodyPart, Id } from "../jmap/types.ts";
+import { downloadPart } from "../mail/encoded-messages.ts";
 
-async function saveFile(app: App, blobId: Id, name: string): Promise<void> {
-  // The server accepts the cookie only with a custom header, which a plain link cannot send.
-  const blob = await app.connection.download(blobId, name, "application/octet-stream");
+/** The server accepts the cookie only with a custom header, which a plain link to it cannot send. */
+async function saveFile(content: Promise<Blob>, name: string): Promise<void> {
+  const blob = await content;
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob([blob], { type: "application/octet-stream" }));
   link.download = name;
@@ -14,5 +15,10 @@ async function saveFile(app: App, blobId: Id, name: string): Promise<void> {
 
 /** Saves a blob, and tells the user if that fails. */
 export function startSaving(app: App, blobId: Id | null, name: string): void {
-  saveFile(app, blobId ?? "", name).catch((error) => app.reportFailure(error));
+  const content = app.connection.download(blobId ?? "", name, "application/octet-stream");
+  saveFile(content, name).catch((error) => app.reportFailure(error));
+}
+
+export function startSavingPart(app: App, part: BodyPart, name: string): void {
+  saveFile(downloadPart(app.connection, part, name), name).catch((error) => app.reportFailure(error));
 }

@@ -67,8 +67,8 @@ function SelectionBar() {
         onClick={() => app.markRead(hasUnread)}
       />
       <span class="menu-anchor">
-        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => (app.isMoving.value = true)} />
-        {app.isMoving.value && <MoveMenu />}
+        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => app.startMoving()} />
+        {app.moving.value === "selection" && <MoveMenu />}
       </span>
       {clear}
     </div>

@@ -1,7 +1,7 @@
 /** Content of a message, part by part: HTML in its own frame, plain text and photos here, then the files. */
 import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
-import type { Email, Id } from "../jmap/types.ts";
+import type { BodyPart, Email } from "../jmap/types.ts";
 import { packingOf, parseAttached } from "../mail/attached-messages.ts";
 import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.ts";
 import { fileName } from "../mail/file-names.ts";
@@ -31,9 +31,9 @@ function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
   return merged;
 }
 
-function AttachedMessage({ blobId, depth }: { blobId: Id; depth: number }) {
+function AttachedMessage({ part, depth }: { part: BodyPart; depth: number }) {
   const { connection } = useApp();
-  const email = useLoaded(blobId, () => parseAttached(connection, blobId));
+  const email = useLoaded(part.blobId ?? "", () => parseAttached(connection, part));
   if (!email) return <p class="muted">{t(email === null ? "notAMessage" : "loadingPart")}</p>;
   return (
     <>
@@ -101,9 +101,7 @@ export function MessageBody({ email, sender, isFixedWidth, depth = 0 }: MessageB
       <Attachments
         parts={files}
         images={images}
-        showMessage={
-          depth < DEPTH_MAX ? ({ blobId }) => <AttachedMessage blobId={blobId ?? ""} depth={depth + 1} /> : null
-        }
+        showMessage={depth < DEPTH_MAX ? (part) => <AttachedMessage part={part} depth={depth + 1} /> : null}
       />
     </>
   );

@@ -19,13 +19,14 @@ export function MoveMenu() {
     .filter((mailbox) => mailboxName(mailbox).toLowerCase().includes(typed.value.toLowerCase()));
 
   function close() {
-    app.isMoving.value = false;
+    app.moving.value = null;
   }
 
   function pick(row: number) {
     const mailbox = found[row];
+    const emails = app.moving.peek() === "conversation" ? app.openEmails : undefined;
     close();
-    if (mailbox) app.commands.move(mailbox, t("moved", { folder: mailboxName(mailbox) }));
+    if (mailbox) app.commands.move(mailbox, t("moved", { folder: mailboxName(mailbox) }), emails);
   }
 
   useEffect(() => {

@@ -47,8 +47,11 @@ function useScheduled(): ScheduledMessage[] {
 async function cancel(app: App, message: ScheduledMessage): Promise<void> {
   const wasCanceled = await cancelScheduled(app.store, message);
   revision.value += 1;
-  app.notify(t(wasCanceled ? "sendingCanceled" : "tooLate"));
-  if (wasCanceled) await Promise.all([continueDraft(app, { id: message.emailId }), app.sync()]);
+  if (!wasCanceled) return app.notify(t("tooLate"));
+  // The cache may still hold a message that was deleted.
+  const [draft] = await app.store.readPlaces([message.emailId]);
+  app.notify(t(draft ? "sendingCanceled" : "canceledWithoutDraft"));
+  if (draft) await Promise.all([continueDraft(app, draft), app.sync()]);
 }
 
 /** Asks whether to cancel the scheduled messages among emails that the user deletes. */
@@ -102,7 +105,9 @@ export function ScheduledLine() {
             {messages.map((message) => (
               <li key={message.id}>
                 <div>
-                  <strong dir="auto">{message.email?.subject || t("noSubject")}</strong>
+                  <strong dir="auto">
+                    {message.email?.subject || t(message.email ? "noSubject" : "deletedMessage")}
+                  </strong>
                   <p class="muted">{t("toRecipients", { names: message.recipients.join(", ") })}</p>
                   <p>{t("scheduledFor", { date: mediumDate(message.sendAt) })}</p>
                 </div>

@@ -4,7 +4,6 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
 import type { Email, Identity, Mailbox, SetResponse } from "../../src/jmap/types.ts";
@@ -12,6 +11,7 @@ import { type Action, generateScript, type Rule } from "../../src/mail/rule-scri
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
+import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
 
 const program = process.env.MAILROOK_BIN;
@@ -85,15 +85,6 @@ async function expectMail(account: Account, word: string, expected: string[]): P
   assert.deepEqual(found, expected);
 }
 
-async function expectAccessible(selector: string): Promise<void> {
-  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
-  const found = await page.evaluate(async (selector) => {
-    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run(selector);
-    return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
-  }, selector);
-  assert.deepEqual(found, []);
-}
-
 /** Calls a method in Anna's session, as another program would. */
 function callAsOtherProgram(name: string, args: object): Promise<Record<string, unknown>> {
   const call = async ([name, args]: [string, object]) => {
@@ -124,7 +115,7 @@ test("filters: out of office replies and forwarding act on delivered mail", { sk
   await save();
   await page.getByLabel("Send automatic replies").uncheck();
   await page.getByText("Automatic replies stay on until you save.").waitFor();
-  await expectAccessible(".settings");
+  await expectAccessible(page, ".settings");
   for (const leave of [() => openFolder("Inbox"), () => page.evaluate(() => history.back())]) {
     await leave();
     await page.getByRole("dialog", { name: "Discard changes" }).getByRole("button", { name: "Cancel" }).click();
@@ -159,7 +150,7 @@ test("filters: a rule made from a message files old and new mail, and follows it
   await second.getByLabel("Comparison").selectOption("starts with");
   await second.getByLabel("Value").fill(tricky);
   await page.getByLabel("Folder", { exact: true }).selectOption('Büro "A"');
-  await expectAccessible("dialog");
+  await expectAccessible(page, "dialog");
   await button("Save and apply…").click();
   await button("Apply now").click();
   await page.getByText("Moved or copied: 1. Marked: 0.").waitFor();
@@ -192,7 +183,7 @@ test("filters: another program's script is shown, and runs together with the rul
   await save();
   await page.getByText("your rules are not running").waitFor();
   await page.emulateMedia({ colorScheme: "dark" });
-  await expectAccessible(".settings-group:last-child");
+  await expectAccessible(page, ".settings-group:last-child");
   await button("Run both").click();
   await page.getByText("runs first, and then your rules").waitFor();
   await send("Both");

@@ -220,3 +220,17 @@ test("arrows and Space scroll a long message, and search names an unknown operat
   await page.getByText("searched as plain text: label:work").waitFor();
   await row(1).locator(".row-subject", { hasText: "Long" }).waitFor();
 });
+
+test("the conversation's toolbar leaves the selected rows alone", async () => {
+  const archived = folder("Archive").totalEmails;
+  server.jmap.deliver("Only me", "One");
+  await page.locator(".row a", { hasText: "Only me" }).click();
+  await page.getByLabel("Select all").check();
+  await page.locator(".conversation").getByRole("button", { name: "Move to…" }).click();
+  assert.equal(await page.locator(".menu").count(), 1);
+  await page.getByRole("combobox", { name: "Move to…" }).press("Escape");
+  await page.locator(".action.archive").click();
+  await notice("Archived");
+  await until(() => folder("Archive").totalEmails > archived);
+  assert.equal(folder("Archive").totalEmails, archived + 1);
+});

@@ -221,3 +221,34 @@ test("a forward has the whole of a long text, the charsets of files, CRLF and th
   assert.match(draft.sentAt ?? "", /\+05:30$/);
   assert.ok(Math.abs(Date.parse(draft.sentAt ?? "") - Date.parse(draft.receivedAt)) < 600_000);
 });
+
+test("a message in base64 and a file with an invalid type keep their bytes", { skip }, async () => {
+  const [inner, file] = ["From: clara@example.org\r\nSubject: Inner\r\n\r\nInner text\r\n", "%PDF\n\0\xff\r"];
+  const part = (type: string, name: string, content: string) =>
+    `--b\r\nContent-Type: ${type}\r\nContent-Disposition: attachment; filename=${name}\r\n` +
+    `Content-Transfer-Encoding: base64\r\n\r\n${btoa(content)}\r\n`;
+  const head = "From: ben@example.org\r\nSubject: Encoded\r\nContent-Type: multipart/mixed; boundary=b";
+  await open(
+    `${head}\r\n\r\n--b\r\n\r\nHi\r\n${part("message/rfc822", "a.eml", inner)}${part("PDF", "b.pdf", file)}--b--\r\n`,
+  );
+  await page.locator(".attached-content").getByText("Inner text").waitFor();
+  assert.ok((await page.evaluate(listedContent)).includes(inner));
+  await page.locator(".answers").getByText("Forward").click();
+  const { attachments } = await saveAs("Decoded");
+  const contents = await Promise.all(attachments.map(async (part) => (await download(part)).toString("latin1")));
+  assert.deepEqual(contents, [inner, file]);
+  assert.deepEqual(
+    attachments.map(({ type }) => type),
+    ["message/rfc822", "application/octet-stream"],
+  );
+});
+
+test("a reply to all shows Bcc only on request", { skip }, async () => {
+  await open("From: ben@example.org\r\nCc: dora@example.org\r\nSubject: Copied\r\n\r\nHi\r\n");
+  await page.keyboard.press("a");
+  await page.locator("#recipients-cc").waitFor();
+  assert.equal(await page.locator("#recipients-bcc").count(), 0);
+  await page.getByRole("button", { name: "Bcc", exact: true }).click();
+  await page.locator("#recipients-bcc").waitFor();
+  await saveAs("Copied back");
+});

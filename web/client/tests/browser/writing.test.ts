@@ -1,13 +1,13 @@
 /** The composer, in Chromium. */
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
-import axe from "axe-core";
 import type { Browser, Page } from "playwright-core";
 import { sleep } from "../../src/jmap/http.ts";
 import type { Email } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
+import { expectAccessible } from "./accessibility.ts";
 
 let server: WebServer;
 let browser: Browser;
@@ -65,12 +65,6 @@ async function sentEmail(): Promise<Email> {
   return server.jmap.email(server.jmap.sent[0] ?? "") as Email;
 }
 
-async function expectAccessible(selector: string): Promise<void> {
-  await page.evaluate(axe.source);
-  const found = await page.evaluate(`axe.run("${selector}").then((result) => result.violations.map(({ id }) => id))`);
-  assert.deepEqual(found, []);
-}
-
 test("a reply opens below its message, and keeps its text in every size and place", async () => {
   server.jmap.deliver("Question", "Tea?");
   await page.locator(".row a", { hasText: "Question" }).click();
@@ -86,7 +80,7 @@ test("a reply opens below its message, and keeps its text in every size and plac
   await button("Minimise").click();
   await editor().waitFor({ state: "hidden" });
   await button("Maximise").click();
-  await expectAccessible(".composer");
+  await expectAccessible(page, ".composer");
   await button("Send").click();
   assert.match((await sentEmail()).bodyValues.text?.value ?? "", /^Yes\./);
 });
@@ -149,7 +143,7 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   await page.getByLabel("Date and time").fill("2020-01-01T08:00");
   await button("Schedule").click();
   await page.getByText("Choose a time between now and").waitFor();
-  await expectAccessible("dialog");
+  await expectAccessible(page, "dialog");
   await page.getByRole("button", { name: "Tomorrow morning" }).click();
   await page.getByText(/Will be sent on .* 0?8:00/).waitFor();
   const { id, sentAt } = await sentEmail();
@@ -157,7 +151,7 @@ test("a scheduled message is found after a reload, and canceled into a draft", a
   await page.reload();
   await page.getByRole("link", { name: "Sent" }).click();
   await button("Show").click();
-  await expectAccessible("dialog");
+  await expectAccessible(page, "dialog");
   await button("Cancel sending").click();
   await page.locator(".composer").getByRole("heading", { name: "Birthday" }).waitFor();
   assert.deepEqual([server.jmap.sent, server.jmap.email(id)?.keywords.$draft], [[], true]);
@@ -176,6 +170,54 @@ test("deleting a scheduled message offers to cancel it", async () => {
   await button("Do not send").click();
   await page.getByText("Sending cancelled").waitFor();
   assert.deepEqual(server.jmap.sent, []);
+});
+
+test("a scheduled message that is being deleted for good becomes a draft, and a deleted one is said to be gone", async () => {
+  for (const isGone of [false, true]) {
+    await write("Twice");
+    await button("Send later").click();
+    await page.getByRole("button", { name: "Tomorrow morning" }).click();
+    const { id } = await sentEmail();
+    await page.getByRole("link", { name: "Sent" }).click();
+    await page.locator(".row a", { hasText: "Twice" }).click();
+    await page.locator(".conversation .scheduled-note").waitFor();
+    await page.keyboard.press("#");
+    await button("Cancel").click();
+    await page.getByRole("link", { name: "Trash" }).click();
+    await page.locator(".row a", { hasText: "Twice" }).click();
+    // The time for undo does not run out, however slow the machine is.
+    await page.clock.setFixedTime(Date.now());
+    await page.locator(".action.trash").click();
+    await page.getByText("Deleted for good").waitFor();
+    if (isGone) server.jmap.execute(JSON.stringify({ methodCalls: [["Email/set", { destroy: [id] }, "c"]] }));
+    await page.getByRole("link", { name: "Sent" }).click();
+    await button("Show").click();
+    await page.getByRole("dialog").getByRole("button", { name: "Cancel sending" }).click();
+    await (isGone ? page.getByText("so there is no draft") : editor()).waitFor();
+    // This sends the pending deletion.
+    await page.clock.setSystemTime(Date.now() + 60_000);
+    await page.reload();
+    await page.waitForFunction(() => !Object.keys(localStorage).some((key) => key.includes(".outbox.")));
+    assert.equal(server.jmap.email(id)?.keywords.$draft, isGone ? undefined : true);
+    await button("Write").first().waitFor();
+  }
+});
+
+test("in a low window, a docked reply shows what it answers, and leaves room to write beside files", async () => {
+  await page.setViewportSize({ width: 1200, height: 720 });
+  await page.locator(".row a", { hasText: "Offsite in March" }).first().click();
+  await page.locator(".answers").waitFor();
+  await page.keyboard.press("r");
+  await editor().waitFor();
+  await page.waitForFunction(() => (document.querySelector(".conversation")?.scrollTop ?? 0) > 0);
+  const files = [..."abcdef"].map((name) => ({
+    name: `${name}-long-name.txt`,
+    mimeType: "",
+    buffer: Buffer.from(name),
+  }));
+  await page.locator("input[type=file]").setInputFiles(files);
+  await page.locator(".composer .file small").nth(5).waitFor();
+  assert.ok(((await editor().boundingBox())?.height ?? 0) > 170);
 });
 
 test("a message that waits for an upload is not displaced in silence", async () => {
@@ -202,7 +244,7 @@ test("a signature has a link and a logo, which is sent as a part and is not take
   const [chooser] = await Promise.all([page.waitForEvent("filechooser"), button("Insert a picture").click()]);
   await chooser.setFiles({ name: "logo.png", mimeType: "image/png", buffer: await page.screenshot() });
   await editor().locator("img[src^=data]").waitFor();
-  await expectAccessible(".identity");
+  await expectAccessible(page, ".identity");
   await button("Save").click();
   await button("Save").waitFor({ state: "detached" });
   assert.ok(JSON.stringify(server.jmap.identities).length < 30_000);

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Email, Identity } from "../../src/jmap/types.ts";
+import type { BodyPart, Email, Identity } from "../../src/jmap/types.ts";
 import { formatAddress, linkTarget, parseAddresses, parseMailto } from "../../src/mail/addresses.ts";
 import { Composition, DraftSuperseded, FileTooLarge } from "../../src/mail/composition.ts";
-import { emptyDraft, isAttachmentForgotten, withSignature } from "../../src/mail/drafts.ts";
+import { attachmentOf, emptyDraft, isAttachmentForgotten, withSignature } from "../../src/mail/drafts.ts";
 import { unflow } from "../../src/mail/flowed-text.ts";
 import { toFlowed } from "../../src/mail/flowed-writer.ts";
 import { presetTimes } from "../../src/mail/scheduled.ts";
@@ -23,6 +23,8 @@ test("address lists are read as mail programs and spreadsheets write them", () =
     "Ada (a@x.example) <a@x.example>; Bo (b@x.example)": "Ada <a@x.example>|Bo <b@x.example>",
     "Ada @ Home <a@x.example>, old@x.example <b@x.example>": '"Ada @ Home" <a@x.example>|"old@x.example" <b@x.example>',
     "a@x.example, bo, c d@x.example": "a@x.example|bo|c|d@x.example",
+    "bo.gmail.example\na@x.example": "bo.gmail.example|a@x.example",
+    "Bo Lind\na@x.example": "Bo Lind|a@x.example",
   };
   for (const [text, expected] of Object.entries(cases)) {
     assert.equal(parseAddresses(text).map(formatAddress).join("|"), expected);
@@ -68,6 +70,7 @@ test("flowed text has short lines, and reads back as it was typed", () => {
   assert.equal(unflow(flowed, "text/plain; format=flowed"), typed);
   assert.ok(toFlowed(`one  \ntwo\n${words}`)?.startsWith("one\ntwo\n"));
   assert.equal(toFlowed(` context\n+added \n${link}\n`), null);
+  assert.equal(toFlowed(`${words}\n@@ -1,2 +1,2 @@\n \n-old\n+new \n`), null);
 });
 
 test("a plain-text signature follows the sender", () => {
@@ -149,4 +152,14 @@ test("attachments count together against the limit after encoding", async () => 
   first.change({ attachments: [{ blobId: "U1", name: "a", type: "a/b", size: 36_538_420, cid: null }] });
   await assert.rejects(first.attach(new File(["0123456789"], "b")), FileTooLarge);
   await first.discard();
+});
+
+test("a file with an invalid type is not forwarded as text", () => {
+  const type = (field: string | null) =>
+    attachmentOf({ type: "text/plain", "header:Content-Type": field } as BodyPart, null).type;
+  assert.deepEqual([" PDF", " Text/Plain; a=b", null].map(type), [
+    "application/octet-stream",
+    "text/plain",
+    "text/plain",
+  ]);
 });

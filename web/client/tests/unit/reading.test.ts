@@ -131,4 +131,6 @@ test("only https and mailto links unsubscribe", () => {
   assert.equal(link(" <javascript:a()>, <https://a.example/\r\n u>, <mailto:u@a.example>"), "https://a.example/u");
   assert.equal(link(" <http://a.example>, <https://[>, <mailto:u@a.example>"), "mailto:u@a.example");
   assert.equal(link(" https://a.example"), undefined);
+  assert.equal(link(" =?us-ascii?Q?=3Chttps=3A=2F=2Fa=2E?=\r\n =?us-ascii?Q?example/u=3E?="), "https://a.example/u");
+  assert.equal(link(` =?utf-8?B?A?= =?utf-8?B?${btoa("<mailto:u@a.example>")}?=`), "mailto:u@a.example");
 });

@@ -47,3 +47,14 @@ test("search names the terms that it does not understand", () => {
   const unknown = ["label:x", "before:2026-02-31", "in:nowhere", "is:constructor", "older_than:99999999999y"];
   assert.deepEqual(searchRemarks(`${unknown.join(" ")} https://example.org 12:30 from:a`, []).unknown, unknown);
 });
+
+test("search finds a subfolder by its path", () => {
+  const mailboxes = [
+    { id: "F1", name: "Spain", parentId: "F3" },
+    { id: "F2", name: "Spain", parentId: "F4" },
+    { id: "F3", name: "Work", parentId: null },
+    { id: "F4", name: "Travel", parentId: null },
+  ] as Mailbox[];
+  const found = (path: string) => (parseSearch(`in:${path}`, mailboxes) as FilterCondition).inMailbox;
+  assert.deepEqual(["Travel/Spain", "work/spain", "spain", "Home/Spain"].map(found), ["F2", "F1", "F1", undefined]);
+});

@@ -151,3 +151,20 @@ test("a change of more emails than one request takes is cut into several", async
   );
   assert.ok(list.loadedIds.every((id) => account.server.email(id)?.keywords.$flagged));
 });
+
+test("a pending deletion spares mail that has left the folder, and mail that is taken out of it", async () => {
+  const { account, store, list, settled } = await openInbox();
+  const ids = [0, 1, 2].map((row) => list.idAt(row) ?? "");
+  const [moved = "", spared = ""] = ids;
+  store.destroy(ids, 60_000, "deletion", store.mailboxByRole("inbox")?.id);
+  store.spare(spared);
+  assert.ok(!account.storage.getItem("outbox")?.includes(`"${spared}\\"`), "a closing page would send it");
+  const update = { [moved]: { mailboxIds: { [store.mailboxByRole("drafts")?.id ?? ""]: true } } };
+  await store.connection.call("Email/set", { update });
+  await store.outbox.finish();
+  await settled();
+  assert.deepEqual(
+    ids.filter((id) => account.server.email(id)),
+    [moved, spared],
+  );
+});
