@@ -52,14 +52,22 @@ after(async () => {
 
 const button = (name: string | RegExp) => page.getByRole("button", { name, exact: true });
 
-/** `rest` is the message after its From and Subject. */
-async function open(subject: string, rest: string, trace = ""): Promise<void> {
+/** `rest` is the message after its From and Subject. Returns the id of its thread. */
+async function add(subject: string, rest: string, trace = ""): Promise<string> {
   const { list } = await cluster.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null });
   const mailboxIds = { [list.find(({ role }) => role === "inbox")?.id ?? ""]: true };
   const source = `${trace}From: Ben <ben@a.example>\nSubject: ${subject}\n${rest}`.replaceAll("\n", "\r\n");
   const emails = { new: { blobId: (await cluster.upload(account, source)).blobId, mailboxIds } };
   const { created } = await cluster.call<{ created: { new: Email } }>(account, "Email/import", { emails });
-  await page.evaluate((threadId) => location.assign(`#/inbox/${threadId}`), created.new.threadId);
+  return created.new.threadId;
+}
+
+async function open(subject: string, rest: string, trace = ""): Promise<void> {
+  await show(subject, await add(subject, rest, trace));
+}
+
+async function show(subject: string, threadId: string): Promise<void> {
+  await page.evaluate((id) => location.assign(`#/inbox/${id}`), threadId);
   await page.getByRole("heading", { name: subject, exact: true }).waitFor();
   await page.locator(".answers").waitFor();
 }
@@ -155,7 +163,10 @@ test("a style sheet with escapes applies, and black text follows the dark theme"
 test("the menu prints its own message alone", { skip }, async () => {
   await open("Thread", "Message-ID: <1@a.example>\n\nEarlier");
   await page.keyboard.press("u");
-  await open("Thread", "References: <1@a.example>\n\nLater");
+  const threadId = await add("Thread", "References: <1@a.example>\n\nLater");
+  // A message that arrives after the conversation was opened stays folded.
+  await page.locator(`.row a[href$="/${threadId}"] [title="2 messages"]`).waitFor();
+  await show("Thread", threadId);
   const later = page.locator(".message:not(.folded)", { hasText: "Later" });
   await page.evaluate(() => {
     window.print = () => {};
