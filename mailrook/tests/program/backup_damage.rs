@@ -27,6 +27,8 @@ const USERS: [&str; 4] = [
 const FOLDERS: [&str; 5] = ["packs", "logs", "indexes", "snapshots", "uses"];
 /// Files beside them.
 const FILES: [&str; 5] = ["format", "latest", "log-begin", "format-copy", "log-end"];
+/// The seed that removes the oldest pack with mail. That mail is in no log, so it is sure to be lost.
+const SURE_LOSS: usize = 10;
 
 /// A server with its backups, and a second machine to restore on.
 struct Site {
@@ -197,7 +199,13 @@ fn damage(backup: &Path, seed: usize) -> String {
         .collect();
     // Names are random, and sizes are much the same in each run.
     files.sort_by_key(|file| fs::metadata(file).unwrap().len());
-    let file = files[random("file", files.len())];
+    let file = match seed {
+        SURE_LOSS => (files.iter().copied())
+            .filter(|file| fs::metadata(file).unwrap().len() > 50_000)
+            .min_by_key(|file| fs::metadata(file).unwrap().modified().unwrap())
+            .unwrap(),
+        _ => files[random("file", files.len())],
+    };
     let mut content = fs::read(file).unwrap();
     let at = random("byte", content.len());
     let action = ["flip", "remove", "truncate"][seed % 3];
@@ -269,7 +277,10 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
         site.machines.nodes[0].stop();
         site.expect_complete(&site.key);
     }
-    assert!(has_met_loss || seeds.len() == 1, "no seed has hit any mail");
+    assert!(
+        has_met_loss || !seeds.contains(&SURE_LOSS),
+        "no seed has hit any mail"
+    );
 }
 
 #[test]
