@@ -62,11 +62,12 @@ async fn mark_disabled(
     let negation = schema.users(&format!("{}(!{filter})", schema.id_filter(&user.id)));
     let found = within(timeout, connection.lookup(&negation)).await?;
     if found.is_empty() {
+        snapshot.may_miss_disabled = true;
         snapshot.problems.push(EntryProblem {
             dn: user.dn.clone(),
             text: format!(
-                "the server cannot evaluate ldap.disabled_filter {filter}, so it disables nobody; \
-                 check its attribute names, and that the service account may read them"
+                "the server cannot evaluate ldap.disabled_filter {filter}, so it disables nobody, and \
+                 disabled accounts stay disabled; check its attribute names, and that the service account may read them"
             ),
         });
     }

@@ -41,6 +41,8 @@ pub struct Snapshot {
     pub groups: Vec<Group>,
     /// Entries and values that could not be used.
     pub problems: Vec<EntryProblem>,
+    /// True if the server cannot evaluate `disabled_filter`, so that disabled users may be listed as enabled.
+    pub may_miss_disabled: bool,
 }
 
 /// User entry.

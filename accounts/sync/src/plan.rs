@@ -111,6 +111,8 @@ struct Planner<'a> {
     state: &'a DirectoryState,
     entries: &'a [Entry<'a>],
     adoption: Adoption,
+    /// See [`Snapshot::may_miss_disabled`].
+    may_miss_disabled: bool,
     /// Keys of the addresses that listed entries get.
     granted: HashSet<Address>,
     holders: HashMap<Address, Holder<'a>>,
@@ -162,6 +164,7 @@ pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOp
         state,
         entries: &entries,
         adoption,
+        may_miss_disabled: snapshot.may_miss_disabled,
         granted,
         holders,
         mains: entries.iter().map(|one| one.present().cloned()).collect(),

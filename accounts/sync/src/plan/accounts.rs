@@ -51,7 +51,8 @@ impl<'a> Planner<'a> {
         let has_password = record.ldap_id().is_some();
         let is_named = entry.user.is_some() && self.adoption.names(&record.address);
         let adopts = !has_password && (stored.is_none() || is_named);
-        let is_active = entry.user.is_some_and(|user| !user.disabled);
+        let stays_disabled = self.may_miss_disabled && link.disabled && !record.enabled;
+        let is_active = entry.user.is_some_and(|user| !user.disabled) && !stays_disabled;
         let enables = is_active && link.disabled && !record.enabled && has_password;
         if adopts || enables {
             step.edits.push(DirectoryEdit::ExpectAccount {

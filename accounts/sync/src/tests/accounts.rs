@@ -309,6 +309,23 @@ async fn a_leaver_whose_address_resembles_that_of_a_restore_is_disabled() {
 }
 
 #[tokio::test]
+async fn a_filter_that_cannot_be_evaluated_enables_nobody() {
+    let rig = Rig::new().await;
+    rig.sync(vec![disabled(person("1", "former"))], Vec::new())
+        .await;
+    rig.source.set_snapshot(Snapshot {
+        users: vec![person("1", "former")],
+        may_miss_disabled: true,
+        ..Snapshot::default()
+    });
+    rig.settle(&forced()).await;
+    assert!(!rig.account("former").await.enabled);
+
+    rig.sync(vec![person("1", "former")], Vec::new()).await;
+    assert!(rig.account("former").await.enabled);
+}
+
+#[tokio::test]
 async fn conflicts_are_named_and_the_rest_is_synced() {
     let rig = Rig::new().await;
     rig.sync(
