@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, extname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { brotliCompressSync } from "node:zlib";
+import { brotliCompressSync, constants } from "node:zlib";
 import { build } from "esbuild";
 
 const home = fileURLToPath(new URL(".", import.meta.url));
@@ -104,6 +104,24 @@ function writeLanguages(folder) {
   return files;
 }
 
+/** Builds the workers that parse attachments, and returns their file names. */
+async function buildParsers(folder) {
+  const { metafile } = await build({
+    ...options,
+    entryPoints: { "pdf.worker": source("parsers/pdf.worker.ts"), "unpack.worker": source("parsers/unpack.worker.ts") },
+    outdir: folder,
+    entryNames: "[name]-[hash]",
+    loader: { ".wasm": "binary", ".pfb": "binary" },
+    minify: true,
+    metafile: true,
+    legalComments: "linked",
+  });
+  const names = Object.keys(metafile.outputs).flatMap((path) => (path.endsWith(".js") ? basename(path) : []));
+  return Object.fromEntries(names.map((name) => [name.split(".")[0], name]));
+}
+
+const isParser = (name) => /\.worker-\w+\.js$/.test(name);
+
 async function buildClient(folder) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
@@ -120,11 +138,15 @@ async function buildClient(folder) {
     minify: true,
     metafile: true,
     legalComments: "linked",
-    define: { LANGUAGE_FILES: JSON.stringify(writeLanguages(folder)) },
+    define: {
+      LANGUAGE_FILES: JSON.stringify(writeLanguages(folder)),
+      PARSER_FILES: JSON.stringify(await buildParsers(folder)),
+    },
   });
   const page = writePage(folder, metafile.outputs);
   for (const name of ["app.webmanifest", "icon.svg"]) copyFileSync(source(name), join(folder, name));
-  const files = readdirSync(folder).filter((name) => !name.endsWith(".txt"));
+  // The parsers are large, and attachments cannot be read offline anyway.
+  const files = readdirSync(folder).filter((name) => !name.endsWith(".txt") && !isParser(name));
   await build({
     ...options,
     entryPoints: [source("offline/worker.ts")],
@@ -152,6 +174,8 @@ const MEDIA_TYPES = {
 function policyOf(name, content) {
   // What the worker may do itself: fetch the client's files.
   if (name === "worker.js") return "default-src 'none'; connect-src 'self'";
+  // A parser can load nothing. The decoders for scans in PDFs are built-in WebAssembly.
+  if (isParser(name)) return `default-src 'none'${name.startsWith("pdf.") ? "; script-src 'wasm-unsafe-eval'" : ""}`;
   if (name === "index.html") return pagePolicy(content);
   const [, policy] = /Content-Security-Policy" content="([^"]+)"/.exec(content) ?? [];
   return policy
@@ -159,11 +183,14 @@ function policyOf(name, content) {
     : "default-src 'none'; style-src 'unsafe-inline'";
 }
 
+/** Brotli's best quality would take many seconds for pdf.js. */
+const brotliOptions = (name) => (isParser(name) ? { params: { [constants.BROTLI_PARAM_QUALITY]: 6 } } : {});
+
 /** Compresses the files, and lists them with the headers that they need: see `web/assets`. */
 function finish(folder) {
   const lines = readdirSync(folder).map((name) => {
     const content = readFileSync(join(folder, name));
-    writeFileSync(join(folder, `${name}.br`), brotliCompressSync(content));
+    writeFileSync(join(folder, `${name}.br`), brotliCompressSync(content, brotliOptions(name)));
     const digest = createHash("sha256").update(content).digest("hex").slice(0, 16);
     const caching = /-[A-Z0-9]{8}\./.test(name) ? "public, max-age=31536000, immutable" : "no-cache";
     return [name, MEDIA_TYPES[extname(name)], digest, caching, policyOf(name, String(content))].join("\t");

@@ -1,7 +1,8 @@
 /** Parts that hold a message, or a report about one. */
 import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart, Email, Id } from "../jmap/types.ts";
-import { decodedPart } from "./encoded-messages.ts";
+import { parseLocally } from "./containers.ts";
+import { isEncoded } from "./encoded-messages.ts";
 import { isMessage, nameAttachedMessages } from "./file-names.ts";
 import { BODY_ARGUMENTS } from "./store.ts";
 
@@ -31,16 +32,10 @@ export function reportKind({ type }: BodyPart): "deliveryReport" | "originalHead
   return isReport ? "deliveryReport" : undefined;
 }
 
-/** Kind of a container whose content the webmail cannot unpack. */
-export function packingOf({ type, name }: BodyPart): "packedByOutlook" | "packedBySmime" | undefined {
-  if (/^application\/(vnd\.)?ms-tnef$/.test(type) || name?.toLowerCase() === "winmail.dat") return "packedByOutlook";
-  const isSmime = /^application\/(x-)?pkcs7-mime$/.test(type) && /^(smime\.p7m)?$/i.test(name ?? "");
-  return isSmime ? "packedBySmime" : undefined;
-}
-
 /** The message in a part, with its header addresses and body only; null if the part is no message. */
 export async function parseAttached(connection: Connection, part: BodyPart): Promise<Email | null> {
-  const blobId = (await decodedPart(connection, part)).blobId ?? "";
+  if (part.content || isEncoded(part)) return parseLocally(connection, part);
+  const blobId = part.blobId ?? "";
   const args = { blobIds: [blobId], properties: PROPERTIES, ...BODY_ARGUMENTS };
   const { parsed } = await connection.call<{ parsed: Record<Id, Email> | null }>("Email/parse", args);
   const email = parsed?.[blobId];

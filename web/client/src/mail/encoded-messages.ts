@@ -3,12 +3,13 @@ import type { Connection } from "../jmap/connection.ts";
 import type { BodyPart } from "../jmap/types.ts";
 import { isMessage } from "./file-names.ts";
 
-function isEncoded(part: BodyPart): boolean {
+export function isEncoded(part: BodyPart): boolean {
   return isMessage(part) && /^\s*base64\b/i.test(part["header:Content-Transfer-Encoding"] ?? "");
 }
 
 /** The part's content, decoded. */
 export async function downloadPart(connection: Connection, part: BodyPart, name: string): Promise<Blob> {
+  if (part.content) return part.content;
   const blob = await connection.download(part.blobId ?? "", name, "application/octet-stream");
   if (!isEncoded(part)) return blob;
   try {
@@ -20,7 +21,7 @@ export async function downloadPart(connection: Connection, part: BodyPart, name:
   }
 }
 
-/** The part, with a blob that the server can parse and attach. */
+/** The part, with a blob that the server can attach. */
 export async function decodedPart(connection: Connection, part: BodyPart): Promise<BodyPart> {
   if (!isEncoded(part)) return part;
   const message = await downloadPart(connection, part, "message.eml");

@@ -78,7 +78,6 @@ class Query {
   readonly conditions: Filter[];
   /** Terms that look like an operator, but are searched as text. */
   readonly unknown: string[] = [];
-  hasFileName = false;
   namesMailbox = false;
   private readonly tokens: RegExpExecArray[];
 
@@ -138,9 +137,8 @@ class Query {
       case "body":
         return { [operator]: phrase(value) };
       case "filename":
-        // JMAP has no condition for file names, but Mailrook's `text` covers the headers of all parts.
-        this.hasFileName = true;
-        return { hasAttachment: true, text: phrase(value.replace(/^\*/, "")) };
+        // An extension of Mailrook; see docs/jmap.md.
+        return { attachmentName: phrase(value.replace(/^\*+(?=.)/, "")) };
       case "has":
         return /^(attachment|anhang)s?$/.test(lower) ? { hasAttachment: true } : null;
       case "is":
@@ -171,6 +169,6 @@ export function parseSearch(text: string, mailboxes: Mailbox[]): Filter {
 }
 
 /** Where the filter differs from what the query seems to ask for. */
-export function searchRemarks(text: string, mailboxes: Mailbox[]): { unknown: string[]; hasFileName: boolean } {
+export function searchRemarks(text: string, mailboxes: Mailbox[]): { unknown: string[] } {
   return new Query(text, mailboxes);
 }

@@ -1,4 +1,4 @@
-/** A message's attachments. Pictures have a preview, messages and reports open in place, and all can be saved. */
+/** A message's attachments. Pictures and PDFs have a preview, messages and reports open in place; all can be saved. */
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
@@ -12,6 +12,7 @@ import { BlobText } from "./blob-text.tsx";
 import { useApp } from "./context.ts";
 import { startSavingPart } from "./download.ts";
 import { Icon, IconButton, type IconName } from "./icons.tsx";
+import { isPdf, PdfPreview } from "./pdf-preview.tsx";
 import { PicturePreview } from "./picture-preview.tsx";
 
 /** A thumbnail costs the download of the whole picture. Pictures beyond these limits load when they are previewed. */
@@ -55,6 +56,27 @@ function SaveButton({ part }: { part: BodyPart }) {
   );
 }
 
+function Pdf({ part }: { part: BodyPart }) {
+  const isOpen = useSignal(false);
+  const name = nameOf(part);
+  return (
+    <li class="pdf">
+      <div class="attachment-row">
+        <button
+          type="button"
+          title={t("previewFile", { name })}
+          aria-haspopup="dialog"
+          onClick={() => (isOpen.value = true)}
+        >
+          <Label part={part} />
+        </button>
+        <SaveButton part={part} />
+      </div>
+      {isOpen.value && <PdfPreview part={part} name={name} onClose={() => (isOpen.value = false)} />}
+    </li>
+  );
+}
+
 function Container({
   part,
   opensAtOnce,
@@ -80,7 +102,7 @@ function Container({
 
 /** `inline` with the pictures that it lacks. They load one at a time, so that other requests find a connection. */
 function useThumbnails(pictures: BodyPart[], inline: PartImages | null): PartImages {
-  const { connection } = useApp();
+  const { connection } = useApp().shown;
   const loaded = useSignal<PartImages>(new Map());
   const wanted = inline ? pictures.filter((part) => !inline.has(partKey(part))).slice(0, THUMBNAILS_MAX) : [];
   useEffect(() => {
@@ -125,7 +147,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
     if (reportKind(part)) {
       return (
         <Container key={key} part={part} opensAtOnce={part === firstReport}>
-          <BlobText blobId={part.blobId ?? ""} />
+          <BlobText blobId={part.blobId ?? ""} content={part.content} />
         </Container>
       );
     }
@@ -156,6 +178,7 @@ export function Attachments({ parts, images, showMessage }: AttachmentsProps) {
         </li>
       );
     }
+    if (isPdf(part)) return <Pdf key={key} part={part} />;
     return (
       <li key={key}>
         <button type="button" title={t("download", { name })} onClick={() => startSavingPart(app, part, name)}>

@@ -6,11 +6,11 @@ import { useLoaded } from "./loaded.ts";
 /** Laying out more text would stall the page. */
 const SHOWN_BYTES_MAX = 256_000;
 
-/** The start of a blob as text: a message's source, or a report. */
-export function BlobText({ blobId }: { blobId: Id }) {
-  const { connection } = useApp();
+/** The start of a blob as text: a message's source, or a report. `content` spares the download. */
+export function BlobText({ blobId, content }: { blobId: Id; content?: Blob }) {
+  const { connection } = useApp().shown;
   const loaded = useLoaded(blobId, async () => {
-    const blob = await connection.download(blobId, "text", "application/octet-stream");
+    const blob = content ?? (await connection.download(blobId, "text", "application/octet-stream"));
     return { text: await blob.slice(0, SHOWN_BYTES_MAX).text(), isCut: blob.size > SHOWN_BYTES_MAX };
   });
   if (!loaded) return <p class="muted">{t(loaded === null ? "loadFailed" : "loadingPart")}</p>;

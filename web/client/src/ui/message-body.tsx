@@ -2,7 +2,8 @@
 import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import type { BodyPart, Email } from "../jmap/types.ts";
-import { packingOf, parseAttached } from "../mail/attached-messages.ts";
+import { parseAttached } from "../mail/attached-messages.ts";
+import { type ContainerNote, hasContainer, isPgpEncrypted, unpackContainers } from "../mail/containers.ts";
 import { imagesByCid, loadImages, mentionedCids } from "../mail/embedded-images.ts";
 import { fileName } from "../mail/file-names.ts";
 import { layOut, partKey, type Segment } from "../mail/message-parts.ts";
@@ -32,7 +33,7 @@ function mergeRemoteImages(results: Iterable<SanitizedHtml>): RemoteImages {
 }
 
 function AttachedMessage({ part, depth }: { part: BodyPart; depth: number }) {
-  const { connection } = useApp();
+  const { connection } = useApp().shown;
   const email = useLoaded(part.blobId ?? "", () => parseAttached(connection, part));
   if (!email) return <p class="muted">{t(email === null ? "notAMessage" : "loadingPart")}</p>;
   return (
@@ -53,8 +54,23 @@ interface MessageBodyProps {
   depth?: number;
 }
 
-export function MessageBody({ email, sender, isFixedWidth, depth = 0 }: MessageBodyProps) {
-  const { connection } = useApp();
+export function MessageBody(props: MessageBodyProps) {
+  const isPacked = useMemo(() => hasContainer(props.email), [props.email.id]);
+  return isPacked ? <PackedBody {...props} /> : <Content {...props} notes={[]} />;
+}
+
+/** Shows the parts outside of the containers until those are open. */
+function PackedBody(props: MessageBodyProps) {
+  const { connection } = useApp().shown;
+  const unpacked = useLoaded(props.email.id, () => unpackContainers(connection, props.email));
+  if (unpacked) return <Content key="unpacked" {...props} {...unpacked} />;
+  return <Content key="packed" {...props} notes={[unpacked === null ? "containerFailed" : "loadingPart"]} />;
+}
+
+type ContentProps = MessageBodyProps & { notes: (ContainerNote | "loadingPart")[] };
+
+function Content({ email, notes, sender, isFixedWidth, depth = 0 }: ContentProps) {
+  const { connection } = useApp().shown;
   const images = useLoaded(email.id, () => loadImages(connection, email)) ?? null;
   const frames = useSignal<ReadonlyMap<string, SanitizedHtml>>(new Map());
   const embedded = useMemo(() => {
@@ -68,7 +84,7 @@ export function MessageBody({ email, sender, isFixedWidth, depth = 0 }: MessageB
   }, [images, frames.value]);
   const remoteImages = useMemo(() => mergeRemoteImages(frames.value.values()), [frames.value]);
   const isTruncated = Object.values(email.bodyValues).some((value) => value.isTruncated);
-  const packing = files.map(packingOf).find(Boolean);
+  const isPgp = useMemo(() => isPgpEncrypted(email), [email.id]);
   const mayFold = isReplySubject(email.subject);
   const show = (segment: Segment) => {
     const key = partKey(segment.part);
@@ -93,10 +109,14 @@ export function MessageBody({ email, sender, isFixedWidth, depth = 0 }: MessageB
   return (
     <>
       <div class="message-body">
+        {(isPgp ? [...notes, "encryptedPgp" as const] : notes).map((note) => (
+          <p key={note} class="message-note">
+            {t(note)}
+          </p>
+        ))}
         {remoteImages.size > 0 && <RemoteImagesLine images={remoteImages} sender={sender} />}
         {segments.map(show)}
         {isTruncated && <p class="muted">{t("truncated")}</p>}
-        {packing && <p class="message-note">{t(packing)}</p>}
       </div>
       <Attachments
         parts={files}

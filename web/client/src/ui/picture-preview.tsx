@@ -6,7 +6,7 @@ import { type PartImages, partKey } from "../mail/message-parts.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Dialog } from "./dialog.tsx";
-import { startSaving } from "./download.ts";
+import { startSavingPart } from "./download.ts";
 import { IconButton } from "./icons.tsx";
 import { useLoaded } from "./loaded.ts";
 
@@ -23,7 +23,7 @@ interface PicturePreviewProps {
 export function PicturePreview({ pictures, part, loaded, onShow }: PicturePreviewProps) {
   const app = useApp();
   const name = fileName(part, t("unnamed"));
-  const data = useLoaded(part, async () => loaded.get(partKey(part)) ?? loadImage(app.connection, part));
+  const data = useLoaded(part, async () => loaded.get(partKey(part)) ?? loadImage(app.shown.connection, part));
   const index = pictures.indexOf(part);
   const step = (by: number) => onShow(pictures.at((index + by) % pictures.length) ?? null);
   useEffect(() => {
@@ -48,11 +48,7 @@ export function PicturePreview({ pictures, part, loaded, onShow }: PicturePrevie
         )}
         <span class="space" />
         <span class="muted">{formatSize(part.size)}</span>
-        <IconButton
-          icon="download"
-          label={t("download", { name })}
-          onClick={() => startSaving(app, part.blobId, name)}
-        />
+        <IconButton icon="download" label={t("download", { name })} onClick={() => startSavingPart(app, part, name)} />
       </div>
     </Dialog>
   );
