@@ -3,10 +3,20 @@ import { computed, effect, signal } from "@preact/signals";
 import { BulkJobs } from "./bulk-jobs.ts";
 import { Commands, UNDO_MS } from "./commands.ts";
 import { failureReason } from "./failure-reason.ts";
-import type { Connection } from "./jmap/connection.ts";
+import { type Connection, MethodError } from "./jmap/connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut } from "./jmap/http.ts";
 import { Canceled, type Outbox } from "./jmap/outbox.ts";
-import type { Email, EmailSummary, GetResponse, Id, Identity, Mailbox, MailboxRole } from "./jmap/types.ts";
+import { NO_STORAGE } from "./jmap/storage.ts";
+import type {
+  Email,
+  EmailSummary,
+  GetResponse,
+  Id,
+  Identity,
+  Mailbox,
+  MailboxRole,
+  StateChange,
+} from "./jmap/types.ts";
 import type { EmailChange } from "./mail/changes.ts";
 import type { Composition } from "./mail/composition.ts";
 import { Filters } from "./mail/filters.ts";
@@ -15,9 +25,10 @@ import { MessageList } from "./mail/message-list.ts";
 import type { Rule } from "./mail/rule-script.ts";
 import { parseSearch } from "./mail/search.ts";
 import { settings } from "./mail/settings.ts";
+import { SharedAccounts } from "./mail/shared-accounts.ts";
 import { MailStore } from "./mail/store.ts";
 import { removeSnapshot, type Snapshot } from "./offline/snapshot.ts";
-import { type Route, routeOf, showRoute } from "./route.ts";
+import { hashOf, type Route, routeOf, START, showRoute } from "./route.ts";
 import { Selection } from "./selection.ts";
 import { t } from "./texts/index.ts";
 
@@ -52,7 +63,9 @@ export class App {
   readonly unsaved = new Set<object>();
   /** Forms with changes that would also be lost by opening another view. */
   readonly unsavedForms = new Set<object>();
+  /** The user's own account. */
   readonly store: MailStore;
+  readonly shared: SharedAccounts;
   readonly filters: Filters;
   readonly selection: Selection;
   readonly commands = new Commands(this);
@@ -64,33 +77,42 @@ export class App {
   private syncing: Promise<void> | null = null;
   private syncAgain = false;
 
-  /** The current folder; falls back to the inbox if the URL names a deleted one. */
+  private readonly shownStore = computed(() => this.shared.byId(this.route.value.account) ?? this.store);
+
+  /** The current folder. In the user's own account, falls back to the inbox if the URL names a deleted one. */
   readonly mailbox = computed<Mailbox | undefined>(() => {
     const { mailbox } = this.route.value;
-    const all = this.store.mailboxes.value;
-    return all.find(({ id, role }) => id === mailbox || role === mailbox) ?? all.find(({ role }) => role === "inbox");
+    const { shown } = this;
+    const named = shown.mailboxes.value.find(({ id, role }) => id === mailbox || role === mailbox);
+    return named ?? (shown.isShared ? undefined : shown.mailboxByRole("inbox"));
   });
 
   /** Changes with the folder, the search and the settings, but not when a message is opened. */
   private readonly listKey = computed(() => {
-    const { search } = this.route.value;
+    const { shown } = this;
+    // A search refers to folders, and those of a shared account are not cached.
+    const search = shown.isShared && shown.mailboxes.value.length === 0 ? "" : this.route.value.search;
     const id = search ? null : this.mailbox.value?.id;
-    const after = this.jobs.emptied.value.findLast(({ mailboxId }) => mailboxId === id)?.after;
-    return JSON.stringify([search, id, settings.value.isByThread, this.unreadOnly.value, after]);
+    const after = this.jobs.emptied.value.findLast(
+      ({ store, mailboxId }) => store === shown && mailboxId === id,
+    )?.after;
+    const { accountId } = shown.connection;
+    return JSON.stringify([search, id, settings.value.isByThread, this.unreadOnly.value, after, accountId]);
   });
 
   readonly list = computed<MessageList | null>(() => {
     const [search, mailboxId, isByThread, unreadOnly, after] = JSON.parse(this.listKey.value);
+    const store = this.shown;
     if (search) {
-      const filter = parseSearch(search, this.store.mailboxes.peek());
-      return new MessageList(this.store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
+      const filter = parseSearch(search, store.mailboxes.peek());
+      return new MessageList(store, { mailboxId: null, filter, isByThread: false, hasSnippets: true });
     }
     if (!mailboxId) return null;
     const filter = { inMailbox: mailboxId, ...(unreadOnly && { notKeyword: "$seen" }), ...(after && { after }) };
-    const list = new MessageList(this.store, { mailboxId, filter, isByThread, hasSnippets: false });
-    const isInbox = this.store.mailboxes.peek().some(({ id, role }) => id === mailboxId && role === "inbox");
+    const list = new MessageList(store, { mailboxId, filter, isByThread, hasSnippets: false });
+    const isInbox = store.mailboxes.peek().some(({ id, role }) => id === mailboxId && role === "inbox");
     if (after) list.seed([]);
-    else if (this.snapshot && isInbox && !unreadOnly) list.seed(this.snapshot.inboxRows);
+    else if (this.snapshot && isInbox && !store.isShared && !unreadOnly) list.seed(this.snapshot.inboxRows);
     return list;
   });
 
@@ -100,27 +122,49 @@ export class App {
     private readonly onSignedOut: () => void,
     private readonly snapshot: Snapshot | null,
   ) {
-    this.store = new MailStore(connection, outbox, (error) => this.reportFailure(error), localStorage);
-    this.store.onChanged = () => this.sync();
+    const open = (account: Connection) => {
+      const storage = account === connection ? localStorage : NO_STORAGE;
+      const store = new MailStore(account, outbox, (error) => this.reportFailure(error), storage);
+      store.onChanged = () => this.sync();
+      return store;
+    };
+    this.store = open(connection);
+    this.shared = new SharedAccounts(connection.session, open, (revoked) => {
+      this.loadIdentities();
+      if (revoked.length > 0) this.notify(t("shareEnded", { name: revoked.join(", ") }));
+    });
     this.filters = new Filters(this.store);
-    this.selection = new Selection(this.store, this.list, (error) => this.reportFailure(error));
+    this.selection = new Selection(this.list, (error) => this.reportFailure(error));
     if (!snapshot) return;
     this.store.restore(snapshot);
     this.identities.value = snapshot.identities;
   }
 
+  /** The account whose mail is in the list and the reading pane. */
+  get shown(): MailStore {
+    return this.shownStore.value;
+  }
+
   /** Loads the initial view. Never rejects: the list displays its own errors. */
   async load(): Promise<void> {
-    const mailboxes = this.store.refreshMailboxes().catch((error) => this.reportFailure(error));
+    const mailboxes = this.refreshMailboxes().catch((error) => this.reportFailure(error));
+    this.loadIdentities();
+    // With folders cached from the last visit, a single request can fetch everything.
+    if (!this.list.peek()) await mailboxes;
+    await this.list.peek()?.show(0, 0);
+  }
+
+  private refreshMailboxes(): Promise<unknown> {
+    return Promise.all([this.store.refreshMailboxes(), this.shown.isShared && this.shown.refreshMailboxes()]);
+  }
+
+  private loadIdentities(): void {
     this.connection
       .call<GetResponse<Identity>>("Identity/get", { ids: null })
       .then(({ list }) => {
         this.identities.value = list;
       })
       .catch(() => {});
-    // With folders cached from the last visit, a single request can fetch everything.
-    if (!this.list.peek()) await mailboxes;
-    await this.list.peek()?.show(0, 0);
   }
 
   /** Starts listening for events; returns the signal that aborts the listeners. */
@@ -141,6 +185,12 @@ export class App {
       effect(() => {
         if (isSignedOut.value) this.onSignedOut();
       }),
+      effect(() => {
+        this.shown;
+        this.scrolledRows.clear();
+      }),
+      effect(() => this.shared.followSession()),
+      effect(() => this.leaveUnshared()),
       this.filters.followRenames((error) => this.notify(t("rulesNotUpdated", { reason: failureReason(error) }))),
     ];
     stop.addEventListener("abort", () => ends.map((end) => end()));
@@ -176,6 +226,25 @@ export class App {
     location.replace(next?.location ?? "./");
   }
 
+  /** Applies a pushed change to the shared folders in the side bar; null means that changes may have been missed. */
+  followShared(change: StateChange | null): void {
+    this.shared.refresh(change && Object.keys(change.changed));
+    if (!change) this.store.refreshGrants().catch(() => {});
+  }
+
+  /** Returns to the inbox from an account or a folder that is no longer shared. */
+  private leaveUnshared(): void {
+    const { account, search } = this.route.value;
+    if (!account) return;
+    const { isShared, mailboxes, mailboxState } = this.shown;
+    const isLoading = mailboxes.value.length === 0 && !mailboxState;
+    if (isShared && (isLoading || this.mailbox.value || (search && mailboxes.value.length > 0))) return;
+    history.replaceState(null, "", hashOf(START));
+    this.moving.value = null;
+    this.followAddress();
+    this.notify(t("shareGone"));
+  }
+
   private followAddress(): void {
     this.route.value = routeOf(location.hash);
   }
@@ -203,8 +272,8 @@ export class App {
     else void this.confirm(t("discardTitle"), t("discardChanges")).then((isConfirmed) => isConfirmed && show());
   }
 
-  openMailbox(mailbox: Id | MailboxRole): void {
-    this.go({ view: "mail", mailbox, search: "", threadId: null });
+  openMailbox(mailbox: Id | MailboxRole, account: Id | null = null): void {
+    this.go({ view: "mail", account, mailbox, search: "", threadId: null });
   }
 
   /** Reloads everything in view. Calls made during a sync are coalesced into one more sync. */
@@ -220,9 +289,9 @@ export class App {
         this.syncAgain = false;
         const { threadId } = this.route.peek();
         await Promise.all([
-          this.store.refreshMailboxes(),
+          this.refreshMailboxes(),
           this.list.peek()?.refresh(),
-          threadId && this.store.loadThread(threadId),
+          threadId && this.shown.loadThread(threadId),
         ]);
       } while (this.syncAgain);
     };
@@ -267,7 +336,8 @@ export class App {
 
   reportFailure(error: unknown): void {
     if (error instanceof Canceled || error instanceof SignedOut) return;
-    this.notify(t("refused", { reason: failureReason(error) }));
+    const isUnshared = error instanceof MethodError && error.type === "accountNotFound";
+    this.notify(isUnshared ? t("shareGone") : t("refused", { reason: failureReason(error) }));
   }
 
   /** Loaded emails that a command applies to: those of the selected rows, or of the open conversation. */
@@ -281,11 +351,11 @@ export class App {
     const list = this.list.peek();
     const { threadId, emailId } = this.route.peek();
     if (!threadId || !list) return [];
-    const open = emailId && !list.query.isByThread ? this.store.email(emailId) : undefined;
+    const open = emailId && !list.query.isByThread ? this.shown.email(emailId) : undefined;
     if (open) return [open];
     const row = list.rowOfThread(threadId);
     const id = list.idAt(row);
-    return id ? list.rowEmails(id) : this.store.threadEmails(threadId);
+    return id ? list.rowEmails(id) : this.shown.threadEmails(threadId);
   }
 
   changeEmails(emails: EmailSummary[], change: EmailChange, text: string | null = null): void {
@@ -317,9 +387,13 @@ export class App {
     this.go({ view: "mail", threadId: email.threadId, emailId: isByThread ? null : email.id });
   }
 
-  search(text: string): void {
+  /** Searches the account that is shown, unless another is named. */
+  search(text: string, account = this.route.peek().account): void {
     this.scrolledRows.delete(text.trim());
-    this.go({ view: "mail", search: text.trim(), threadId: null, emailId: null });
+    // A search ends in the inbox, which may not be shared.
+    const mailbox =
+      (account && !this.mailbox.peek() && this.shown.mailboxes.peek()[0]?.id) || this.route.peek().mailbox;
+    this.go({ view: "mail", account, mailbox, search: text.trim(), threadId: null, emailId: null });
   }
 
   closeConversation(): void {
@@ -331,10 +405,10 @@ export class App {
   /** The message that reply shortcuts apply to: the latest in the open conversation. */
   latestOpenEmail(): Email | undefined {
     const { threadId, emailId } = this.route.peek();
-    if (emailId) return this.store.fullEmail(emailId);
-    const emails = threadId ? this.store.threadEmails(threadId) : [];
+    if (emailId) return this.shown.fullEmail(emailId);
+    const emails = threadId ? this.shown.threadEmails(threadId) : [];
     const latest = emails.findLast((email) => !email.keywords.$draft && this.isInConversation(email));
-    return latest && this.store.fullEmail(latest.id);
+    return latest && this.shown.fullEmail(latest.id);
   }
 
   selectOpen(): void {
@@ -350,12 +424,12 @@ export class App {
   }
 
   isInConversation(email: EmailSummary): boolean {
-    return this.store.isInConversation(email, this.list.peek()?.query.mailboxId ?? null);
+    return this.shown.isInConversation(email, this.list.peek()?.query.mailboxId ?? null);
   }
 
   /** Loads a conversation, marks it as read, and prefetches its neighbours. Returns the ids that were unread. */
   async openConversation(threadId: Id, emailId: Id | null): Promise<Id[]> {
-    const { store } = this;
+    const store = this.shown;
     if (store.threadEmails(threadId).length === 0) await store.loadThread(threadId);
     const emails = store.threadEmails(threadId).filter((email) => !emailId || email.id === emailId);
     // Prefetched mail is already displayed, and counts as read even if the user leaves immediately.
@@ -363,8 +437,9 @@ export class App {
       await store.loadFullEmails(emails.map((email) => email.id));
       if (this.route.peek().threadId !== threadId) return [];
     }
+    if (store !== this.shown) return [];
     const unread = emails.filter((email) => !email.keywords.$seen && this.isInConversation(email));
-    this.changeEmails(unread, { keywords: { $seen: true } });
+    if (store.may("maySetSeen", unread)) this.changeEmails(unread, { keywords: { $seen: true } });
     this.fetchNeighbours(threadId);
     return unread.map((email) => email.id);
   }
@@ -375,7 +450,7 @@ export class App {
     if (!list || row < 0) return;
     const ids = [row + 1, row + 2, row - 1].flatMap((other) => list.idAt(other) ?? []);
     const emails = ids.flatMap((id) => list.rowEmails(id).map((email) => email.id));
-    this.store.loadFullEmails(emails).catch(() => {});
+    this.shown.loadFullEmails(emails).catch(() => {});
   }
 
   /** Opens the row before or after the open one. */
@@ -385,7 +460,7 @@ export class App {
     const { threadId, emailId } = this.route.peek();
     const row = emailId ? list.rowOf(emailId) : threadId ? list.rowOfThread(threadId) : -1;
     const id = list.idAt(row < 0 ? 0 : row + step);
-    const email = id && this.store.email(id);
+    const email = id && this.shown.email(id);
     if (email) this.openEmail(email);
   }
 

@@ -2,14 +2,20 @@
 import { signal } from "@preact/signals";
 import type { App } from "./app.ts";
 import type { Id } from "./jmap/types.ts";
-import { changeInBatches, type Outcome, type Plan } from "./mail/bulk-change.ts";
+import { type BatchStep, changeInBatches, type Outcome, type Plan } from "./mail/bulk-change.ts";
+import type { MailStore } from "./mail/store.ts";
 import type { BulkTargets } from "./selection.ts";
 import { formatCount, t } from "./texts/index.ts";
 
 export interface Job extends BulkTargets {
+  store: MailStore;
   plan: Plan;
+  /** Replaces the plain change of each batch. `undoLoaded` then reverts the whole job. */
+  step?: BatchStep;
   /** The notice after the last batch. */
   text: string;
+  /** The notice if the server has refused some emails. */
+  refusedText?: (count: string) => string;
   /** Reverts the part of the command that was applied to the loaded rows. Null if there is no undo. */
   undoLoaded: (() => void) | null;
   /** Set if the job takes all mail out of a folder. */
@@ -18,6 +24,7 @@ export interface Job extends BulkTargets {
 
 /** A folder that is displayed as if its job had finished: with only the mail received from `after` on. */
 export interface EmptiedFolder {
+  store: MailStore;
   mailboxId: Id;
   after: string;
 }
@@ -64,10 +71,11 @@ export class BulkJobs {
       (ids) => {
         total = ids.length;
         const plan: Plan = (email) => (job.includes(email) ? job.plan(email) : null);
-        return changeInBatches(app.store, ids, plan, (done) => {
+        const mayGoOn = (done: number) => {
           this.progress.value = { done, total, ...controls };
           return !request && !app.isStopped;
-        });
+        };
+        return changeInBatches(job.store, ids, plan, mayGoOn, job.step);
       },
       (error): Outcome => ({ done: 0, refused: 0, inverse: new Map(), error }),
     );
@@ -84,15 +92,17 @@ export class BulkJobs {
 
   private undo(job: Job, { inverse }: Outcome): void {
     job.undoLoaded?.();
+    if (job.step) return;
     const ids = Promise.resolve([...inverse.keys()]);
     const plan: Plan = ({ id }) => inverse.get(id) ?? null;
-    this.start({ ids, includes: () => true, plan, text: t("undone"), undoLoaded: null });
+    this.start({ store: job.store, ids, includes: () => true, plan, text: t("undone"), undoLoaded: null });
   }
 }
 
 function summary(job: Job, { done, refused, error }: Outcome, total: number): string {
   const counts = { done: formatCount(done), total: formatCount(total) };
   if (error) return total > 0 ? t("bulkFailed", counts) : t("bulkNotStarted");
-  if (refused > 0) return t("bulkRefused", { count: formatCount(refused) });
+  const count = formatCount(refused);
+  if (refused > 0) return job.refusedText?.(count) ?? t("bulkRefused", { count });
   return done < total ? t("bulkStopped", counts) : job.text;
 }

@@ -9,16 +9,20 @@ import { newId } from "./jmap/outbox.ts";
 import type { EmailSummary, Id, Mailbox, MailboxRole } from "./jmap/types.ts";
 import { changedSince, type EmailState, type Plan, queryExisting } from "./mail/bulk-change.ts";
 import { type EmailChange, type EmailChanges, removalFrom } from "./mail/changes.ts";
+import type { MailStore } from "./mail/store.ts";
 import type { Route } from "./route.ts";
 import type { BulkTargets } from "./selection.ts";
 import { formatCount, t } from "./texts/index.ts";
 import { isNarrow } from "./ui/layout.ts";
-import { lazyChunk } from "./ui/lazy-loader.ts";
+import { lazyChunk, requireLazyChunk } from "./ui/lazy-loader.ts";
 
 /** Duration of the undo window. */
 export const UNDO_MS = 10_000;
 
 type ChangePlan = (email: EmailState) => EmailChange | null;
+
+/** A right that a command needs, or the role of the folder that it moves mail to. */
+export type Need = "maySetSeen" | "maySetKeywords" | "mayRemoveItems" | MailboxRole;
 
 interface Targets {
   emails: EmailSummary[];
@@ -28,12 +32,38 @@ interface Targets {
 export class Commands {
   constructor(private readonly app: App) {}
 
+  /** False if the owner of a shared account does not allow it. */
+  may(need: Need, emails?: EmailSummary[]): boolean {
+    const { shown } = this.app;
+    if (!shown.isShared) return true;
+    const targets = emails ?? this.app.targets;
+    if (need === "maySetSeen" || need === "maySetKeywords") return shown.may(need, targets);
+    const source = this.app.list.peek()?.query.mailboxId;
+    const mayRemove = source ? shown.mayIn("mayRemoveItems", source) : shown.may("mayRemoveItems", targets);
+    return mayRemove && (need === "mayRemoveItems" || shown.mayIn("mayAddItems", shown.mailboxByRole(need)?.id ?? ""));
+  }
+
+  /** True if {@link file} can put the listed mail into this folder. */
+  accepts(store: MailStore, { id, role }: Mailbox, emails?: EmailSummary[]): boolean {
+    if (role === "drafts" || !store.mayIn("mayAddItems", id)) return false;
+    if (store !== this.app.shown) return true;
+    return id !== this.app.list.peek()?.query.mailboxId && this.may("mayRemoveItems", emails);
+  }
+
+  /** Moves mail to a folder of any account. Mail that may not be removed is copied. */
+  file(store: MailStore, mailbox: Mailbox, folder: string, emails?: EmailSummary[], isCopy = false): void {
+    const isMove = !isCopy && this.may("mayRemoveItems", emails);
+    if (store === this.app.shown) this.move(mailbox, t("moved", { folder }), emails);
+    else this.transfer(store, mailbox, isMove, t(isMove ? "moved" : "copied", { folder }), this.targets(emails));
+  }
+
   change(emails: EmailSummary[], change: EmailChange, text: string | null): void {
     this.perform({ emails, bulk: null }, () => change, text);
   }
 
   move(destination: Mailbox | MailboxRole, text: string, emails?: EmailSummary[]): void {
     const { app } = this;
+    if (this.refuses(typeof destination === "string" ? destination : "mayRemoveItems", emails)) return;
     const targets = this.targets(emails);
     const source = app.list.peek()?.query.mailboxId;
     const isEmptied = targets.bulk && source && app.selection.isAll && !app.unreadOnly.peek();
@@ -48,21 +78,25 @@ export class Commands {
       };
       this.perform(targets, plan, text, true);
     };
-    const known = typeof destination === "string" ? app.store.mailboxByRole(destination) : destination;
+    const known = typeof destination === "string" ? app.shown.mailboxByRole(destination) : destination;
     if (known) moveTo(known);
-    else app.store.roleMailbox(destination as MailboxRole).then(moveTo, (error) => app.reportFailure(error));
+    else this.withOwnMailbox(destination as MailboxRole, moveTo);
   }
 
   delete(given?: EmailSummary[]): void {
     const { app } = this;
+    if (this.refuses("mayRemoveItems", given)) return;
+    const store = app.shown;
     const { emails, bulk } = this.targets(given);
-    lazyChunk.peek()?.offerToCancel(app, emails);
-    const trash = app.store.mailboxByRole("trash");
+    if (!store.isShared) lazyChunk.peek()?.offerToCancel(app, emails);
+    const trash = store.mailboxByRole("trash");
     const isShown = trash?.id === app.list.peek()?.query.mailboxId;
     const isGarbage = ({ mailboxIds }: EmailState) =>
       trash !== undefined && trash.id in mailboxIds && (isShown || Object.keys(mailboxIds).length === 1);
     const isPermanent = (emails.length > 0 || (bulk && isShown)) && emails.every(isGarbage);
-    if (!trash || !isPermanent) this.move("trash", t("deleted"), given);
+    if (!isPermanent && !this.may("trash", given)) {
+      this.withOwnMailbox("trash", (own) => this.transfer(app.store, own, true, t("deletedToOwn"), { emails, bulk }));
+    } else if (!trash || !isPermanent) this.move("trash", t("deleted"), given);
     else if (bulk) {
       const includes = (email: EmailState) => bulk.includes(email) && isGarbage(email);
       const isEmptied = isShown && app.selection.isAll && !app.unreadOnly.peek();
@@ -70,8 +104,8 @@ export class Commands {
     } else if (app.selection.isEmpty) this.destroy(emails, trash);
     else {
       // Selected rows may be out of view, and another client may have moved their mail out of the trash.
-      app.store.readPlaces(emails.map((email) => email.id)).then(
-        (found) => this.destroy(found.filter(isGarbage), trash),
+      store.readPlaces(emails.map((email) => email.id)).then(
+        (found) => store === app.shown && this.destroy(found.filter(isGarbage), trash),
         (error) => app.reportFailure(error),
       );
     }
@@ -84,12 +118,14 @@ export class Commands {
   }
 
   toggleStar(emails?: EmailSummary[]): void {
+    if (this.refuses("maySetKeywords", emails)) return;
     const targets = this.targets(emails);
     const isFlagged = targets.emails.some((email) => email.keywords.$flagged);
     this.setKeyword(targets, "$flagged", !isFlagged, !isFlagged, t(isFlagged ? "unstarred" : "flagged"));
   }
 
   markRead(isRead: boolean, emails?: EmailSummary[]): void {
+    if (this.refuses("maySetSeen", emails)) return;
     this.setKeyword(this.targets(emails), "$seen", isRead, !isRead, t(isRead ? "markedRead" : "markedUnread"));
   }
 
@@ -97,7 +133,7 @@ export class Commands {
   markMailboxRead(mailbox: Mailbox): void {
     const list = this.app.list.peek();
     if (!list?.state) return;
-    const ids = queryExisting(this.app.store, { inMailbox: mailbox.id, notKeyword: "$seen" }, list.state);
+    const ids = queryExisting(this.app.shown, { inMailbox: mailbox.id, notKeyword: "$seen" }, list.state);
     const emails = list.loadedIds.flatMap((id) => list.rowEmails(id));
     this.setKeyword({ emails, bulk: { ids, includes: () => true } }, "$seen", true, false, t("markedRead"));
   }
@@ -106,9 +142,38 @@ export class Commands {
   emptyMailbox(mailbox: Mailbox): void {
     const state = this.app.list.peek()?.state;
     if (!state) return;
-    const ids = queryExisting(this.app.store, { inMailbox: mailbox.id }, state);
+    const ids = queryExisting(this.app.shown, { inMailbox: mailbox.id }, state);
     const question = t("emptyConfirm", { count: formatCount(mailbox.totalEmails) });
     void this.destroyMany(mailbox, { ids, includes: ({ mailboxIds }) => mailbox.id in mailboxIds }, question, true);
+  }
+
+  /** Tells the user if a command is not allowed: its button is hidden, but it also has a key. */
+  private refuses(need: Need, emails: EmailSummary[] | undefined): boolean {
+    const isRefused = !this.may(need, emails);
+    if (isRefused) this.app.notify(t("notAllowed"));
+    return isRefused;
+  }
+
+  /** Runs `use` with the user's own folder of this role, unless another account is open by the time it is created. */
+  private withOwnMailbox(role: MailboxRole, use: (mailbox: Mailbox) => void): void {
+    const { app } = this;
+    const { shown } = app;
+    app.store.roleMailbox(role).then(
+      (mailbox) => shown === app.shown && use(mailbox),
+      (error) => app.reportFailure(error),
+    );
+  }
+
+  /** Copies or moves mail to another account. The rows stay until the server has the copies. */
+  private transfer(to: MailStore, { id }: Mailbox, isMove: boolean, text: string, { emails, bulk }: Targets): void {
+    const { app } = this;
+    const ids = emails.map((email) => email.id);
+    if (ids.length === 0 && !bulk) return;
+    const sourceId = app.list.peek()?.query.mailboxId ?? null;
+    const transfer = { from: app.shown, sourceId, to, mailboxId: id, isMove, text };
+    const targets = bulk ?? { ids: Promise.resolve(ids), includes: () => true };
+    this.leaveMoved(!isMove ? null : bulk ? "" : this.nextAfter(ids));
+    void requireLazyChunk().then(({ startTransfer }) => startTransfer(app, transfer, targets));
   }
 
   private targets(emails: EmailSummary[] | undefined): Targets {
@@ -133,24 +198,25 @@ export class Commands {
       if (change) changes.set(email.id, change);
     }
     if (changes.size === 0 && !bulk) return;
-    const inverse = app.store.inverseOf(changes);
+    const store = app.shown;
+    const inverse = store.inverseOf(changes);
     const origin = app.route.peek();
     const undo = () =>
       batch(() => {
-        app.store.change(inverse);
+        store.change(inverse);
         this.returnMoved(origin);
       });
     batch(() => {
       const next = bulk ? "" : moves ? this.nextAfter([...changes.keys()]) : null;
-      app.store.change(changes);
+      store.change(changes);
       if (moves) this.leaveMoved(next);
-      if (bulk) app.jobs.start({ ...bulk, plan, text: text ?? "", undoLoaded: undo });
+      if (bulk) app.jobs.start({ ...bulk, store, plan, text: text ?? "", undoLoaded: undo });
       else if (text) app.notify(text, undo);
     });
   }
 
   private destroy(emails: EmailSummary[], trash: Mailbox): void {
-    const { store } = this.app;
+    const store = this.app.shown;
     const { destroyed, leaving } = removalFrom(trash.id, emails);
     const inverse = store.inverseOf(leaving);
     const origin = this.app.route.peek();
@@ -169,34 +235,35 @@ export class Commands {
 
   /** This may be too large to undo, so the user confirms first. */
   private async destroyMany(mailbox: Mailbox, targets: BulkTargets, text: string, isEmptied: boolean): Promise<void> {
-    const ids = this.withoutMovedIn(targets.ids);
+    const store = this.app.shown;
+    const ids = this.withoutMovedIn(store, targets.ids);
     ids.catch(() => {});
     const emptied = isEmptied ? this.emptied(mailbox.id) : undefined;
     if (!(await this.app.confirm(t("deleteForever"), text))) return;
     const plan: Plan = (email) => removalFrom(mailbox.id, [email]).leaving.get(email.id) ?? "destroy";
     this.app.closeConversation();
-    this.app.jobs.start({ ...targets, ids, plan, text: t("deletedForever"), undoLoaded: null, emptied });
+    this.app.jobs.start({ ...targets, store, ids, plan, text: t("deletedForever"), undoLoaded: null, emptied });
   }
 
   /** A query that an outage delays also finds mail that was moved into the folder after the user's click. */
-  private async withoutMovedIn(queried: Promise<Id[]>): Promise<Id[]> {
+  private async withoutMovedIn({ connection }: MailStore, queried: Promise<Id[]>): Promise<Id[]> {
     const list = this.app.list.peek();
     const state = list?.state ?? "";
     const shown = new Set(list?.loadedIds.flatMap((row) => list.rowEmails(row).map(({ id }) => id)));
     const ids = await queried;
-    const updated = await changedSince(this.app.connection, state, "updated");
+    const updated = await changedSince(connection, state, "updated");
     return ids.filter((id) => shown.has(id) || !updated.has(id));
   }
 
   private emptied(mailboxId: Id): EmptiedFolder {
-    const newest = this.app.store.email(this.app.list.peek()?.idAt(0) ?? "");
+    const newest = this.app.shown.email(this.app.list.peek()?.idAt(0) ?? "");
     const ms = Math.max(Date.now(), newest ? Date.parse(newest.receivedAt) + 1_000 : 0);
-    return { mailboxId, after: `${new Date(ms).toISOString().slice(0, 19)}Z` };
+    return { store: this.app.shown, mailboxId, after: `${new Date(ms).toISOString().slice(0, 19)}Z` };
   }
 
   /** The row to open next once these emails are removed: "" for none, and null if the open one stays. */
   private nextAfter(ids: Id[]): Id | null {
-    const { store } = this.app;
+    const store = this.app.shown;
     const list = this.app.list.peek();
     const { threadId } = this.app.route.peek();
     const gone = new Set(ids.map((id) => store.email(id)?.threadId));
@@ -217,7 +284,7 @@ export class Commands {
     app.list.peek()?.withdrawMoved();
     app.selection.clear();
     if (next === null) return;
-    const email = app.store.email(next);
+    const email = app.shown.email(next);
     // On a small screen, return to the list instead.
     if (email && !isNarrow()) app.openEmail(email);
     else app.go({ threadId: null, emailId: null });

@@ -1,8 +1,12 @@
-/** Client-side routes such as `#/inbox/T12`, so that back, reload and bookmarks work. */
+/** Client-side routes such as `#/inbox/T12` and `#/shared/a7/inbox`, so that back, reload and bookmarks work. */
 import type { Id } from "./jmap/types.ts";
 
 export interface Route {
-  view: "mail" | "settings" | "filters";
+  view: "mail" | "settings" | "filters" | "contacts";
+  /** The contact or group that is open in the view "contacts". */
+  contactId?: Id;
+  /** A shared account; null for the user's own. */
+  account: Id | null;
   /** Id or role. */
   mailbox: string;
   search: string;
@@ -11,10 +15,23 @@ export interface Route {
   emailId: Id | null;
 }
 
-const START: Route = { view: "mail", mailbox: "inbox", search: "", threadId: null, emailId: null };
+export const START: Route = {
+  view: "mail",
+  account: null,
+  mailbox: "inbox",
+  search: "",
+  threadId: null,
+  emailId: null,
+};
 
 export function routeOf(hash: string): Route {
   const [place = "", ...rest] = hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
+  if (place === "shared") {
+    const [account, ...inner] = rest;
+    const route = routeOf(inner.map(encodeURIComponent).join("/"));
+    return { ...route, account: (route.view === "mail" && account) || null };
+  }
+  if (place === "contacts") return { ...START, view: place, contactId: rest[0] };
   if (place === "settings" || place === "filters") return { ...START, view: place };
   if (place === "search") {
     const [search = "", threadId = null, emailId = null] = rest;
@@ -25,8 +42,10 @@ export function routeOf(hash: string): Route {
 }
 
 export function hashOf(route: Route): string {
+  if (route.view === "contacts" && route.contactId) return `#/contacts/${encodeURIComponent(route.contactId)}`;
   if (route.view !== "mail") return `#/${route.view}`;
   const place = route.search ? ["search", route.search] : [route.mailbox];
+  if (route.account) place.unshift("shared", route.account);
   const parts = [...place, route.threadId, route.threadId && route.emailId].filter((part) => part !== null);
   return `#/${parts.map((part) => encodeURIComponent(part)).join("/")}`;
 }
@@ -34,7 +53,8 @@ export function hashOf(route: Route): string {
 /** Shows the route in the address bar. Moving from message to message adds only one history entry. */
 export function showRoute(route: Route): void {
   const before = routeOf(location.hash);
-  const isNextMessage = before.threadId !== null && route.threadId !== null && before.mailbox === route.mailbox;
+  const isSameList = before.account === route.account && before.mailbox === route.mailbox;
+  const isNextMessage = before.threadId !== null && route.threadId !== null && isSameList;
   if (isNextMessage) history.replaceState(null, "", hashOf(route));
   else if (hashOf(route) !== location.hash) history.pushState(null, "", hashOf(route));
 }

@@ -4,7 +4,6 @@ import type { EmailSummary, Id } from "./jmap/types.ts";
 import { type EmailState, queryExisting } from "./mail/bulk-change.ts";
 import { loadRows } from "./mail/list-rows.ts";
 import type { MessageList } from "./mail/message-list.ts";
-import type { MailStore } from "./mail/store.ts";
 
 /** A list as it was when the user selected all of it. */
 interface WholeList {
@@ -33,7 +32,6 @@ export class Selection {
   private lastToggled: Id | null = null;
 
   constructor(
-    private readonly store: MailStore,
     private readonly list: ReadonlySignal<MessageList | null>,
     private readonly onFailure: (error: unknown) => void,
   ) {}
@@ -104,7 +102,7 @@ export class Selection {
     this.loading.peek()?.abort();
     this.loading.value = abort;
     try {
-      const ids = list.loadedRange(ends) ?? (await loadRows(this.store, list.query, ends, abort.signal));
+      const ids = list.loadedRange(ends) ?? (await loadRows(list.store, list.query, ends, abort.signal));
       if (!abort.signal.aborted) this.set([...this.rows.peek().keys(), ...ids], null);
     } catch (error) {
       if (abort.signal.aborted) return;
@@ -124,7 +122,7 @@ export class Selection {
     }
     const emailIds = new Set(this.rowEmails(list.loadedIds).map(({ id }) => id));
     const current = () => (this.whole.peek()?.emailIds === emailIds ? this.whole.peek() : null);
-    const loaded = queryExisting(this.store, list.query.filter, list.state).then((ids) => {
+    const loaded = queryExisting(list.store, list.query.filter, list.state).then((ids) => {
       for (const id of ids) emailIds.add(id);
       const whole = current();
       if (whole) this.set([], { ...whole, rowCount: whole.rowCount ?? emailIds.size });

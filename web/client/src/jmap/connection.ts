@@ -3,18 +3,22 @@ import { fetchAnswer, isTransient, untilAnswered, whenUnanswered } from "./http.
 import { postCalls } from "./post-calls.ts";
 import type { CoreCapability, Id, Session, Upload } from "./types.ts";
 
-const USING = [
-  "urn:ietf:params:jmap:core",
-  "urn:ietf:params:jmap:mail",
-  "urn:ietf:params:jmap:submission",
-  "urn:ietf:params:jmap:quota",
-];
+export const MAIL = "urn:ietf:params:jmap:mail";
+
+const USING = ["urn:ietf:params:jmap:core", MAIL, "urn:ietf:params:jmap:submission", "urn:ietf:params:jmap:quota"];
 
 /** Capabilities by data type. A request names them only if it needs them, because older nodes in a cluster lack them. */
 export const FILTER_CAPABILITIES = {
   VacationResponse: "urn:ietf:params:jmap:vacationresponse",
   SieveScript: "urn:ietf:params:jmap:sieve",
   Forwarding: "urn:mailrook:jmap:filters",
+};
+
+/** More capabilities that a request names only for these data types. */
+const OTHER_CAPABILITIES: Record<string, string> = {
+  Principal: "urn:ietf:params:jmap:principals",
+  AddressBook: "urn:ietf:params:jmap:contacts",
+  ContactCard: "urn:ietf:params:jmap:contacts",
 };
 
 /** Minimum limits suggested by RFC 8620 §5.1. */
@@ -94,15 +98,21 @@ function expand(template: string, values: Record<string, string>): string {
   return template.replace(/\{(\w+)\}/g, (_, name: string) => encodeURIComponent(values[name] ?? ""));
 }
 
+export function ownAccountId(session: Session): Id {
+  const accountId = session.primaryAccounts[MAIL] ?? Object.keys(session.accounts)[0];
+  if (!accountId) throw new Error("this user has no mail account");
+  return accountId;
+}
+
+/** Calls to one account: the user's own, or one that is shared with the user. */
 export class Connection {
-  readonly accountId: Id;
   readonly limits: CoreCapability;
   private gathering: Batch | null = null;
 
-  constructor(readonly session: Session) {
-    const accountId = session.primaryAccounts["urn:ietf:params:jmap:mail"] ?? Object.keys(session.accounts)[0];
-    if (!accountId) throw new Error("this user has no mail account");
-    this.accountId = accountId;
+  constructor(
+    public session: Session,
+    readonly accountId = ownAccountId(session),
+  ) {
     this.limits = { ...LIMITS_SUGGESTED, ...(session.capabilities["urn:ietf:params:jmap:core"] as object) };
   }
 
@@ -113,6 +123,10 @@ export class Connection {
     answer.catch(() => {});
     const instead = earlier && whenUnanswered().then(() => earlier);
     return new Connection(await (instead ? Promise.race([answer, instead]) : answer));
+  }
+
+  get accountName(): string {
+    return this.session.accounts[this.accountId]?.name ?? "";
   }
 
   supports(capability: string): boolean {
@@ -149,7 +163,7 @@ export class Connection {
 
   private async send(batch: Batch): Promise<void> {
     try {
-      const responses = await postCalls(this.session.apiUrl, this.encode(batch));
+      const responses = await postCalls(this.session.apiUrl, this.encode(batch), ownAccountId(this.session));
       for (const call of batch.calls) call.answer(responses);
     } catch (error) {
       for (const call of batch.calls) call.fail(error);
@@ -157,9 +171,12 @@ export class Connection {
   }
 
   encode(batch: Batch): string {
-    const hasFilters = batch.calls.some(({ invocation: [name] }) => (name.split("/")[0] ?? "") in FILTER_CAPABILITIES);
-    const wanted = hasFilters ? [...USING, ...Object.values(FILTER_CAPABILITIES)] : USING;
-    const using = wanted.filter((name) => name in this.session.capabilities);
+    const needed = batch.calls.flatMap(({ invocation: [name, args] }) => {
+      const type = name.split("/")[0] ?? "";
+      if (type === "Mailbox" && JSON.stringify(args).includes('"shareWith')) return `${MAIL}:share`;
+      return type in FILTER_CAPABILITIES ? Object.values(FILTER_CAPABILITIES) : (OTHER_CAPABILITIES[type] ?? []);
+    });
+    const using = [...new Set([...USING, ...needed])].filter((name) => name in this.session.capabilities);
     return JSON.stringify({ using, methodCalls: batch.calls.map((call) => call.invocation) });
   }
 

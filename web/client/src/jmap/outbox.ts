@@ -5,7 +5,8 @@
  * connection, a server failure or a page reload. Entries are sent one at a time, so the server applies them in the
  * user's order. An entry may be delayed, and can be canceled until it is sent.
  *
- * Each page has its own outbox. The next page adopts the entries of closed pages.
+ * Each page has its own outbox. It serves all accounts: a call to a shared one names its `accountId`.
+ * The next page adopts the entries of closed pages.
  */
 
 import { takeSentNote } from "../offline/sent-entries.ts";
@@ -153,7 +154,8 @@ export class Outbox {
     // Entries that miss the unload are sent on the next visit; the server deduplicates any that arrive twice.
     const worker = navigator.serviceWorker?.controller;
     if (worker) {
-      if (entries.length > 0) worker.postMessage({ url, entries } satisfies LastRequests);
+      if (entries.length > 0)
+        worker.postMessage({ url, ownId: this.connection.accountId, entries } satisfies LastRequests);
       return;
     }
     for (const { id, body } of entries) fetchOnce(url, { ...apiRequest(body, id), keepalive: true }).catch(() => {});
@@ -207,7 +209,8 @@ export class Outbox {
     try {
       const isSent = waiting.isAbandoned && (await this.isSent(waiting.entry));
       const { id, body } = waiting.entry;
-      const responses = isSent ? [] : await postCalls(this.connection.session.apiUrl, body, id);
+      const { session, accountId } = this.connection;
+      const responses = isSent ? [] : await postCalls(session.apiUrl, body, accountId, id);
       this.remove(waiting);
       // The first call decides the outcome: sent mail stays sent even if moving it fails afterwards.
       const [name, result] = responses[0] ?? [];

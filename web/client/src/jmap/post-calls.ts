@@ -1,7 +1,11 @@
 /** Method calls that survive a back end failure: a front end may be up while its store is unavailable. */
+import { signal } from "@preact/signals";
 import type { Arguments, Invocation } from "./connection.ts";
 import { fetchAnswer, isSignedOut, SignedOut, untilAnswered } from "./http.ts";
 import type { Id } from "./types.ts";
+
+/** The session's state according to the latest response. */
+export const sessionState = signal<string | undefined>(undefined);
 
 /** Error types from a front end that could not reach the store (RFC 8620 §3.6.2). */
 const STORE_AWAY: unknown[] = ["serverUnavailable", "serverPartialFail"];
@@ -22,14 +26,17 @@ export function apiRequest(body: string, key: string): RequestInit {
   return { method: "POST", headers: { "Content-Type": "application/json", "Idempotency-Key": `"${key}"` }, body };
 }
 
-async function postOnce(url: string, body: string, key: string): Promise<Invocation[]> {
-  const response = await fetchAnswer(url, apiRequest(body, key));
-  const responses: Invocation[] = (await response.json()).methodResponses;
-  // Another user has signed in from another tab.
-  if (responses.some(([name, result]) => name === "error" && result.type === "accountNotFound")) {
+async function postOnce(url: string, body: string, key: string, ownId: Id): Promise<Invocation[]> {
+  const answer = await (await fetchAnswer(url, apiRequest(body, key))).json();
+  const responses: Invocation[] = answer.methodResponses;
+  const isOwn = (callId: string) =>
+    (JSON.parse(body).methodCalls as Invocation[]).some(([, args, id]) => id === callId && args.accountId === ownId);
+  // Another user has signed in from another tab. For a shared account, the error means only that the share has ended.
+  if (responses.some(([name, { type }, callId]) => name === "error" && type === "accountNotFound" && isOwn(callId))) {
     isSignedOut.value = true;
     throw new SignedOut();
   }
+  sessionState.value = answer.sessionState;
   return responses;
 }
 
@@ -52,10 +59,15 @@ function changesAfterSending([name, args, callId]: Invocation, responses: Invoca
   return [["Email/set", { accountId: args.accountId, update: Object.fromEntries(update) }, callId]];
 }
 
-/** Retries method calls until they reach the store. Returns their responses. */
-export async function postCalls(url: string, body: string, key: string = crypto.randomUUID()): Promise<Invocation[]> {
+/** Retries method calls until they reach the store. Returns their responses. `ownId` is the user's own account. */
+export async function postCalls(
+  url: string,
+  body: string,
+  ownId: Id,
+  key: string = crypto.randomUUID(),
+): Promise<Invocation[]> {
   const responses = await untilAnswered(async () => {
-    const responses = await postOnce(url, body, key);
+    const responses = await postOnce(url, body, key, ownId);
     // Retrying a request that has created something returns the same cached response.
     const hasCreated = responses.some(([, result]) => entriesOf(result.created).length > 0);
     return !hasCreated && responses.some(hasMissedStore) ? null : responses;
@@ -64,7 +76,7 @@ export async function postCalls(url: string, body: string, key: string = crypto.
     // Sent mail that stayed in Drafts might be sent again by the user.
     const { using, methodCalls } = JSON.parse(body) as { using: string[]; methodCalls: Invocation[] };
     const rest = methodCalls.flatMap((call) => changesAfterSending(call, responses));
-    if (rest.length > 0) await postCalls(url, JSON.stringify({ using, methodCalls: rest }));
+    if (rest.length > 0) await postCalls(url, JSON.stringify({ using, methodCalls: rest }), ownId);
   }
   return responses;
 }

@@ -3,6 +3,9 @@
 /** The subset of `Storage` that the client uses. */
 export type EntryStorage = Pick<Storage, "getItem" | "setItem" | "removeItem">;
 
+/** Storage for data that must not outlive the page. */
+export const NO_STORAGE: EntryStorage = { getItem: () => null, setItem: () => {}, removeItem: () => {} };
+
 export function readStored<T>(storage: EntryStorage, key: string, fallback: T): T {
   try {
     return JSON.parse(storage.getItem(key) ?? "null") ?? fallback;

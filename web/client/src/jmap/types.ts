@@ -31,6 +31,25 @@ export interface Mailbox {
   sortOrder: number;
   totalEmails: number;
   unreadEmails: number;
+  /** Loaded only in shared accounts. */
+  myRights?: MailboxRights;
+}
+
+/** Rights by principal id (RFC 9670 §4). */
+export type ShareWith = Record<Id, MailboxRights>;
+
+/** RFC 8621 §2, and the right to change `shareWith`. */
+export interface MailboxRights {
+  mayReadItems: boolean;
+  mayAddItems: boolean;
+  mayRemoveItems: boolean;
+  maySetSeen: boolean;
+  maySetKeywords: boolean;
+  mayCreateChild: boolean;
+  mayRename: boolean;
+  mayDelete: boolean;
+  maySubmit: boolean;
+  mayShare: boolean;
 }
 
 export interface EmailAddress {
@@ -69,6 +88,8 @@ export interface BodyPart {
   /** Raw, for the parameters that JMAP has no property for. */
   "header:Content-Type"?: string | null;
   "header:Content-Transfer-Encoding"?: string | null;
+  /** Set for a part that the browser has unpacked. The server does not know its `blobId`. */
+  content?: Blob;
 }
 
 export interface BodyValue {
@@ -229,6 +250,7 @@ export interface FilterCondition {
   hasKeyword?: string;
   notKeyword?: string;
   hasAttachment?: boolean;
+  attachmentName?: string;
   text?: string;
   from?: string;
   to?: string;

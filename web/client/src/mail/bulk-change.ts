@@ -24,6 +24,12 @@ export interface Outcome {
   error?: unknown;
 }
 
+/** Work on one batch of at most `size` emails. */
+export interface BatchStep {
+  size: number;
+  run: typeof changeBatch;
+}
+
 interface ChangesResponse {
   created: Id[];
   updated: Id[];
@@ -59,11 +65,15 @@ export async function queryExisting({ connection, outbox }: MailStore, filter: F
   return [...ids];
 }
 
-async function changeBatch({ connection, outbox }: MailStore, ids: Id[], plan: Plan, outcome: Outcome): Promise<void> {
-  // The plan must see the user's other changes.
+/** The emails' state after the user's other changes. */
+export async function readStates({ connection, outbox }: MailStore, ids: Id[]): Promise<EmailState[]> {
   await outbox.idle(true);
   const args = { ids, properties: ["threadId", "mailboxIds", "keywords"] };
-  const { list } = await connection.call<GetResponse<EmailState>>("Email/get", args);
+  return (await connection.call<GetResponse<EmailState>>("Email/get", args)).list;
+}
+
+export async function changeBatch(store: MailStore, ids: Id[], plan: Plan, outcome: Outcome): Promise<void> {
+  const list = await readStates(store, ids);
   const update: Record<Id, object> = {};
   const destroy: Id[] = [];
   const inverse: EmailChanges = new Map();
@@ -76,7 +86,7 @@ async function changeBatch({ connection, outbox }: MailStore, ids: Id[], plan: P
     }
   }
   if (destroy.length + inverse.size === 0) return;
-  const [response] = await outbox.send((batch) => batch.call("Email/set", { update, destroy }));
+  const [response] = await store.outbox.send((batch) => store.setEmails(batch, { update, destroy }));
   const { notUpdated, notDestroyed } = (response?.[1] ?? {}) as Partial<SetResponse<EmailState>>;
   for (const [id, { type }] of Object.entries({ ...notUpdated, ...notDestroyed })) {
     inverse.delete(id);
@@ -92,13 +102,14 @@ export async function changeInBatches(
   ids: Id[],
   plan: Plan,
   mayGoOn: (done: number) => boolean,
+  { size, run }: BatchStep = { size: Number.POSITIVE_INFINITY, run: changeBatch },
 ): Promise<Outcome> {
   const { maxObjectsInGet, maxObjectsInSet } = store.connection.limits;
   const outcome: Outcome = { done: 0, refused: 0, inverse: new Map() };
   try {
-    for (const part of inParts(ids, Math.min(maxObjectsInGet, maxObjectsInSet))) {
+    for (const part of inParts(ids, Math.min(size, maxObjectsInGet, maxObjectsInSet))) {
       if (!mayGoOn(outcome.done)) break;
-      await changeBatch(store, part, plan, outcome);
+      await run(store, part, plan, outcome);
       outcome.done += part.length;
     }
   } catch (error) {

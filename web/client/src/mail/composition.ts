@@ -299,16 +299,25 @@ export class Composition {
       throw new DraftSuperseded();
     }
     const { store, emailId: draftId, identity } = this;
-    const { origin, to, cc, bcc } = this.current;
+    const { origin, sharedAccountId, to, cc, bcc } = this.current;
     if (!draftId || !identity) throw new MethodError("serverFail");
     const [drafts, sent] = [await store.roleMailbox("drafts"), await store.roleMailbox("sent")];
     if (attempt !== this.attempt) throw new Canceled();
     const asDraft = (isDraft: boolean) =>
       patchOf({ keywords: { $draft: isDraft }, mailboxIds: { [drafts.id]: isDraft, [sent.id]: !isDraft } });
-    const marked = origin && !store.email(origin.id)?.keywords[origin.keyword] ? origin : null;
-    const follow = (batch: Batch) =>
-      marked && batch.call("Email/set", { update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: true } }) } });
-    this.unmark = () => marked && store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
+    const marked = origin && (sharedAccountId || !store.email(origin.id)?.keywords[origin.keyword]) ? origin : null;
+    const mark = (batch: Batch, isSet: boolean) =>
+      marked &&
+      batch.call("Email/set", {
+        accountId: sharedAccountId ?? store.connection.accountId,
+        update: { [marked.id]: patchOf({ keywords: { [marked.keyword]: isSet } }) },
+      });
+    const follow = (batch: Batch) => mark(batch, true);
+    this.unmark = () => {
+      if (!marked) return;
+      if (sharedAccountId) store.outbox.send((batch) => mark(batch, false)).catch(() => {});
+      else store.change(new Map([[marked.id, { keywords: { [marked.keyword]: false } }]]));
+    };
     const email = { draftId, onSent: asDraft(false), onCanceled: asDraft(true) };
     this.submission = new Submission(store.outbox, {
       identity,

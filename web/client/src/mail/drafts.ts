@@ -14,6 +14,8 @@ export interface Attachment {
   cid: string | null;
   /** Set for an image that became a file when the draft was converted to plain text. */
   wasInline?: boolean;
+  /** Set for an unpacked file until it is uploaded. */
+  content?: Blob;
 }
 
 /** Image in the editor that is sent as a separate MIME part. */
@@ -48,6 +50,8 @@ export interface Draft {
   origin: { id: Id; keyword: "$answered" | "$forwarded" } | null;
   /** The conversation that this answers. */
   threadId: Id | null;
+  /** The shared account that holds `origin` and `threadId`. The draft itself is always in the user's own. */
+  sharedAccountId?: Id;
 }
 
 export function emptyDraft(identity: Identity | undefined): Draft {
@@ -91,14 +95,15 @@ export function signatureHtml(identity: Identity | undefined): string {
 }
 
 /**
- * The identity that sent a message in the Sent mailbox, or that a message was sent to, or else the first. Elsewhere
- * the author may be a colleague whose address was granted to the user.
+ * The identity that sent a message in the Sent mailbox, or that of the shared account's `owner`, or the one that the
+ * message was sent to, or else the first. Elsewhere the author may be a colleague whose address was granted to the user.
  */
-export function identityFor(email: Email, identities: Identity[], isInSent: boolean): Identity | undefined {
+export function identityFor(email: Email, identities: Identity[], isInSent: boolean, owner = ""): Identity | undefined {
   const among = (addresses: EmailAddress[]) =>
     identities.find((identity) => addresses.some((address) => isSameAddress(address, identity)));
   const author = isInSent ? among(email.from ?? []) : undefined;
-  return author ?? among([...(email.to ?? []), ...(email.cc ?? []), ...(email.bcc ?? [])]) ?? identities[0];
+  const team = among([{ name: null, email: owner }]);
+  return author ?? team ?? among([...(email.to ?? []), ...(email.cc ?? []), ...(email.bcc ?? [])]) ?? identities[0];
 }
 
 /** Subject with a single prefix, however many the conversation has accumulated. */
@@ -123,8 +128,9 @@ export function replyTo(
   identities: Identity[],
   quotation: Quotation,
   isInSent = false,
+  owner = "",
 ): Draft {
-  const identity = identityFor(email, identities, isInSent);
+  const identity = identityFor(email, identities, isInSent, owner);
   const draft = emptyDraft(identity);
   const sender = email.replyTo?.length ? email.replyTo : (email.from ?? []);
   // A reply to one's own message goes to its original recipients. Only the first identity is the user's alone: others
@@ -165,17 +171,24 @@ export function isLogo(cid: string | null | undefined): boolean {
 }
 
 export function attachmentOf(part: BodyPart, cid: string | null): Attachment {
-  const { blobId, size, charset } = part;
+  const { blobId, size, charset, content } = part;
   // An invalid type is reported as text/plain (RFC 2045 §5.2), whose line ends the recipient's client may convert.
   const isInvalid = part.type === "text/plain" && !/text\s*\/\s*plain/i.test(part["header:Content-Type"] ?? part.type);
   const type = isInvalid ? "application/octet-stream" : part.type;
   // JMAP reports us-ascii also for a text that names no charset (RFC 8621 §4.1.4).
   const hasCharset = charset && charset.toLowerCase() !== "us-ascii";
-  return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...(hasCharset && { charset }) };
+  const optional = { ...(hasCharset && { charset }), ...(content && { content }) };
+  return { blobId: blobId ?? "", name: fileName(part), type, size, cid, ...optional };
 }
 
-export function forward(email: Email, identities: Identity[], quotation: Quotation, isInSent = false): Draft {
-  const draft = emptyDraft(identityFor(email, identities, isInSent));
+export function forward(
+  email: Email,
+  identities: Identity[],
+  quotation: Quotation,
+  isInSent = false,
+  owner = "",
+): Draft {
+  const draft = emptyDraft(identityFor(email, identities, isInSent, owner));
   return {
     ...draft,
     subject: prefixedSubject("Fwd", email.subject),
@@ -188,11 +201,11 @@ export function forward(email: Email, identities: Identity[], quotation: Quotati
 }
 
 /** Forwards the message with its header fields (RFC 2046 §5.2.1). */
-export function forwardAttached(email: Email, identities: Identity[], isInSent = false): Draft {
+export function forwardAttached(email: Email, identities: Identity[], isInSent = false, owner = ""): Draft {
   const { blobId, size, subject } = email;
   const attachments = [{ blobId, size, name: messageFileName(subject), type: "message/rfc822", cid: null }];
-  const { html } = emptyDraft(identityFor(email, identities, isInSent));
-  return { ...forward(email, identities, { introduction: "", html: "", attachments }, isInSent), html };
+  const { html } = emptyDraft(identityFor(email, identities, isInSent, owner));
+  return { ...forward(email, identities, { introduction: "", html: "", attachments }, isInSent, owner), html };
 }
 
 /** Converts a saved draft for further editing. */

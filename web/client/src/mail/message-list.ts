@@ -34,7 +34,7 @@ export class MessageList {
   private hasMore = false;
 
   constructor(
-    private readonly store: MailStore,
+    readonly store: MailStore,
     readonly query: ListQuery,
   ) {}
 

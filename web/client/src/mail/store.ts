@@ -1,6 +1,13 @@
 /** Client-side cache of emails, threads and mailboxes, with the user's pending changes applied. */
 import { type Signal, signal } from "@preact/signals";
-import { type Arguments, type Batch, type Connection, type Invocation, MethodError } from "../jmap/connection.ts";
+import {
+  type Arguments,
+  type Batch,
+  type Connection,
+  type Invocation,
+  MethodError,
+  ownAccountId,
+} from "../jmap/connection.ts";
 import { newId, type Outbox } from "../jmap/outbox.ts";
 import { type EntryStorage, readStored, writeStored } from "../jmap/storage.ts";
 import type {
@@ -9,9 +16,11 @@ import type {
   GetResponse,
   Id,
   Mailbox,
+  MailboxRights,
   MailboxRole,
   SetError,
   SetResponse,
+  ShareWith,
   Thread,
 } from "../jmap/types.ts";
 import { applyChange, type EmailChange, type EmailChanges, inverseOf, patchOf } from "./changes.ts";
@@ -91,6 +100,10 @@ export class MailStore {
   /** Initialised from the last visit, so that the first request can already query a list. */
   readonly mailboxes: Signal<Mailbox[]>;
   mailboxState = "";
+  /** The people with whom the user shares each mailbox. */
+  readonly grants = signal<ReadonlyMap<Id, ShareWith>>(new Map());
+  /** True if the account is someone else's. */
+  readonly isShared: boolean;
   private readonly storageKey: string;
   private readonly emails = new Map<Id, EmailSummary>();
   private readonly fullEmails = new Map<Id, Email>();
@@ -106,6 +119,7 @@ export class MailStore {
     private readonly onRefusal: RefusalHandler,
     private readonly storage: EntryStorage,
   ) {
+    this.isShared = connection.accountId !== ownAccountId(connection.session);
     this.storageKey = `mailrook.mailboxes.${connection.accountId}`;
     this.mailboxes = signal(readStored<Mailbox[]>(storage, this.storageKey, []));
   }
@@ -143,6 +157,15 @@ export class MailStore {
     return this.mailboxes.value.find((mailbox) => mailbox.role === role);
   }
 
+  mayIn(right: keyof MailboxRights, mailboxId: Id): boolean {
+    return !this.isShared || this.mailbox(mailboxId)?.myRights?.[right] === true;
+  }
+
+  /** A right on an email needs that right in all of its mailboxes (RFC 8621 §2). */
+  may(right: keyof MailboxRights, emails: Pick<EmailSummary, "mailboxIds">[]): boolean {
+    return emails.every(({ mailboxIds }) => Object.keys(mailboxIds).every((id) => this.mayIn(right, id)));
+  }
+
   /** Stores emails from the server, and reapplies pending changes to them. */
   receiveEmails(emails: Partial<EmailSummary>[]): void {
     for (const part of emails) {
@@ -174,14 +197,38 @@ export class MailStore {
     return made;
   }
 
-  async refreshMailboxes(): Promise<void> {
-    const response = await this.connection.call<GetResponse<Mailbox>>("Mailbox/get", {
+  async refreshMailboxes(via = this.connection): Promise<void> {
+    const response = await via.call<GetResponse<Mailbox>>("Mailbox/get", {
+      accountId: this.connection.accountId,
       ids: null,
-      properties: MAILBOX_PROPERTIES,
+      properties: this.isShared ? [...MAILBOX_PROPERTIES, "myRights"] : MAILBOX_PROPERTIES,
     });
+    const readable = response.list.filter(({ myRights }) => myRights?.mayReadItems !== false);
     this.mailboxState = response.state;
-    writeStored(this.storage, this.storageKey, response.list);
-    this.mailboxes.value = response.list;
+    writeStored(this.storage, this.storageKey, readable);
+    if (this.isShared) this.keepOnly(new Set(readable.map(({ id }) => id)));
+    this.mailboxes.value = readable;
+  }
+
+  /** Not a part of each sync, because the server reads one access list per mailbox. */
+  async refreshGrants(): Promise<void> {
+    if (this.isShared || !this.connection.supports("mail:share")) return;
+    const args = { ids: null, properties: ["shareWith"] };
+    const call = this.connection
+      .separateBatch()
+      .call<GetResponse<{ id: Id; shareWith: ShareWith | null }>>("Mailbox/get", args);
+    this.grants.value = new Map((await call.result).list.map(({ id, shareWith }) => [id, shareWith ?? {}]));
+  }
+
+  /** Drops the mail of folders that are no longer shared. */
+  private keepOnly(readable: Set<Id>): void {
+    if (this.mailboxes.peek().every(({ id }) => readable.has(id))) return;
+    for (const { id, mailboxIds } of this.emails.values()) {
+      if (Object.keys(mailboxIds).some((mailboxId) => readable.has(mailboxId))) continue;
+      this.emails.delete(id);
+      this.fullEmails.delete(id);
+    }
+    this.revision.value += 1;
   }
 
   forget(): void {
@@ -277,7 +324,7 @@ export class MailStore {
       if (spared.filter((id) => changes.delete(id)).length === 0) return;
       for (const call of calls) call.destroy = call.destroy.filter((id) => changes.has(id));
       const first = calls.slice(0, this.connection.limits.maxCallsInRequest);
-      this.outbox.rewrite(outboxId, (batch) => first.map((args) => batch.call("Email/set", args)));
+      this.outbox.rewrite(outboxId, (batch) => first.map((args) => this.setEmails(batch, args)));
     };
     this.sparers.add(spare);
     void this.carryOut(changes, calls, delayMs, outboxId).finally(() => this.sparers.delete(spare));
@@ -303,6 +350,11 @@ export class MailStore {
     return inverse;
   }
 
+  /** Adds an `Email/set` for this account to a batch of the outbox. */
+  setEmails(batch: Batch, args: Arguments): void {
+    batch.call("Email/set", { accountId: this.connection.accountId, ...args });
+  }
+
   private async carryOut(changes: EmailChanges, calls: Arguments[], delayMs = 0, outboxId?: string): Promise<void> {
     const inverse = this.inverseOf(changes);
     this.pending.add(changes);
@@ -311,7 +363,7 @@ export class MailStore {
       const responses: Invocation[] = [];
       // Requests are sent in sequence, so that canceling the first cancels all.
       for (const [index, part] of inParts(calls, this.connection.limits.maxCallsInRequest).entries()) {
-        const build = (batch: Batch) => part.map((args) => batch.call("Email/set", args));
+        const build = (batch: Batch) => part.map((args) => this.setEmails(batch, args));
         responses.push(...(await (index === 0 ? this.outbox.send(build, delayMs, outboxId) : this.outbox.send(build))));
       }
       const errors = responses.flatMap(([name, result]) => {

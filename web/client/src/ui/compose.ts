@@ -1,9 +1,10 @@
 /** Starts a message: blank, from a `mailto:` link, or from another message. */
 import { signal } from "@preact/signals";
 import type { App } from "../app.ts";
-import type { Email } from "../jmap/types.ts";
+import type { Email, EmailAddress } from "../jmap/types.ts";
 import { displayName, formatAddress, parseMailto } from "../mail/addresses.ts";
 import { Composition } from "../mail/composition.ts";
+import { unpackContainers, uploadUnpacked } from "../mail/containers.ts";
 import {
   continued,
   type Draft,
@@ -16,6 +17,8 @@ import {
 } from "../mail/drafts.ts";
 import { layOut } from "../mail/message-parts.ts";
 import { quotedContent, withWholeText } from "../mail/quoted-content.ts";
+import type { MailStore } from "../mail/store.ts";
+import { ownCopies } from "../mail/transfer.ts";
 import { withoutBcc } from "../mail/without-bcc.ts";
 import { mediumDate, t } from "../texts/index.ts";
 import type { AnswerKind } from "./drafts.ts";
@@ -36,8 +39,8 @@ export function resumeWriting(app: App, previous: App): void {
   if (composition) app.write(composition);
 }
 
-export function writeNew(app: App): void {
-  write(app, emptyDraft(app.identities.value[0]));
+export function writeNew(app: App, to: EmailAddress[] = []): void {
+  write(app, { ...emptyDraft(app.identities.value[0]), to });
 }
 
 /** Follows a `mailto:` link (RFC 6068). */
@@ -65,27 +68,44 @@ function plainTextOf(email: Email): string | null {
   return only?.kind === "text" && others.length === 0 ? only.text.replaceAll("\r\n", "\n") : null;
 }
 
-export async function answer(app: App, kind: AnswerKind, email: Email): Promise<void> {
+async function draftFrom(app: App, store: MailStore, kind: AnswerKind, email: Email): Promise<Draft> {
+  const { connection } = store;
   const identities = app.identities.value;
-  const sent = app.store.mailboxByRole("sent");
+  const sent = store.mailboxByRole("sent");
   const isInSent = sent !== undefined && sent.id in email.mailboxIds;
+  const owner = store.isShared ? connection.accountName : "";
   if (kind === "forwardAttached") {
-    return write(app, forwardAttached(await withoutBcc(app.connection, email), identities, isInSent));
+    return forwardAttached(await withoutBcc(connection, email), identities, isInSent, owner);
   }
+  const packed = await withWholeText(connection, email);
+  const whole = kind === "continue" ? packed : (await unpackContainers(connection, packed, true)).email;
+  const content = await quotedContent(connection, whole, kind === "forward" || kind === "continue", inlineStyles);
+  if (kind === "continue") {
+    const text = content.attachments.some(({ cid }) => cid) ? null : plainTextOf(whole);
+    return { ...continued(email, content.html, content.attachments, identities), text };
+  }
+  if (kind === "forward") {
+    return forward(email, identities, { introduction: forwardedHead(email), ...content }, isInSent, owner);
+  }
+  const name = email.from?.[0] ? displayName(email.from[0]) : t("noSender");
+  const introduction = t("wrote", { date: mediumDate(email.sentAt ?? email.receivedAt), name });
+  return replyTo(email, kind === "replyAll", identities, { introduction, ...content }, isInSent, owner);
+}
+
+/** Starts a message from an email of `store`. Only the user's own drafts can be continued. */
+export async function answer(app: App, store: MailStore, kind: AnswerKind, email: Email): Promise<void> {
   if (kind === "continue" && app.composition.peek()?.isSavedAs(email.id)) {
     composerSize.value = "normal";
     return;
   }
-  const whole = await withWholeText(app.connection, email);
-  const content = await quotedContent(app.connection, whole, kind === "forward" || kind === "continue", inlineStyles);
-  if (kind === "continue") {
-    const text = content.attachments.some(({ cid }) => cid) ? null : plainTextOf(whole);
-    write(app, { ...continued(email, content.html, content.attachments, identities), text }, email.id);
-  } else if (kind === "forward") {
-    write(app, forward(email, identities, { introduction: forwardedHead(email), ...content }, isInSent));
-  } else {
-    const name = email.from?.[0] ? displayName(email.from[0]) : t("noSender");
-    const introduction = t("wrote", { date: mediumDate(email.sentAt ?? email.receivedAt), name });
-    write(app, replyTo(email, kind === "replyAll", identities, { introduction, ...content }, isInSent));
-  }
+  const draft = await draftFrom(app, store, kind, email);
+  const sharedAccountId = store.connection.accountId;
+  const files = store.isShared
+    ? await ownCopies(app.connection, sharedAccountId, draft.attachments)
+    : draft.attachments;
+  const attachments = await uploadUnpacked(app.connection, files);
+  if (!store.isShared) return write(app, { ...draft, attachments }, kind === "continue" ? email.id : null);
+  // Undoing the send must not remove a mark that a colleague has set.
+  const isMarked = draft.origin && !email.keywords[draft.origin.keyword] && store.may("maySetKeywords", [email]);
+  write(app, { ...draft, attachments, sharedAccountId, origin: isMarked ? draft.origin : null });
 }

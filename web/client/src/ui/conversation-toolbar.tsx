@@ -1,5 +1,6 @@
 /** Actions on the open conversation, whatever is selected in the list. */
 import type { App } from "../app.ts";
+import type { Need } from "../commands.ts";
 import type { Email, EmailAddress, EmailSummary } from "../jmap/types.ts";
 import { isSameAddress } from "../mail/addresses.ts";
 import { t } from "../texts/index.ts";
@@ -47,50 +48,61 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
   const isFlagged = emails.some((email) => email.keywords.$flagged);
   const isTrash = app.mailbox.value?.role === "trash";
   const isJunk = app.mailbox.value?.role === "junk";
+  const may = (need: Need) => app.commands.may(need, app.openEmails);
   const answer = (kind: "reply" | "replyAll" | "forward", shortcut: string) =>
     latest && <Action icon={kind} label={t(kind)} shortcut={shortcut} onClick={() => writeFrom(app, kind, latest)} />;
   return (
     <div class="toolbar" role="toolbar" aria-label={t("conversationActions")}>
       <IconButton icon="back" label={t("back")} shortcut="u" class="to-list" onClick={() => app.closeConversation()} />
-      <Action icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive(app.openEmails)} />
-      <Action
-        icon="trash"
-        label={t(isTrash ? "deleteForever" : "deleteAction")}
-        shortcut="#"
-        onClick={() => app.delete(app.openEmails)}
-      />
-      <IconButton
-        icon="junk"
-        label={isJunk ? t("notJunk") : t("junkAction")}
-        shortcut="!"
-        onClick={() => app.junk(app.openEmails)}
-      />
+      {may("archive") && (
+        <Action icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive(app.openEmails)} />
+      )}
+      {may("mayRemoveItems") && (
+        <Action
+          icon="trash"
+          label={t(isTrash ? "deleteForever" : "deleteAction")}
+          shortcut="#"
+          onClick={() => app.delete(app.openEmails)}
+        />
+      )}
+      {may(isJunk ? "inbox" : "junk") && (
+        <IconButton
+          icon="junk"
+          label={isJunk ? t("notJunk") : t("junkAction")}
+          shortcut="!"
+          onClick={() => app.junk(app.openEmails)}
+        />
+      )}
       <span class="menu-anchor">
         <IconButton
           icon="move"
-          label={t("moveTo")}
+          label={t(may("mayRemoveItems") ? "moveTo" : "copyTo")}
           shortcut="v"
           onClick={() => (app.moving.value = isMoving ? null : "conversation")}
         />
         {isMoving && <MoveMenu />}
       </span>
-      <IconButton
-        icon="star"
-        label={isFlagged ? t("unstar") : t("star")}
-        shortcut="s"
-        isFilled={isFlagged}
-        class={isFlagged ? "starred" : ""}
-        onClick={() => app.toggleStar(app.openEmails)}
-      />
-      <IconButton
-        icon="unread"
-        label={t("markUnread")}
-        shortcut="Shift+U"
-        onClick={() => {
-          app.markRead(false, app.openEmails);
-          app.closeConversation();
-        }}
-      />
+      {may("maySetKeywords") && (
+        <IconButton
+          icon="star"
+          label={isFlagged ? t("unstar") : t("star")}
+          shortcut="s"
+          isFilled={isFlagged}
+          class={isFlagged ? "starred" : ""}
+          onClick={() => app.toggleStar(app.openEmails)}
+        />
+      )}
+      {may("maySetSeen") && (
+        <IconButton
+          icon="unread"
+          label={t("markUnread")}
+          shortcut="Shift+U"
+          onClick={() => {
+            app.markRead(false, app.openEmails);
+            app.closeConversation();
+          }}
+        />
+      )}
       <span class="toolbar-answers">
         {answer("reply", "r")}
         {latest && canReplyAll(app, latest) && answer("replyAll", "a")}

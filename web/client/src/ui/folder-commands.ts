@@ -4,26 +4,35 @@ import { newId } from "../jmap/outbox.ts";
 import type { Id, Mailbox, SetError, SetResponse } from "../jmap/types.ts";
 import { deletionObstacle, folderActions } from "../mail/rule-folders.ts";
 import { quote, type Rule } from "../mail/rule-script.ts";
+import type { MailStore } from "../mail/store.ts";
 import { t } from "../texts/index.ts";
 
 /** Returns the server's refusal, if any. */
-async function setMailbox(app: App, args: Record<string, unknown>): Promise<SetError | undefined> {
-  const response = await app.connection.call<SetResponse<Mailbox>>("Mailbox/set", args);
-  await app.store.refreshMailboxes();
+async function setMailbox(store: MailStore, args: Record<string, unknown>): Promise<SetError | undefined> {
+  const response = await store.connection.call<SetResponse<Mailbox>>("Mailbox/set", args);
+  // A new folder inherits the grants of its parent.
+  store.refreshGrants().catch(() => {});
+  await store.refreshMailboxes();
   return Object.values({ ...response.notCreated, ...response.notUpdated, ...response.notDestroyed })[0];
 }
 
 /** Asks for a name until the server accepts one, or the user cancels. */
-async function nameFolder(app: App, title: string, parentId: Id | null, renamed?: Mailbox): Promise<void> {
+async function nameFolder(
+  app: App,
+  store: MailStore,
+  title: string,
+  parentId: Id | null,
+  renamed?: Mailbox,
+): Promise<void> {
   let value = renamed?.name ?? "";
   for (let text = ""; ; ) {
     const field = { label: t("folderName"), value };
     const name = await app.ask({ title, text, action: t(renamed ? "save" : "create"), field });
     if (!name || name === renamed?.name) return;
     const args = renamed ? { update: { [renamed.id]: { name } } } : { create: { [newId()]: { name, parentId } } };
-    const refusal = await setMailbox(app, args);
+    const refusal = await setMailbox(store, args);
     if (!refusal) return;
-    const isTaken = app.store.mailboxes.peek().some((other) => other.parentId === parentId && other.name === name);
+    const isTaken = store.mailboxes.peek().some((other) => other.parentId === parentId && other.name === name);
     const isInvalid = refusal.type === "invalidProperties";
     text = t(isTaken ? "folderExists" : isInvalid ? "folderNameInvalid" : "folderNotSaved");
     value = name;
@@ -31,9 +40,9 @@ async function nameFolder(app: App, title: string, parentId: Id | null, renamed?
 }
 
 /** Finds what files into a folder, and warns about a script that the webmail cannot adjust. Null cancels. */
-async function checkRules(app: App, mailbox: Mailbox, title: string): Promise<Rule[] | null> {
+async function checkRules(app: App, store: MailStore, mailbox: Mailbox, title: string): Promise<Rule[] | null> {
   const { filters } = app;
-  if (!filters.isSupported) return [];
+  if (!filters.isSupported || store.isShared) return [];
   // If this fails, the rules from the last load are checked.
   await filters.load().catch(() => {});
   const path = filters.paths.value.get(mailbox.id) ?? "";
@@ -43,29 +52,31 @@ async function checkRules(app: App, mailbox: Mailbox, title: string): Promise<Ru
   return filters.enabledRules.value.filter((rule) => folderActions(rule).some((action) => action.path === path));
 }
 
-export function createFolder(app: App, parent: Mailbox | null): Promise<void> {
-  return nameFolder(app, t("newFolder"), parent?.id ?? null);
+export function createFolder(app: App, store: MailStore, parent: Mailbox | null): Promise<void> {
+  return nameFolder(app, store, t("newFolder"), parent?.id ?? null);
 }
 
 /** The rules follow the new name: see `Filters.followRenames`. */
-export async function renameFolder(app: App, mailbox: Mailbox): Promise<void> {
+export async function renameFolder(app: App, store: MailStore, mailbox: Mailbox): Promise<void> {
   const title = t("renameFolder");
-  if (await checkRules(app, mailbox, title)) await nameFolder(app, title, mailbox.parentId, mailbox);
+  if (await checkRules(app, store, mailbox, title)) await nameFolder(app, store, title, mailbox.parentId, mailbox);
 }
 
-export async function deleteFolder(app: App, mailbox: Mailbox): Promise<void> {
+export async function deleteFolder(app: App, store: MailStore, mailbox: Mailbox): Promise<void> {
   // Before any question about rules, which would be pointless.
-  await app.store.refreshMailboxes();
-  const obstacle = deletionObstacle(mailbox.id, app.store.mailboxes.value);
+  await store.refreshMailboxes();
+  const obstacle = deletionObstacle(mailbox.id, store.mailboxes.value);
   if (obstacle) return app.notify(t(obstacle));
   const title = t("deleteFolder");
-  const affected = await checkRules(app, mailbox, title);
+  const affected = await checkRules(app, store, mailbox, title);
   if (!affected) return;
   const names = affected.map(({ name }) => name).join(", ");
   if (affected.length > 0 && !(await app.confirm(title, t("folderInRules", { names })))) return;
-  const refusal = await setMailbox(app, { destroy: [mailbox.id] });
+  const refusal = await setMailbox(store, { destroy: [mailbox.id] });
   if (refusal) return app.notify(t(refusal.type === "mailboxHasEmail" ? "folderNotEmpty" : "folderNotDeleted"));
   app.openMailbox("inbox");
+  // This replaces the notice that a shared folder has gone.
+  if (store.isShared) app.notify(t("deletedForever"));
   const ids = affected.map(({ id }) => id);
   if (ids.length > 0) await app.filters.enableRules(ids, false);
 }

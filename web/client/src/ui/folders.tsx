@@ -1,8 +1,10 @@
 /** Folder list with message counts. */
-import { useSignal } from "@preact/signals";
+import { useComputed, useSignal } from "@preact/signals";
 import { Fragment } from "preact";
 import type { Id, Mailbox, MailboxRole } from "../jmap/types.ts";
 import { STARRED } from "../mail/search.ts";
+import type { MailStore } from "../mail/store.ts";
+import { hashOf, START } from "../route.ts";
 import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { Icon, type IconName } from "./icons.tsx";
@@ -21,11 +23,19 @@ const ROLE_ORDER: (MailboxRole | null)[] = [
   "trash",
 ];
 
+/** With more shared accounts than this, they start collapsed. */
+const EXPANDED_ACCOUNTS_MAX = 3;
+
 const NAMED_ROLES = ["inbox", "archive", "drafts", "sent", "junk", "trash"] as const;
 
 export function mailboxName({ name, role }: Mailbox): string {
   const named = NAMED_ROLES.find((known) => known === role);
   return named ? t(named) : name;
+}
+
+/** The name of a folder that mail is moved to, with its account if that is not `shown`. */
+export function destinationName(store: MailStore, mailbox: Mailbox, shown: MailStore): string {
+  return store === shown ? mailboxName(mailbox) : `${mailboxName(mailbox)} (${store.connection.accountName})`;
 }
 
 export function mailboxIcon({ role }: Mailbox): IconName {
@@ -67,16 +77,26 @@ function Count({ mailbox }: { mailbox: Mailbox }) {
   );
 }
 
-function FolderLink({ mailbox, depth, isCurrent, onPick }: FolderRow & { isCurrent: boolean; onPick: () => void }) {
+interface AccountProps {
+  store: MailStore;
+  onPick: () => void;
+}
+
+function FolderLink({ store, mailbox, depth, onPick }: FolderRow & AccountProps) {
   const app = useApp();
+  const isCurrent = useComputed(() => {
+    const { search, view } = app.route.value;
+    return !search && view === "mail" && app.shown === store && app.mailbox.value?.id === mailbox.id;
+  }).value;
+  const account = store.isShared ? store.connection.accountId : null;
   const isDropTarget = useSignal(false);
   const allowDrop = (event: DragEvent) => {
-    isDropTarget.value = mayDrop(app, event, mailbox);
+    isDropTarget.value = mayDrop(app, event, store, mailbox);
     if (isDropTarget.value) event.preventDefault();
   };
   return (
     <a
-      href={`#/${mailbox.role ?? mailbox.id}`}
+      href={hashOf({ ...START, account, mailbox: mailbox.role ?? mailbox.id })}
       aria-current={isCurrent ? "page" : undefined}
       class={`${mailbox.unreadEmails > 0 ? "has-unread" : ""} ${isDropTarget.value ? "drop-target" : ""}`}
       style={{ paddingInlineStart: `${0.75 + depth}rem` }}
@@ -85,7 +105,7 @@ function FolderLink({ mailbox, depth, isCurrent, onPick }: FolderRow & { isCurre
         // A click shows the newest mail; going back returns to the old place.
         app.scrolledRows.delete(mailbox.id);
         if (isCurrent) document.querySelector(".list-scroller")?.scrollTo(0, 0);
-        app.openMailbox(mailbox.role ?? mailbox.id);
+        app.openMailbox(mailbox.role ?? mailbox.id, account);
         onPick();
       }}
       onDragEnter={allowDrop}
@@ -94,13 +114,18 @@ function FolderLink({ mailbox, depth, isCurrent, onPick }: FolderRow & { isCurre
       onDrop={(event) => {
         event.preventDefault();
         isDropTarget.value = false;
-        drop(app, mailbox, mailboxName(mailbox));
+        drop(app, store, mailbox, destinationName(store, mailbox, app.shown));
       }}
     >
       <Icon name={mailboxIcon(mailbox)} />
       <span class="folder-name" dir="auto">
         {mailboxName(mailbox)}
       </span>
+      {Object.keys(store.grants.value.get(mailbox.id) ?? {}).length > 0 && (
+        <span class="shared-mark" role="img" aria-label={t("sharedFolder")} title={t("sharedFolder")}>
+          <Icon name="shared" />
+        </span>
+      )}
       <Count mailbox={mailbox} />
     </a>
   );
@@ -108,14 +133,14 @@ function FolderLink({ mailbox, depth, isCurrent, onPick }: FolderRow & { isCurre
 
 function StarredLink({ onPick }: { onPick: () => void }) {
   const app = useApp();
-  const { search, view } = app.route.value;
+  const { account, search, view } = app.route.value;
   return (
     <a
       href={`#/search/${STARRED}`}
-      aria-current={view === "mail" && search === STARRED ? "page" : undefined}
+      aria-current={view === "mail" && !account && search === STARRED ? "page" : undefined}
       onClick={(event) => {
         event.preventDefault();
-        app.search(STARRED);
+        app.search(STARRED, null);
         onPick();
       }}
     >
@@ -125,10 +150,33 @@ function StarredLink({ onPick }: { onPick: () => void }) {
   );
 }
 
+function SharedFolders({ store, onPick }: AccountProps) {
+  const app = useApp();
+  const isOpen = useSignal(app.shared.stores.value.length <= EXPANDED_ACCOUNTS_MAX || app.shown === store);
+  const rows = folderRows(store.mailboxes.value);
+  const name = store.connection.accountName;
+  if (!rows[0]) return null;
+  return (
+    <details class="shared" open={isOpen.value} onToggle={(event) => (isOpen.value = event.currentTarget.open)}>
+      <summary title={name}>
+        <Icon name={isOpen.value ? "down" : "next"} />
+        <span class="folder-name">{name}</span>
+        {!isOpen.value && <Count mailbox={rows[0].mailbox} />}
+      </summary>
+      <ul aria-label={name}>
+        {isOpen.value &&
+          rows.map((folder) => (
+            <li key={folder.mailbox.id}>
+              <FolderLink {...folder} store={store} onPick={onPick} />
+            </li>
+          ))}
+      </ul>
+    </details>
+  );
+}
+
 export function Folders({ onPick }: { onPick: () => void }) {
   const app = useApp();
-  const { search, view } = app.route.value;
-  const current = search || view !== "mail" ? undefined : app.mailbox.value;
   const rows = folderRows(app.store.mailboxes.value);
   // "Starred" follows the inbox and its subfolders.
   const second = rows.findIndex(({ depth }, row) => row > 0 && depth === 0);
@@ -139,7 +187,7 @@ export function Folders({ onPick }: { onPick: () => void }) {
         {rows.map((folder, row) => (
           <Fragment key={folder.mailbox.id}>
             <li>
-              <FolderLink {...folder} isCurrent={folder.mailbox.id === current?.id} onPick={onPick} />
+              <FolderLink {...folder} store={app.store} onPick={onPick} />
             </li>
             {row === beforeStarred && (
               <li>
@@ -154,13 +202,16 @@ export function Folders({ onPick }: { onPick: () => void }) {
         class="quiet folder-new"
         onClick={() =>
           requireLazyChunk()
-            .then(({ createFolder }) => createFolder(app, null))
+            .then(({ createFolder }) => createFolder(app, app.store, null))
             .catch((error) => app.reportFailure(error))
         }
       >
         <Icon name="plus" />
         {t("newFolder")}
       </button>
+      {app.shared.stores.value.map((store) => (
+        <SharedFolders key={store} store={store} onPick={onPick} />
+      ))}
     </nav>
   );
 }

@@ -43,7 +43,7 @@ function SelectAll() {
 function SelectionBar() {
   const app = useApp();
   const { size, loading } = app.selection;
-  app.store.revision.value;
+  app.shown.revision.value;
   const clear = <IconButton icon="close" label={t("clearSelection")} onClick={() => app.selection.clear()} />;
   if (loading.value) {
     return (
@@ -55,19 +55,32 @@ function SelectionBar() {
   }
   const count = size === null ? t("allSelected") : t("selected", { count: formatCount(size) });
   const hasUnread = app.targets.some((email) => !email.keywords.$seen);
+  const { commands } = app;
+  const mayRemove = commands.may("mayRemoveItems");
   return (
     <div class="toolbar selection-bar" role="toolbar" aria-label={count}>
       <span role="status">{count}</span>
-      <IconButton icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
-      <IconButton icon="trash" label={t("deleteAction")} shortcut="#" onClick={() => app.delete()} />
-      <IconButton icon="junk" label={t("junkAction")} shortcut="!" onClick={() => app.junk()} />
-      <IconButton
-        icon={hasUnread ? "read" : "unread"}
-        label={hasUnread ? t("markRead") : t("markUnread")}
-        onClick={() => app.markRead(hasUnread)}
-      />
+      {commands.may("archive") && (
+        <IconButton icon="archive" label={t("archiveAction")} shortcut="e" onClick={() => app.archive()} />
+      )}
+      {mayRemove && <IconButton icon="trash" label={t("deleteAction")} shortcut="#" onClick={() => app.delete()} />}
+      {commands.may("junk") && (
+        <IconButton icon="junk" label={t("junkAction")} shortcut="!" onClick={() => app.junk()} />
+      )}
+      {commands.may("maySetSeen") && (
+        <IconButton
+          icon={hasUnread ? "read" : "unread"}
+          label={hasUnread ? t("markRead") : t("markUnread")}
+          onClick={() => app.markRead(hasUnread)}
+        />
+      )}
       <span class="menu-anchor">
-        <IconButton icon="move" label={t("moveTo")} shortcut="v" onClick={() => app.startMoving()} />
+        <IconButton
+          icon="move"
+          label={t(mayRemove ? "moveTo" : "copyTo")}
+          shortcut="v"
+          onClick={() => app.startMoving()}
+        />
         {app.moving.value === "selection" && <MoveMenu />}
       </span>
       {clear}
@@ -80,7 +93,7 @@ function RowCount() {
   const app = useApp();
   const list = app.list.value;
   const total = list?.total.value;
-  app.store.revision.value;
+  app.shown.revision.value;
   if (!list || !total) return null;
   const kind = list.query.isByThread ? "conversations" : "messages";
   const count = list.size === null ? `${formatCount(total - 1)}+` : formatCount(total);
@@ -88,11 +101,10 @@ function RowCount() {
 }
 
 function SearchRemarks({ search }: { search: string }) {
-  const { unknown, hasFileName } = searchRemarks(search, useApp().store.mailboxes.value);
+  const { unknown } = searchRemarks(search, useApp().shown.mailboxes.value);
   return (
     <div class="search-remarks" role="status">
       {unknown.length > 0 && <p class="warning">{t("searchUnknown", { terms: unknown.join(", ") })}</p>}
-      {hasFileName && <p class="muted">{t("searchFileName")}</p>}
     </div>
   );
 }
@@ -109,7 +121,10 @@ function ListHead({ title }: { title: string }) {
       <div class={isSelecting ? "visually-hidden" : "list-title"}>
         <div>
           <h1 dir="auto">{title}</h1>
-          <RowCount />
+          <div class="list-facts">
+            {app.shown.isShared && <p class="list-account">{app.shown.connection.accountName}</p>}
+            <RowCount />
+          </div>
         </div>
         {mailbox && !isSelecting && (
           <>

@@ -1,10 +1,10 @@
-/** Folder picker for moving mail, filtered by typing. */
+/** Folder picker for moving mail, and for copying it to another account, filtered by typing. */
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { takeFocus } from "./focus.ts";
-import { folderRows, mailboxIcon, mailboxName } from "./folders.tsx";
+import { destinationName, folderRows, mailboxIcon, mailboxName } from "./folders.tsx";
 import { Icon } from "./icons.tsx";
 
 export function MoveMenu() {
@@ -12,21 +12,34 @@ export function MoveMenu() {
   const typed = useSignal("");
   const chosen = useSignal(0);
   const menu = useRef<HTMLDivElement>(null);
-  const current = app.list.value?.query.mailboxId;
-  const found = folderRows(app.store.mailboxes.value)
-    .map(({ mailbox }) => mailbox)
-    .filter((mailbox) => mailbox.role !== "drafts" && mailbox.id !== current)
-    .filter((mailbox) => mailboxName(mailbox).toLowerCase().includes(typed.value.toLowerCase()));
+  const keepsOriginal = useSignal(false);
+  const { shown, commands } = app;
+  const emails = () => (app.moving.peek() === "conversation" ? app.openEmails : undefined);
+  const mayMove = commands.may("mayRemoveItems", emails());
+  const isCopy = keepsOriginal.value || !mayMove;
+  const label = t(isCopy ? "copyTo" : "moveTo");
+  // Only an address is compared with the accounts: a few letters of one would offer all of its folders.
+  const text = typed.value.toLowerCase();
+  const others = [app.store, ...app.shared.stores.value].filter((store) => store !== shown);
+  const found = (isCopy ? others : [shown, ...others])
+    .flatMap((store) =>
+      folderRows(store.mailboxes.value).map(({ mailbox }) => ({
+        store,
+        mailbox,
+        name: destinationName(store, mailbox, shown),
+      })),
+    )
+    .filter(({ mailbox, name }) => (text.includes("@") ? name : mailboxName(mailbox)).toLowerCase().includes(text))
+    .filter(({ store, mailbox }) => commands.accepts(store, mailbox, emails()));
 
   function close() {
     app.moving.value = null;
   }
 
   function pick(row: number) {
-    const mailbox = found[row];
-    const emails = app.moving.peek() === "conversation" ? app.openEmails : undefined;
+    const [target, moved] = [found[row], emails()];
     close();
-    if (mailbox) app.commands.move(mailbox, t("moved", { folder: mailboxName(mailbox) }), emails);
+    if (target) commands.file(target.store, target.mailbox, target.name, moved, isCopy);
   }
 
   useEffect(() => {
@@ -56,8 +69,8 @@ export function MoveMenu() {
         aria-expanded="true"
         aria-controls="move-targets"
         aria-activedescendant={`move-${chosen.value}`}
-        aria-label={t("moveTo")}
-        placeholder={t("moveTo")}
+        aria-label={label}
+        placeholder={label}
         ref={takeFocus}
         onKeyDown={onKeyDown}
         onInput={(event) => {
@@ -66,10 +79,10 @@ export function MoveMenu() {
         }}
       />
       <div role="listbox" id="move-targets" aria-label={t("folders")}>
-        {found.map((mailbox, row) => (
+        {found.map(({ store, mailbox }, row) => (
           // biome-ignore lint/a11y/useKeyWithClickEvents: the field above has the keys
           <div
-            key={mailbox.id}
+            key={`${store.connection.accountId} ${mailbox.id}`}
             id={`move-${row}`}
             role="option"
             tabIndex={-1}
@@ -78,9 +91,24 @@ export function MoveMenu() {
           >
             <Icon name={mailboxIcon(mailbox)} />
             <span dir="auto">{mailboxName(mailbox)}</span>
+            {store !== shown && <small class="muted option-account">{store.connection.accountName}</small>}
           </div>
         ))}
       </div>
+      {mayMove && others.length > 0 && (
+        <label class="checkbox">
+          <input
+            type="checkbox"
+            checked={keepsOriginal.value}
+            onKeyDown={onKeyDown}
+            onChange={(event) => {
+              keepsOriginal.value = event.currentTarget.checked;
+              chosen.value = 0;
+            }}
+          />
+          {t("copyToOther")}
+        </label>
+      )}
     </div>
   );
 }

@@ -88,7 +88,7 @@ export function Shell() {
     lazyChunk.value ?? {};
   if (!lazyChunk.value && (composition || threadId || appliedRules || asking || view !== "mail"))
     void requireLazyChunk();
-  const open = (view: "settings" | "filters") => {
+  const open = (view: "settings" | "filters" | "contacts") => {
     isMenuOpen.value = false;
     app.go({ view });
   };
@@ -105,6 +105,12 @@ export function Shell() {
           {t("compose")}
         </button>
         <Folders onPick={() => (isMenuOpen.value = false)} />
+        {app.connection.supports("contacts") && (
+          <button type="button" class="quiet to-settings" onClick={() => open("contacts")}>
+            <Icon name="people" />
+            {t("contacts")}
+          </button>
+        )}
         {app.filters.isSupported && (
           <button type="button" class="quiet to-settings to-filters" onClick={() => open("filters")}>
             <Icon name="filter" />
@@ -123,10 +129,13 @@ export function Shell() {
       )}
       {view === "settings" ? (
         SettingsView && <SettingsView />
+      ) : view === "contacts" ? (
+        lazyChunk.value && <lazyChunk.value.ContactsPage />
       ) : view === "filters" ? (
         FiltersView && <FiltersView />
       ) : (
-        <main class="panes">
+        // Ids repeat between accounts, so no view keeps its state from one to the next.
+        <main class="panes" key={app.shown}>
           <ListPane onMenu={() => (isMenuOpen.value = true)} />
           <div class="reading-pane">
             {threadId ? (
