@@ -23,6 +23,11 @@ export function withoutDuplicates(addresses: EmailAddress[], excluded: EmailAddr
   return addresses.filter(({ email }) => !known.has(email.toLowerCase()) && known.add(email.toLowerCase()));
 }
 
+/** Text without case and accents, for searching. */
+export function foldText(text: string): string {
+  return text.normalize("NFKD").replace(/\p{M}/gu, "").toLowerCase().replaceAll("ß", "ss");
+}
+
 /** Only catches typos; the server does the real validation. */
 export function isAddress(text: string): boolean {
   return /^[^\s@<>,;]+@[^\s@<>,;]+$/.test(text);
