@@ -1,8 +1,17 @@
-/** People that the user has written to, the most frequent first. */
+/** Suggestions for recipients: people that the user has written to, contacts, groups and colleagues. */
+import type { Connection } from "../jmap/connection.ts";
 import type { EmailAddress, EmailSummary, GetResponse, QueryResponse } from "../jmap/types.ts";
+import { foldText, withoutDuplicates } from "./addresses.ts";
 import type { MailStore } from "./store.ts";
 
 const SENT_READ = 300;
+
+const COLLEAGUES_READ = 20;
+
+/** A person, or a group, which has members instead of an address. */
+export interface Suggestion extends EmailAddress {
+  members?: EmailAddress[];
+}
 
 export function rankAddresses(addresses: EmailAddress[]): EmailAddress[] {
   const counts = new Map<string, { address: EmailAddress; count: number }>();
@@ -17,20 +26,57 @@ export function rankAddresses(addresses: EmailAddress[]): EmailAddress[] {
   return [...counts.values()].sort((a, b) => b.count - a.count).map(({ address }) => address);
 }
 
-export function matchingAddresses(known: EmailAddress[], typed: string, excluded: EmailAddress[]): EmailAddress[] {
-  const words = typed.toLowerCase().trim();
+/** People written to come first, under their names in the address book; then its groups and other contacts. */
+export function mergeSuggestions(written: EmailAddress[], book: Suggestion[]): Suggestion[] {
+  const people = book.filter(({ members }) => !members);
+  const names = new Map(people.map(({ name, email }) => [email.toLowerCase(), name]));
+  const named = written.map(({ name, email }) => ({ name: names.get(email.toLowerCase()) ?? name, email }));
+  return [...named, ...book.filter(({ members }) => members), ...withoutDuplicates(people, written)];
+}
+
+/** Folding thousands of names on each key would be slow. */
+const searchTexts = new WeakMap<Suggestion, string>();
+
+/** The words of the name and address, each after a space; also the parts of "Meier-Lenz" and "anna.berg". */
+function searchTextOf(suggestion: Suggestion): string {
+  let text = searchTexts.get(suggestion);
+  if (text === undefined) {
+    const { name, email } = suggestion;
+    const parts = `${name ?? ""} ${email.split("@")[0]}`.replace(/[-._(,"']/g, " ");
+    text = foldText(` ${name ?? ""} ${email} ${parts}`);
+    searchTexts.set(suggestion, text);
+  }
+  return text;
+}
+
+/** Suggestions in which each typed word starts a word. An address that is typed in full comes first. */
+export function matchingAddresses(known: Suggestion[], typed: string, excluded: EmailAddress[]): Suggestion[] {
+  const words = foldText(typed).match(/[^\s,]+/g);
   if (!words) return [];
   const chosen = new Set(excluded.map((address) => address.email.toLowerCase()));
-  return known.filter(({ name, email }) => {
-    const text = `${name ?? ""} ${email}`.toLowerCase();
-    return !chosen.has(email.toLowerCase()) && (text.startsWith(words) || text.includes(` ${words}`));
+  const found = known
+    .filter((suggestion) => words.every((word) => searchTextOf(suggestion).includes(` ${word}`)))
+    .filter((suggestion) => (suggestion.members ?? [suggestion]).some(({ email }) => !chosen.has(email.toLowerCase())));
+  const exact = found.find(({ email }) => email.toLowerCase() === typed.trim().toLowerCase());
+  return exact ? [exact, ...found.filter((other) => other !== exact)] : found;
+}
+
+/** Users and lists of the user's domain that match `text` (RFC 9670). */
+export async function findColleagues(connection: Connection, text: string): Promise<EmailAddress[]> {
+  const batch = connection.separateBatch();
+  const query = batch.call<QueryResponse>("Principal/query", { filter: { text }, limit: COLLEAGUES_READ });
+  const found = batch.call<GetResponse<{ name: string; email: string | null }>>("Principal/get", {
+    "#ids": query.at("/ids"),
+    properties: ["name", "email"],
   });
+  const { list } = await found.result;
+  return list.flatMap(({ name, email }) => (email ? { name: name === email ? null : name, email } : []));
 }
 
 /** Cached per store, because another user may sign in on the same page. */
 const loaded = new WeakMap<MailStore, Promise<EmailAddress[]>>();
 
-/** Loads the contacts once; a failed load is retried on the next call. */
+/** Loads the people written to, the most frequent first, once; a failed load is retried on the next call. */
 export function loadContacts(store: MailStore): Promise<EmailAddress[]> {
   const contacts = loaded.get(store) ?? readContacts(store);
   loaded.set(store, contacts);

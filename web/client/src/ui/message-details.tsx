@@ -1,7 +1,11 @@
 /** A message's header fields, as a table. */
+import type { ComponentChildren } from "preact";
+import { addToContacts } from "../contacts/entry-points.tsx";
 import type { Email, EmailAddress } from "../jmap/types.ts";
-import { formatAddress, isSameAddress } from "../mail/addresses.ts";
+import { displayName, formatAddress, isAddress, isSameAddress } from "../mail/addresses.ts";
 import { longDate, t } from "../texts/index.ts";
+import { useApp } from "./context.ts";
+import { IconButton } from "./icons.tsx";
 
 /** The Reply-To addresses, unless they only repeat From. */
 export function otherReplyTo({ from, replyTo }: Email): EmailAddress[] {
@@ -9,7 +13,7 @@ export function otherReplyTo({ from, replyTo }: Email): EmailAddress[] {
   return differs && replyTo ? replyTo : [];
 }
 
-function Field({ label, value }: { label: string; value: string | null | undefined }) {
+function Field({ label, value }: { label: string; value: ComponentChildren }) {
   if (!value) return null;
   return (
     <>
@@ -21,8 +25,24 @@ function Field({ label, value }: { label: string; value: string | null | undefin
   );
 }
 
+function Address({ address }: { address: EmailAddress }) {
+  const app = useApp();
+  const label = t("addToContacts", { name: displayName(address) });
+  return (
+    <>
+      <bdi>{formatAddress(address)}</bdi>
+      {app.connection.supports("contacts") && isAddress(address.email) && (
+        <IconButton icon="plus" label={label} onClick={() => addToContacts(app, address)} />
+      )}
+    </>
+  );
+}
+
 export function MessageDetails({ email, hasSubject = false }: { email: Email; hasSubject?: boolean }) {
-  const list = (addresses: EmailAddress[] | null) => addresses?.map(formatAddress).join(", ");
+  const list = (addresses: EmailAddress[] | null) =>
+    addresses?.length
+      ? addresses.map((address, index) => [index > 0 && ", ", <Address key={index} address={address} />])
+      : null;
   const date = email.sentAt ?? email.receivedAt;
   return (
     <dl class="details">

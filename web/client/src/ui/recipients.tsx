@@ -1,19 +1,22 @@
-/** Recipient field: each address becomes a chip, and previous recipients are suggested. */
+/** Recipient field: each address becomes a chip, and known people and groups are suggested. */
 import { useSignal } from "@preact/signals";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { useColleagues } from "../contacts/entry-points.tsx";
 import type { EmailAddress } from "../jmap/types.ts";
 import { displayName, formatAddress, isAddress, parseAddresses, withoutDuplicates } from "../mail/addresses.ts";
-import { matchingAddresses } from "../mail/contacts.ts";
+import { matchingAddresses, type Suggestion } from "../mail/contacts.ts";
 import { t } from "../texts/index.ts";
 import { takeFocus } from "./focus.ts";
 
 const OFFERS_MAX = 6;
 
+const COLLEAGUE_OFFERS_MAX = 3;
+
 interface RecipientsProps {
   label: string;
   name: string;
   addresses: EmailAddress[];
-  contacts: EmailAddress[];
+  contacts: Suggestion[];
   hasFocus?: boolean;
   onChange: (addresses: EmailAddress[]) => void;
 }
@@ -29,7 +32,10 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
   useLayoutEffect(() => {
     if (document.activeElement === input.current) input.current?.scrollIntoView({ block: "nearest" });
   }, [addresses.length]);
+  const colleagues = useColleagues(typed.value);
+  // Colleagues arrive late, and go last so that the chosen offer stays in its place.
   const offers = matchingAddresses(contacts, typed.value, addresses).slice(0, OFFERS_MAX);
+  offers.push(...matchingAddresses(colleagues, typed.value, [...addresses, ...offers]).slice(0, COLLEAGUE_OFFERS_MAX));
 
   function add(added: EmailAddress[]) {
     typed.value = "";
@@ -51,7 +57,7 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
     const steps: Record<string, number> = { ArrowDown: 1, ArrowUp: -1 };
     const step = steps[event.key];
     if (step && offers.length > 0) chosen.value = (chosen.value + step + offers.length) % offers.length;
-    else if ((event.key === "Enter" || event.key === "Tab") && offer) add([offer]);
+    else if ((event.key === "Enter" || event.key === "Tab") && offer) add(offer.members ?? [offer]);
     else if (ends.includes(event.key) && typed.value.trim()) add(parseAddresses(typed.value));
     else if (event.key === "Backspace" && last && !isAddress(last.email)) edit(last);
     else if (event.key === "Backspace" && last) onChange(addresses.slice(0, -1));
@@ -118,7 +124,7 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
         <div role="listbox" id={`offers-${name}`} class="offers" aria-label={label}>
           {offers.map((offer, index) => (
             <div
-              key={offer.email}
+              key={index}
               id={`offer-${name}-${index}`}
               role="option"
               tabIndex={-1}
@@ -126,11 +132,15 @@ export function Recipients({ label, name, addresses, contacts, hasFocus = false,
               // Runs before blur, which would commit the typed text as an address.
               onPointerDown={(event) => {
                 event.preventDefault();
-                add([offer]);
+                add(offer.members ?? [offer]);
               }}
             >
               <span dir="auto">{displayName(offer)}</span>
-              {offer.name && <span class="muted">{offer.email}</span>}
+              {offer.name && (
+                <span class="muted">
+                  {offer.members ? t("memberCount", { count: offer.members.length }) : offer.email}
+                </span>
+              )}
             </div>
           ))}
         </div>

@@ -1,0 +1,150 @@
+/** Decides which entries of a file are new, and which groups they belong to. */
+import { foldText } from "../mail/addresses.ts";
+import {
+  type Card,
+  companyOf,
+  emailsOf,
+  isGroup,
+  numberOf,
+  partOf,
+  type StoredCard,
+  streetOf,
+  titleOf,
+  valuesOf,
+} from "./card.ts";
+import type { FileEntry } from "./file-entries.ts";
+
+/** The server's limit, in the worst case of UTF-8. */
+const UID_CHARS_MAX = 85;
+
+/** Labels that Google and Android give every contact, or use for a star. */
+const SYSTEM_LABEL = /^(\* .*|my ?contacts|starred( in android)?|system group: .*)$/i;
+
+export interface PlannedGroup {
+  /** Where the file first names it. */
+  line: number;
+  card: Card;
+  existing: StoredCard | undefined;
+  /** Uids of the members that the group lacks. */
+  members: Set<string>;
+}
+
+export interface ImportPlan {
+  /** Each card has a uid. */
+  added: FileEntry[];
+  existing: FileEntry[];
+  groups: PlannedGroup[];
+}
+
+/** Apple names a member `urn:uuid:X`, and gives that member the uid `X`. */
+const bareUid = (uid: string) => uid.replace(/^urn:uuid:/i, "").toLowerCase();
+
+const essence = (text: string) => foldText(text).replace(/[\s,.()/-]/g, "");
+
+const nameKey = (card: Card) => essence(titleOf(card));
+
+/** Programs compose the full name differently, so a card is also known by its given name and surname. */
+function nameKeys(card: Card): string[] {
+  return [...new Set([nameKey(card), essence(partOf(card.name, "given", "surname"))])].filter(Boolean);
+}
+
+/** The details that tell two people of one name apart. */
+function factsOf(card: Card): string[] {
+  const addresses = valuesOf(card.addresses).map((address) => streetOf(address) + partOf(address, "locality"));
+  const note = valuesOf(card.notes).map(({ note }) => note);
+  const others = [...valuesOf(card.phones).map(numberOf), companyOf(card), ...addresses, note.join("")];
+  return [...emailsOf(card).map((email) => email.toLowerCase()), ...others.map(essence)].filter(Boolean);
+}
+
+/** A uid that follows from the content, so that a second import finds the card even after it has been edited. */
+async function derivedUid(content: unknown): Promise<string> {
+  const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(JSON.stringify(content)));
+  const hex = [...new Uint8Array(digest, 0, 15)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  // Version 8 of RFC 9562 is for a UUID of one's own making.
+  return hex.replace(/(.{8})(.{4})(.{3})(.{3})(.{12})/, "urn:uuid:$1-$2-8$3-8$4-$5");
+}
+
+/** The contacts in the address book and those about to be added. */
+class KnownContacts {
+  readonly byUid = new Map<string, string>();
+  /** By name, and by name with each fact, so that thousands of one name are not compared with each other. */
+  private readonly byKey = new Map<string, { uid: string; facts: string[] }[]>();
+
+  add(uid: string, card: Card): void {
+    this.byUid.set(bareUid(uid), uid);
+    const facts = factsOf(card);
+    for (const key of nameKeys(card).flatMap((name) => ["", ...facts].map((fact) => `${name} ${fact}`))) {
+      if (!this.byKey.get(key)?.push({ uid, facts })) this.byKey.set(key, [{ uid, facts }]);
+    }
+  }
+
+  /** The uid of a contact that has this uid, or the card's name and all its facts. */
+  find(uid: string, card: Card): string | undefined {
+    const facts = factsOf(card);
+    const candidates = nameKeys(card).flatMap((name) => this.byKey.get(`${name} ${facts[0] ?? ""}`) ?? []);
+    return (
+      this.byUid.get(bareUid(uid)) ?? candidates.find((known) => facts.every((fact) => known.facts.includes(fact)))?.uid
+    );
+  }
+}
+
+/** `entries` have no faults. Their categories become groups. */
+export async function planImport(entries: FileEntry[], stored: StoredCard[]): Promise<ImportPlan> {
+  const known = new KnownContacts();
+  for (const card of stored) if (!isGroup(card)) known.add(card.uid, card);
+  const plan: ImportPlan = { added: [], existing: [], groups: [] };
+  const categorised: { line: number; name: string; uid: string }[] = [];
+  const people = entries.filter(({ card }) => !isGroup(card));
+  const derived = await Promise.all(people.map(({ card: { keywords: _, ...card } }) => derivedUid(card)));
+  const uidsInFile = new Set<string>();
+  for (const [index, entry] of people.entries()) {
+    const { keywords, uid: own, ...card } = entry.card;
+    // Some programs give all their cards one uid.
+    const isUsable = own && own.length <= UID_CHARS_MAX && !uidsInFile.has(bareUid(own));
+    const uid = isUsable ? own : (derived[index] as string);
+    uidsInFile.add(bareUid(uid));
+    const found = known.find(uid, card);
+    if (found) {
+      plan.existing.push(entry);
+      known.byUid.set(bareUid(uid), found);
+    } else {
+      plan.added.push({ ...entry, card: { ...card, uid } });
+      known.add(uid, card);
+    }
+    const names = Object.keys(keywords ?? {}).filter((name) => !SYSTEM_LABEL.test(name));
+    categorised.push(...names.map((name) => ({ line: entry.line, name, uid: found ?? uid })));
+  }
+  const groups = new PlannedGroups(stored.filter(isGroup));
+  const listed = entries.flatMap(({ line, card }) => (isGroup(card) ? { card, group: groups.of(line, card) } : []));
+  for (const { card, group } of listed)
+    if (card.uid) known.byUid.set(bareUid(card.uid), group.existing?.uid ?? card.uid);
+  for (const { card, group } of listed) {
+    for (const uid of Object.keys(card.members ?? {})) addMember(group, known.byUid.get(bareUid(uid)) ?? uid);
+  }
+  for (const { line, name, uid } of categorised)
+    addMember(groups.of(line, { kind: "group", name: { full: name } }), uid);
+  return { ...plan, groups: [...groups.planned.values()] };
+}
+
+function addMember(group: PlannedGroup, uid: string): void {
+  if (!group.existing?.members?.[uid]) group.members.add(uid);
+}
+
+/** Groups with the same uid or the same name are one group. */
+class PlannedGroups {
+  readonly planned = new Map<string, PlannedGroup>();
+
+  constructor(private readonly stored: StoredCard[]) {}
+
+  of(line: number, card: Card): PlannedGroup {
+    const key = titleOf(card).toLowerCase();
+    const group = this.planned.get(key) ?? { line, card, existing: this.find(key, card.uid), members: new Set() };
+    this.planned.set(key, group);
+    return group;
+  }
+
+  private find(name: string, uid = ""): StoredCard | undefined {
+    const same = this.stored.find((group) => bareUid(group.uid) === bareUid(uid));
+    return same ?? this.stored.find((group) => titleOf(group).toLowerCase() === name);
+  }
+}
