@@ -1,6 +1,6 @@
 /** Conversation view: read messages are collapsed to one line, and the others are expanded. */
 import { useSignal } from "@preact/signals";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import type { Email, EmailSummary, Id } from "../jmap/types.ts";
 import { displayName } from "../mail/addresses.ts";
 import { shortDate, t } from "../texts/index.ts";
@@ -48,9 +48,31 @@ function Answers({ email }: { email: Email }) {
   );
 }
 
+/**
+ * Ids of the messages that are expanded unless the reader collapses them: the latest and the unread ones. The set only
+ * grows, so that a new message does not collapse the one that is being read.
+ */
+function useExpanded(emails: EmailSummary[], last: EmailSummary | undefined, view: unknown[]): ReadonlySet<Id> {
+  const expanded = useMemo(() => new Set<Id>(), view);
+  for (const email of emails) {
+    if (email === last || !(email.keywords.$seen || email.keywords.$draft)) expanded.add(email.id);
+  }
+  return expanded;
+}
+
+/** Loads missing bodies. A refresh of the list can add a message to the open conversation without its body. */
+function useBodies(emails: EmailSummary[]): void {
+  const app = useApp();
+  const store = app.shown;
+  const missing = emails.map(({ id }) => id).filter((id) => !store.fullEmail(id));
+  useEffect(() => {
+    store.loadFullEmails(missing).catch((error) => app.reportFailure(error));
+  }, [store, missing.join()]);
+}
+
 export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id | null }) {
   const app = useApp();
-  const { store } = app;
+  const store = app.shown;
   const unfolded = useSignal<ReadonlyMap<Id, boolean>>(new Map());
   const hasFailed = useSignal(false);
   const top = useRef<HTMLElement>(null);
@@ -59,6 +81,8 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
   const single = emailId ? store.email(emailId) : undefined;
   const emails = single ? [single] : store.threadEmails(threadId).filter((email) => app.isInConversation(email));
   const last = emails.findLast((email) => !email.keywords.$draft) ?? emails.at(-1);
+  const expanded = useExpanded(emails, last, [store, threadId, emailId]);
+  useBodies(emails);
 
   useLayoutEffect(() => {
     hasFailed.value = false;
@@ -87,22 +111,27 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     toggled.current = id;
     unfolded.value = new Map(unfolded.value).set(id, isOpen);
   };
-  const lastFull = last && store.fullEmail(last.id);
-  const answered = lastFull?.keywords.$draft ? undefined : lastFull;
+  // Until a new message is loaded, the buttons answer the one before.
+  const answered = emails
+    .filter(({ id, keywords }) => expanded.has(id) && !keywords.$draft)
+    .flatMap(({ id }) => store.fullEmail(id) ?? [])
+    .at(-1);
   return (
     <section class="conversation" ref={top} aria-label={subject}>
       <ConversationToolbar emails={emails} latest={answered} />
       {emails.length > 0 && <h1 dir="auto">{subject}</h1>}
       {emails.map((email) => {
         const full = store.fullEmail(email.id);
-        const isOpen = unfolded.value.get(email.id) ?? email === last;
+        const isOpen = unfolded.value.get(email.id) ?? expanded.has(email.id);
         return isOpen && full ? (
           <OpenMessage key={email.id} email={full} onFold={() => toggle(email.id, false)} />
         ) : (
           <FoldedMessage
             key={email.id}
             email={email}
-            onOpen={() => (email.keywords.$draft ? void continueDraft(app, email) : toggle(email.id, true))}
+            onOpen={() =>
+              email.keywords.$draft && !store.isShared ? void continueDraft(app, email) : toggle(email.id, true)
+            }
           />
         );
       })}

@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import type { Email } from "../jmap/types.ts";
 import { displayName } from "../mail/addresses.ts";
-import { senderVerdict, unsubscribeLink } from "../mail/header-fields.ts";
+import { senderVerdict } from "../mail/header-fields.ts";
 import { plainTexts } from "../mail/message-parts.ts";
 import { needsFixedWidth } from "../mail/plain-text.ts";
 import { longDate, mediumDate, shortDate, t } from "../texts/index.ts";
@@ -16,19 +16,18 @@ import { calendarPart, InvitationCard } from "./invitation-card.tsx";
 import { MessageBody } from "./message-body.tsx";
 import { MessageDetails, otherReplyTo } from "./message-details.tsx";
 import { MessageMenu } from "./message-menu.tsx";
-import { MessageLink } from "./plain-text-view.tsx";
 import { ScheduledNote } from "./scheduled.tsx";
+import { Unsubscribe } from "./unsubscribe.tsx";
 
 export function OpenMessage({ email, onFold }: { email: Email; onFold: () => void }) {
   const app = useApp();
   const hasDetails = useSignal(false);
-  const { hasText, isAligned, verdict, unsubscribe } = useMemo(() => {
+  const { hasText, isAligned, verdict } = useMemo(() => {
     const texts = plainTexts(email);
     return {
       hasText: texts.length > 0,
       isAligned: texts.some(needsFixedWidth),
       verdict: senderVerdict(email),
-      unsubscribe: unsubscribeLink(email.headers),
     };
   }, [email.id]);
   const isFixedWidth = useSignal(isAligned);
@@ -36,7 +35,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
   const recipients = [...(email.to ?? []), ...(email.cc ?? [])];
   const replyTo = otherReplyTo(email).map((address) => address.email);
   const invitation = calendarPart(email);
-  const isReliable = (verdict === "passed" || verdict === "unchecked") && email.from?.length === 1;
+  const isReliable = verdict === "passed" && email.from?.length === 1;
   const domain = sender?.email.split("@").at(-1) || t("noSender");
   return (
     <article class="message" aria-label={sender && displayName(sender)}>
@@ -51,7 +50,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
           <span class="narrow">{shortDate(email.receivedAt)}</span>
         </time>
         <div class="message-commands">
-          {email.keywords.$draft ? (
+          {email.keywords.$draft && !app.shown.isShared ? (
             <button type="button" class="primary" onClick={() => writeFrom(app, "continue", email)}>
               {t("editDraft")}
             </button>
@@ -75,7 +74,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
             <span dir="auto">{t("toRecipients", { names: recipients.map(displayName).join(", ") })}</span>
             <Icon name={hasDetails.value ? "up" : "down"} />
           </button>
-          {unsubscribe && <MessageLink link={unsubscribe}>{t("unsubscribe")}</MessageLink>}
+          <Unsubscribe email={email} />
         </div>
         {replyTo.length > 0 && !hasDetails.value && (
           <p class="message-line muted">{t("repliesGoTo", { addresses: replyTo.join(", ") })}</p>
@@ -88,7 +87,7 @@ export function OpenMessage({ email, onFold }: { email: Email; onFold: () => voi
           {t(verdict === "failed" ? "senderFailed" : "senderUnproven", { domain })}
         </p>
       )}
-      <ScheduledNote email={email} />
+      {!app.shown.isShared && <ScheduledNote email={email} />}
       {invitation && <InvitationCard email={email} part={invitation} />}
       <MessageBody email={email} sender={isReliable ? sender?.email : undefined} isFixedWidth={isFixedWidth.value} />
     </article>
