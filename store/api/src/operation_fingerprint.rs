@@ -53,6 +53,7 @@ impl OperationFingerprint {
             | AccountOperation::ReclaimKeywords
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
+            | AccountOperation::Contacts(_)
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::RestoreNumbers { .. } => None,

@@ -4,9 +4,10 @@ use bytes::Bytes;
 use futures::FutureExt;
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationReply, AppendResult, BodyChunk,
-    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION, LEVEL_EMAILS,
-    LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef,
+    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION, LEVEL_CONTACTS,
+    LEVEL_EMAILS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef,
     MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
 };
 use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
@@ -22,6 +23,10 @@ use crate::{
 /// Maximum attempts per command. After each refusal, the client supplies the missing body or
 /// account; three refusals indicate a different problem.
 pub(crate) const REPAIR_ATTEMPTS_MAX: usize = 3;
+
+// A batch of contact cards, with 64 bytes for each one's key and versions, must fit in a Raft log entry.
+const _: () =
+    assert!(CARD_BATCH_BYTES_MAX + CARD_BATCH_MAX * 64 <= mailrook_cluster::COMMAND_BYTES_MAX);
 
 const ADOPTION_NEEDS: &str = "import and migration need";
 
@@ -107,6 +112,11 @@ impl StoreClient {
         if matches!(change, AccountOperation::Adopt(_)) && !self.is_at_level(LEVEL_ADOPTION).await?
         {
             return Ok(Err(below_level(ADOPTION_NEEDS, LEVEL_ADOPTION)));
+        }
+        if matches!(change, AccountOperation::Contacts(_))
+            && !self.is_at_level(LEVEL_CONTACTS).await?
+        {
+            return Ok(Err(below_level("contacts need", LEVEL_CONTACTS)));
         }
         let is_copy = matches!(change, AccountOperation::CopyWithTrashRoom { .. });
         if !(is_copy || change.has_wildcard_names()) || self.is_at_level(LEVEL_TRASH_ROOM).await? {

@@ -9,11 +9,11 @@ use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use crate::{
-    Annotation, CommandRefusal, SERVER_MAILBOX_ID,
+    Annotation, CommandRefusal,
     field_reader::Damage,
     key::{self, account_table},
     limits::{ANNOTATION_BYTES_MAX, ANNOTATIONS_MAX},
-    record::{AnnotationRecord, AnnotationUsage, PRESENT},
+    record::{AnnotationRecord, AnnotationUsage},
     scan::scan_prefix,
     transaction::{AccountEdit, HandlerResult},
 };
@@ -181,20 +181,6 @@ pub(crate) fn purge_annotation(
     account.delete(key, stored);
     put_usage(account, usage, stored_usage.as_deref());
     Ok(())
-}
-
-/// Queues the server annotations of a removed account for purging, like those of a deleted mailbox.
-pub(crate) fn purge_server_annotations(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
-    if usage(account.view.as_read_view(), account.id)?.count == 0 {
-        return Ok(());
-    }
-    let dead = key::mailbox_entry(
-        account.id,
-        account_table::DELETED_MAILBOX,
-        SERVER_MAILBOX_ID,
-    );
-    account.put(dead, None, PRESENT.to_vec());
-    account.queue_purge(SERVER_MAILBOX_ID)
 }
 
 /// Copies the annotations of a mailbox to a new one, if there is room for them.

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMoveCommand, AccountMoveStep, AclGrantee, AdoptionChange, AdoptionOperation,
-    DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction, EmailUpdate, MailboxesUpdate,
-    MaildropLockCommand, MaildropLockHolder, QueueCommand, SharedTableCommand, SieveActions,
-    SieveOperation, SlotMoveCommand,
+    ContactsOperation, DeliverCommand, DeliveryAckConfirmation, DeliveryJobAction, EmailUpdate,
+    MailboxesUpdate, MaildropLockCommand, MaildropLockHolder, QueueCommand, SharedTableCommand,
+    SieveActions, SieveOperation, SlotMoveCommand,
 };
 
 /// Command in the log of a shard.
@@ -144,6 +144,7 @@ impl ShardCommand {
                     annotations.iter().all(|new| new.value.is_none())
                 }
                 AccountOperation::Sieve(operation) => operation.change.frees_space(),
+                AccountOperation::Contacts(operation) => operation.frees_space(),
                 // A fence is small, and an account that cannot lose it receives no mail.
                 AccountOperation::Adopt(operation) => matches!(
                     operation.change,
@@ -405,6 +406,10 @@ pub enum AccountOperation {
     Sieve(SieveOperation),
     /// Operation of an import or a migration. Since [`LEVEL_ADOPTION`](crate::LEVEL_ADOPTION).
     Adopt(AdoptionOperation),
+    /// Changes contact cards. Answered by
+    /// [`AccountOperationReply::Contacts`](crate::AccountOperationReply::Contacts). Since
+    /// [`LEVEL_CONTACTS`](crate::LEVEL_CONTACTS).
+    Contacts(ContactsOperation),
 }
 
 /// UIDVALIDITY, HIGHESTMODSEQ or UIDNEXT of a mailbox that is being restored.
@@ -526,6 +531,7 @@ impl AccountOperation {
             | AccountOperation::ReclaimKeywords
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
+            | AccountOperation::Contacts(_)
             | AccountOperation::UpdateEmails(_)
             | AccountOperation::IndexEmails(_) => false,
         }

@@ -33,6 +33,10 @@
 //! | Index | `10` account `1a` script | text of a Sieve script |
 //! | Index | `10` account `1b` mailbox uid | POP3 UIDL that the message had on another server |
 //! | Index | `10` account `1c` mailbox origin | new UID that an adopted message was given |
+//! | Index | `10` account `1d` | counters of the contact cards |
+//! | Index | `10` account `1e` key | contact card |
+//! | Index | `10` account `1f` version | ID of the card whose last change has this version |
+//! | Index | `10` account `20` version | ID of the card that was destroyed at this version |
 //! | Detail | `10` account `01` message | envelope, structure, prefix |
 //! | Detail | `10` account `02` message | search signature |
 //!
@@ -113,6 +117,10 @@ pub(crate) mod account_table {
     pub(crate) const SIEVE_SCRIPT: u8 = 0x1a;
     pub(crate) const UIDL: u8 = 0x1b;
     pub(crate) const ORIGIN: u8 = 0x1c;
+    pub(crate) const CONTACTS: u8 = 0x1d;
+    pub(crate) const CARD: u8 = 0x1e;
+    pub(crate) const CHANGED_CARD: u8 = 0x1f;
+    pub(crate) const DESTROYED_CARD: u8 = 0x20;
 }
 
 /// Tables of an account in the detail space.
@@ -283,6 +291,11 @@ pub(crate) fn sieve_script(account: AccountId, script: ScriptId) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::SIEVE_SCRIPT)
         .u64(script.0)
         .0
+}
+
+/// Key of a contact card, or of a version in `CHANGED_CARD` or `DESTROYED_CARD`.
+pub(crate) fn card_entry(account: AccountId, part: u8, number: u64) -> Vec<u8> {
+    KeyBuilder::of_account(account, part).u64(number).0
 }
 
 /// Key of a message's stored UIDL.

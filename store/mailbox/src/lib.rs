@@ -19,6 +19,8 @@ mod body;
 mod check;
 mod chunk_owners;
 mod command;
+mod contact_records;
+mod contacts;
 mod deduplication;
 mod delivery;
 mod digest;
@@ -80,6 +82,10 @@ pub use command::{
     LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef, NewMailbox, NewMessage, NewMessageBody,
     QuotaLimit, ReplacementMessage, RestoredNumbers, SERVER_MAILBOX_ID, ShardCommand,
     UploadChunkCommand,
+};
+pub use contacts::{
+    CardId, CardOutcome, CardWrite, ContactsChanged, ContactsOperation, ContactsPage,
+    ContactsQuery, ContactsState, LEVEL_CONTACTS, StoredCard,
 };
 pub use delivery::{
     DeduplicationKey, DeliverCommand, DeliverCommandRecipient, DeliveredMessageLocation,

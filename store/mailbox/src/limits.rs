@@ -49,6 +49,28 @@ pub const SCRIPT_CHUNKS_MAX: usize = 4;
 /// small enough to fit into one answer with the scripts.
 pub const SIEVE_RECORD_BYTES_MAX: usize = 512 << 10;
 
+/// Maximum contact cards per account: twice the 25,000 of Google Contacts.
+pub const CARDS_MAX: u32 = 50_000;
+
+/// Maximum total size of an account's cards: 25,000 usual ones and 2,000 small photos.
+pub const CARDS_BYTES_MAX: u64 = 64 << 20;
+
+/// Maximum size of a card: a photo of 180 KB, or a group of 5,000.
+pub const CARD_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum cards that one operation writes, or one query reads by key.
+pub const CARD_BATCH_MAX: usize = 1_000;
+
+/// Maximum size of the cards in one operation: three quarters of the size limit of a log entry, which
+/// leaves room for their keys.
+pub const CARD_BATCH_BYTES_MAX: usize = 384 << 10;
+
+/// Maximum changes of cards in one answer.
+pub const CARD_CHANGES_MAX: u32 = 5_000;
+
+/// Number of destroyed cards that are remembered. A client that has missed more resynchronises fully.
+pub const DESTROYED_CARDS_MAX: u32 = 5_000;
+
 /// Maximum messages per mailbox. Their UIDs fit in 10,000 records, which one command may have to
 /// rewrite.
 pub const MESSAGES_MAX: u64 = 10_000_000;

@@ -6,12 +6,12 @@ use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{MailboxId, ModSeq};
 
 use crate::{
-    annotation, emails,
+    SERVER_MAILBOX_ID, annotation, contact_records, emails,
     key::{self, ExpiringEntry, account_table},
     mailbox_edit::{mailbox_key_range, remove_from_changed_index},
     mailbox_reader::MailboxReader,
     message,
-    record::{DeduplicationRecord, IndexRecord},
+    record::{DeduplicationRecord, IndexRecord, PRESENT},
     scan::{first_key_values, scan_prefix},
     transaction::{AccountEdit, ShardTransaction},
     uid_bitmap::UidBitmap,
@@ -42,6 +42,21 @@ pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result
         account.commit();
     }
     Ok(())
+}
+
+/// Queues the server annotations and the contacts of a removed account for purging, as the records
+/// of a deleted mailbox with the ID [`SERVER_MAILBOX_ID`].
+pub(crate) fn queue_account_records(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
+    let view = account.view.as_read_view();
+    if annotation::usage(view, account.id)?.count == 0
+        && contact_records::read(view, account.id)?.version == 0
+    {
+        return Ok(());
+    }
+    let table = account_table::DELETED_MAILBOX;
+    let marker = key::mailbox_entry(account.id, table, SERVER_MAILBOX_ID);
+    account.put(marker, None, PRESENT.to_vec());
+    account.queue_purge(SERVER_MAILBOX_ID)
 }
 
 /// Purges a part of one mailbox. Returns the number of deleted records, at least one, so that every
@@ -169,6 +184,11 @@ fn purge_deleted_mailbox(
                 account.delete(key, &stored);
             }
         }
+        return Ok(count);
+    }
+    if mailbox == SERVER_MAILBOX_ID
+        && let count @ 1.. = contact_records::purge_some(account, messages)?
+    {
         return Ok(count);
     }
     account.delete(marker, marker_value);

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery, BodyChunk,
-    EmailChanges, EmailRecord, MailboxListChanges, MailboxRef, MoveFencingToken, MovedKeyValue,
-    MovedTableEntry, QueueAnswer, QueueQuery, QuotaLimit, ScriptSelection, SharedTableId,
-    SieveSnapshot,
+    ContactsPage, ContactsQuery, EmailChanges, EmailRecord, MailboxListChanges, MailboxRef,
+    MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery, QuotaLimit,
+    ScriptSelection, SharedTableId, SieveSnapshot,
 };
 
 /// Query about an account, the tables or the mail queue.
@@ -327,6 +327,14 @@ pub enum ShardQuery {
         /// The query.
         query: AdoptionQuery,
     },
+    /// Query about contact cards. Answered by [`ShardAnswer::Contacts`]. Since
+    /// [`LEVEL_CONTACTS`](crate::LEVEL_CONTACTS).
+    Contacts {
+        /// Account to query.
+        account: AccountId,
+        /// The query.
+        query: ContactsQuery,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -429,6 +437,8 @@ pub enum ShardAnswer {
     Sieve(Box<SieveSnapshot>),
     /// Answer about adopted mail.
     Adoption(AdoptionAnswer),
+    /// Contact cards.
+    Contacts(ContactsPage),
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    AccountMoveReply, AdoptionReply, DeliveryAckConfirmation, DeliveryOutcome, EmailsUpdated,
-    MaildropLockReply, QueueReply, SharedTableReply, SieveChanged, SieveDeliveryRefusal,
-    SieveRefusal, SlotMoveReply,
+    AccountMoveReply, AdoptionReply, ContactsChanged, DeliveryAckConfirmation, DeliveryOutcome,
+    EmailsUpdated, MaildropLockReply, QueueReply, SharedTableReply, SieveChanged,
+    SieveDeliveryRefusal, SieveRefusal, SlotMoveReply,
 };
 
 /// Reply to a [`ShardCommand`](crate::ShardCommand).
@@ -76,6 +76,8 @@ pub enum AccountOperationReply {
     Sieve(Result<SieveChanged, SieveRefusal>),
     /// Outcome of an operation of an import or a migration.
     Adopted(AdoptionReply),
+    /// Outcome of changes of contact cards; `None` if the account was not in the required state.
+    Contacts(Option<ContactsChanged>),
 }
 
 /// Location of appended messages (APPENDUID, RFC 4315).

@@ -81,11 +81,11 @@ pub(crate) fn read_text(
 /// Writes the script list, vacation and forwarding.
 pub(crate) fn write(account: &mut AccountEdit<'_>, sieve: &AccountSieve) -> Result<(), KvError> {
     let key = key::account_table_prefix(account.id, account_table::SIEVE);
-    set(account, key, Some(sieve.encode()))?;
+    account.set(key, Some(sieve.encode()))?;
     let state = sieve.delivery_state();
     let record = (state != 0).then(|| DeliveryStateRecord(state).encode());
     let key = key::account_table_prefix(account.id, account_table::SIEVE_STATE);
-    set(account, key, record)
+    account.set(key, record)
 }
 
 /// Writes or deletes the text of a script.
@@ -95,7 +95,7 @@ pub(crate) fn write_text(
     text: Option<Vec<u8>>,
 ) -> Result<(), KvError> {
     let key = key::sieve_script(account.id, script);
-    set(account, key, text.map(|text| ScriptRecord(text).encode()))
+    account.set(key, text.map(|text| ScriptRecord(text).encode()))
 }
 
 /// Deletes all Sieve data of an account that is being removed.
@@ -109,15 +109,6 @@ pub(crate) fn delete_all(account: &mut AccountEdit<'_>) -> Result<(), KvError> {
         for (key, old) in all_key_values(account.view.as_read_view(), KeySpace::Index, &prefix)? {
             account.delete(key, &old);
         }
-    }
-    Ok(())
-}
-
-fn set(account: &mut AccountEdit<'_>, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), KvError> {
-    match (value, account.get(&key)?) {
-        (Some(value), old) => account.put(key, old.as_deref(), value),
-        (None, Some(old)) => account.delete(key, &old),
-        (None, None) => {}
     }
     Ok(())
 }

@@ -177,6 +177,16 @@ impl AccountEdit<'_> {
         self.view.delete(KeySpace::Index, key);
     }
 
+    /// Sets or deletes a key of the account in the index space, whatever its value was.
+    pub(crate) fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), KvError> {
+        match (value, self.get(&key)?) {
+            (Some(value), old) => self.put(key, old.as_deref(), value),
+            (None, Some(old)) => self.delete(key, &old),
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
     /// Records that a key has changed while the account is being copied to another shard.
     fn note_change_for_move(&mut self, key: &[u8]) {
         if let Some(round) = self

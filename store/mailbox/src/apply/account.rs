@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use mailrook_types::{MailboxName, SpecialUse};
 
 use crate::{
-    AccountAdminOperation, AccountOperationReply, CommandRefusal, NewMailbox, QuotaLimit,
-    annotation, emails,
+    AccountAdminOperation, AccountOperationReply, CommandRefusal, NewMailbox, QuotaLimit, emails,
     limits::{MAILBOXES_MAX, SUBSCRIPTIONS_MAX},
     mailbox_edit::MailboxEdit,
-    mailbox_names,
+    mailbox_names, purge,
     record::AccountStatus,
     sieve_records,
     transaction::{AccountEdit, HandlerResult},
@@ -97,7 +96,7 @@ fn delete(account: &mut AccountEdit<'_>) -> HandlerResult<()> {
     for name in mailbox_names::subscriptions(account.view.as_read_view(), account.id, "")? {
         mailbox_names::unsubscribe(account, &name)?;
     }
-    annotation::purge_server_annotations(account)?;
+    purge::queue_account_records(account)?;
     sieve_records::delete_all(account)?;
     account.modseq();
     account.record.status = AccountStatus::Removed;

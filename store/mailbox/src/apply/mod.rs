@@ -9,6 +9,7 @@ mod adoption;
 mod annotate;
 mod append;
 mod confirm;
+mod contacts;
 mod copy;
 mod create_mailbox;
 mod delete_mailbox;
@@ -342,6 +343,7 @@ fn execute_operation(
         AccountOperation::UpdateEmails(updates) => update_emails::apply(account, updates),
         AccountOperation::ReclaimKeywords => reclaim_keywords::apply(account),
         AccountOperation::Sieve(operation) => sieve::apply(account, operation),
+        AccountOperation::Contacts(operation) => contacts::apply(account, operation),
         AccountOperation::IndexEmails(emails) => index_emails::apply(account, emails),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{AccountId, MailboxId, StoreClientId};
 
-use super::{InvariantCheck, emails, mailbox, sieve};
+use super::{InvariantCheck, contacts, emails, mailbox, sieve};
 use crate::{
     SERVER_MAILBOX_ID, access,
     account_move_record::AccountMoveRecord,
@@ -73,6 +73,7 @@ pub(super) fn check(check: &mut InvariantCheck<'_>, id: AccountId) -> Result<(),
     check_annotations(check, id)?;
     check_access(check, id)?;
     sieve::check(check, id, &record)?;
+    contacts::check(check, id, &record)?;
     check_maildrop(check, id)
 }
 

@@ -4,6 +4,7 @@
 //! It reads everything and changes nothing. Tests run it after every command.
 
 mod account;
+mod contacts;
 mod emails;
 mod mailbox;
 mod queue;

@@ -5,6 +5,7 @@ mod account_changes;
 mod account_move;
 mod adoption;
 mod annotations;
+mod contacts;
 mod email_changes;
 mod emails;
 mod mailboxes;
@@ -270,6 +271,11 @@ fn try_execute_query(
         }
         ShardQuery::Adoption { account, query } => {
             ShardAnswer::Adoption(adoption::answer(view, *account, query)?)
+        }
+        ShardQuery::Contacts { account, query } => {
+            let mut record = require_account(view, *account)?;
+            record.apply_skips(shard_skips(view)?);
+            ShardAnswer::Contacts(contacts::answer(view, *account, record.skips, query)?)
         }
         ShardQuery::UnindexedEmails { account } => {
             let mut record = require_account(view, *account)?;

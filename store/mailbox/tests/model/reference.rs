@@ -257,6 +257,7 @@ impl Reference {
             | AccountOperation::ReclaimKeywords
             | AccountOperation::Sieve(_)
             | AccountOperation::Adopt(_)
+            | AccountOperation::Contacts(_)
             | AccountOperation::SetSpecialUse { .. }
             | AccountOperation::StoreFlagsWithUndelete { .. }
             | AccountOperation::DestroyMailbox { .. } => {

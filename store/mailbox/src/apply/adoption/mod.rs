@@ -24,6 +24,7 @@ pub(crate) fn require_unfenced(
         // These change no mailbox in a way that a client could see.
         AccountOperation::Account(_)
         | AccountOperation::Sieve(_)
+        | AccountOperation::Contacts(_)
         | AccountOperation::IndexEmails(_)
         | AccountOperation::ReclaimKeywords => true,
         // Moving the account to another domain revokes the old domain's rights.

@@ -1,0 +1,76 @@
+//! Reading and writing an account's contact cards.
+
+use mailrook_mailbox::{
+    CardWrite, ContactsPage, ContactsQuery, LEVEL_CONTACTS, ShardAnswer, ShardQuery,
+    limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
+};
+use mailrook_types::AccountId;
+
+use crate::{Mailstore, StoreError, unexpected_reply};
+
+impl dyn Mailstore {
+    /// Returns one page of an account's cards; `None` if the account does not exist. Below
+    /// [`LEVEL_CONTACTS`], no account has cards.
+    ///
+    /// # Errors
+    /// The store cannot be reached.
+    pub async fn contacts(
+        &self,
+        account: AccountId,
+        query: ContactsQuery,
+    ) -> Result<Option<ContactsPage>, StoreError> {
+        if !self.has_feature_level(LEVEL_CONTACTS).await? {
+            return Ok(Some(ContactsPage::default()));
+        }
+        let query = ShardQuery::Contacts { account, query };
+        match self.query(account, query).await? {
+            ShardAnswer::Contacts(page) => Ok(Some(page)),
+            ShardAnswer::NoSuchAccount => Ok(None),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    /// Returns all cards with these keys; `None` if the account does not exist. The state is that of
+    /// the first read, so the changes since then cover any that later reads saw.
+    ///
+    /// # Errors
+    /// The store cannot be reached.
+    pub async fn cards(
+        &self,
+        account: AccountId,
+        mut keys: &[u64],
+    ) -> Result<Option<ContactsPage>, StoreError> {
+        let query = ContactsQuery::Cards(keys.to_vec());
+        let Some(mut all) = self.contacts(account, query).await? else {
+            return Ok(None);
+        };
+        while let Some(count) = all.next {
+            keys = keys.get(count as usize..).unwrap_or_default();
+            let query = ContactsQuery::Cards(keys.to_vec());
+            let Some(page) = self.contacts(account, query).await? else {
+                return Ok(None);
+            };
+            all.cards.extend(page.cards);
+            all.next = page.next;
+        }
+        Ok(Some(all))
+    }
+}
+
+/// Splits writes into batches that each fit into one operation, keeping their order.
+pub fn batch_card_writes(writes: impl IntoIterator<Item = CardWrite>) -> Vec<Vec<CardWrite>> {
+    let (mut batches, mut bytes) = (Vec::<Vec<CardWrite>>::new(), 0);
+    for write in writes {
+        bytes += write.content_len();
+        match batches.last_mut() {
+            Some(last) if last.len() < CARD_BATCH_MAX && bytes <= CARD_BATCH_BYTES_MAX => {
+                last.push(write);
+            }
+            _ => {
+                bytes = write.content_len();
+                batches.push(vec![write]);
+            }
+        }
+    }
+    batches
+}
