@@ -13,6 +13,7 @@ use super::{
     account_report::AccountReport,
     account_state::{AccountState, DirectoryState},
     comparison::PresentMessages,
+    contacts::restore_contacts,
     current_names::CurrentNames,
     live_account::LiveAccount,
     live_directory::{LiveDirectory, is_same_account},
@@ -232,6 +233,8 @@ impl AccountRestore<'_> {
                 report: &mut report,
             };
             result = result.and_then(|()| sieve.run(state));
+            let (user, is_new) = (&target.address, destination.is_none());
+            result = result.and_then(|()| restore_contacts(self, state, user, is_new, &mut report));
             if is_staged {
                 result = result.and_then(|()| target.publish(record));
                 if result.is_err() && target.remove().is_err() {

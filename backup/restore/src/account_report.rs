@@ -30,10 +30,10 @@ pub(super) struct AccountReport {
     pub(super) mailboxes: Vec<MailboxResult>,
     /// Messages in the backup that match the selection, present or not.
     pub(super) selected: usize,
-    /// True if the account, or one of its mailboxes or Sieve scripts, is added.
+    /// True if the account, or one of its mailboxes, contacts or Sieve scripts, is added.
     pub(super) creates: bool,
     pub(super) first_deletion: Option<Timestamp>,
-    /// Notes about addresses, aliases and Sieve, one sentence each.
+    /// Notes about addresses, aliases, contacts and Sieve, one sentence each.
     pub(super) notes: Vec<String>,
     pub(super) losses: Vec<String>,
 }

@@ -15,10 +15,10 @@ use mailrook_store_api::{
         decode_log_command,
     },
     shard::{
-        AdoptionAnswer, AdoptionQuery, BodyChunk, BodySource, MailboxInfo, MailboxList,
-        MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection, ShardAnswer,
-        ShardQuery, SieveSnapshot, StoredUidl, account_keys, body_chunk_keys,
-        check_account_digests, execute_query, single_chunk_key,
+        AdoptionAnswer, AdoptionQuery, BodyChunk, BodySource, ContactsPage, ContactsQuery,
+        MailboxInfo, MailboxList, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody,
+        ScriptSelection, ShardAnswer, ShardQuery, SieveSnapshot, StoredUidl, account_keys,
+        body_chunk_keys, check_account_digests, execute_query, single_chunk_key,
     },
 };
 use mailrook_types::{
@@ -403,6 +403,16 @@ impl<'a> AccountState<'a> {
         match self.ask(&ShardQuery::Sieve { account, texts })? {
             ShardAnswer::Sieve(snapshot) => Ok(*snapshot),
             ShardAnswer::NoSuchAccount => Ok(SieveSnapshot::default()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// One page of the account's contact cards.
+    pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, CliError> {
+        let account = self.account;
+        match self.ask(&ShardQuery::Contacts { account, query })? {
+            ShardAnswer::Contacts(page) => Ok(page),
+            ShardAnswer::NoSuchAccount => Ok(ContactsPage::default()),
             other => Err(unexpected(&other)),
         }
     }

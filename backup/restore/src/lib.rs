@@ -18,6 +18,7 @@ mod browse;
 mod cluster;
 mod cluster_import;
 mod comparison;
+mod contacts;
 mod current_names;
 mod deletions;
 mod domain;
@@ -75,8 +76,8 @@ pub enum RestoreCommand {
          backup.key --folder Archive --search invoice\n  mailrook restore account \
          alice@example.org --key backup.key --deleted-since \"3 days ago\"\n  mailrook restore \
          account alice@example.org --key backup.key --into bob@example.org --into-folder \
-         Alice\n\nA removed account is restored with its mail, passwords, quota, aliases, Sieve scripts, vacation and \
-         forwarding.\nMessages now in the trash count as missing;\nmessages moved to another mailbox do not. \
+         Alice\n\nA removed account is restored with its mail, passwords, quota, aliases, contacts, Sieve scripts, \
+         vacation and forwarding.\nMessages now in the trash count as missing;\nmessages moved to another mailbox do not. \
          If interrupted, run the command again: nothing is restored twice."
     )]
     Account(account::AccountArguments),

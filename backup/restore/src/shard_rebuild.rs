@@ -13,8 +13,8 @@ use mailrook_store_api::{
     quota::finite,
     shard::{
         AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch,
-        MailboxInfo, MailboxRef, NewMailbox, NewMessage, QuotaLimit, ReplacementMessage,
-        RestoredNumbers, ShardReply,
+        ContactsOperation, MailboxInfo, MailboxRef, NewMailbox, NewMessage, QuotaLimit,
+        ReplacementMessage, RestoredNumbers, ShardReply,
     },
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
@@ -22,6 +22,7 @@ use mailrook_types::{MailboxId, Uid, UidSet};
 use super::{
     account_state::{AccountState, PastMailbox, PastMessage},
     cluster_import::{Progress, refused, write_error},
+    contacts::past_cards,
     losses::Losses,
     offline_commands::{OfflineOperations, execute},
     source::GroupSource,
@@ -105,6 +106,17 @@ impl AccountWriter<'_> {
         self.operate("mailboxes", AccountOperation::Account(create))?;
         for mailbox in contents {
             self.write_mailbox(state, mailbox)?;
+        }
+        let (batches, loss) = past_cards(state);
+        if let Some(loss) = loss {
+            self.losses.add(&self.record.address, loss);
+        }
+        for writes in batches {
+            let operation = ContactsOperation {
+                if_in_state: None,
+                writes,
+            };
+            self.operate("contacts", AccountOperation::Contacts(operation))?;
         }
         // The quota sweep adds the defaults once the server runs.
         let quota = AccountAdminOperation::SetQuota(QuotaLimit {

@@ -10,8 +10,8 @@ use mailrook_store_api::{
     PreparedMessage,
     meta::{AccountRecord, MetaCommand},
     shard::{
-        AccountOperation, AdoptionChange, AdoptionOperation, BodySource, StoredUidl, Uidl,
-        account_keys, check_invariants, single_chunk_key,
+        AccountOperation, AdoptionChange, AdoptionOperation, BodySource, CardWrite,
+        ContactsOperation, StoredUidl, Uidl, account_keys, check_invariants, single_chunk_key,
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp, Uid};
@@ -20,6 +20,7 @@ use super::{TWO, TestCluster, store_backup};
 use crate::{
     account_state::{AccountState, DirectoryState},
     cluster_import::import_cluster,
+    contacts::past_cards,
     losses::Losses,
     mbox::MboxExport,
     point_in_time,
@@ -181,8 +182,8 @@ fn body_key(text: &str) -> Vec<u8> {
     single_chunk_key(&message.to_new_body(BodySource::Inline(Vec::new())).hash)
 }
 
-/// Subjects of an account's messages, with `!` after those whose body is lost, and their stored
-/// UIDLs.
+/// Subjects of an account's messages, with `!` after those whose body is lost, their stored
+/// UIDLs, and the sizes of its contact cards.
 fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
@@ -197,6 +198,8 @@ fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
             Ok(())
         })?;
     }
+    let cards = past_cards(state).0.into_iter().flatten();
+    subjects.extend(cards.map(|card| format!("card:{}", card.content_len())));
     Ok(subjects.join(" "))
 }
 
@@ -273,7 +276,7 @@ fn damaged_records_cost_only_their_account() {
 }
 
 #[test]
-fn a_rebuilt_shard_keeps_stored_uidls() {
+fn a_rebuilt_shard_keeps_stored_uidls_and_contacts() {
     let (mut cluster, accounts) = two_accounts();
     let b = &accounts[1];
     let uidl = StoredUidl {
@@ -287,10 +290,19 @@ fn a_rebuilt_shard_keeps_stored_uidls() {
         change,
     };
     cluster.operate(b.shard, b.id, AccountOperation::Adopt(operation));
+    let operation = ContactsOperation {
+        if_in_state: None,
+        writes: vec![CardWrite::Create {
+            key: 1,
+            token: None,
+            content: "{}".to_owned(),
+        }],
+    };
+    cluster.operate(b.shard, b.id, AccountOperation::Contacts(operation));
     let source = with_damage(cluster, Damage::Records(accounts[0].id));
     assert_eq!(
         restore_cluster(&source, &accounts).0[1],
-        "b1 b2 b3 b4 1=old"
+        "b1 b2 b3 b4 1=old card:2"
     );
 }
 

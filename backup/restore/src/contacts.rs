@@ -1,0 +1,113 @@
+//! Restore of contact cards into a running cluster. Missing cards are added; those that have changed
+//! since the backup are counted and left alone.
+
+use mailrook_admin_api::{AdminReply, AdminRequest, RestoreReply, RestoreStep, RestoredCard};
+use mailrook_admin_cli::{CliError, counted};
+use mailrook_store_api::{
+    batch_card_writes,
+    shard::{CardWrite, ContactsQuery, limits::CARD_CHANGES_MAX},
+};
+use mailrook_types::Address;
+
+use super::{
+    account::{AccountRestore, unexpected},
+    account_report::AccountReport,
+    account_state::AccountState,
+};
+
+/// Reads the cards of an account in a backup, as batches of creations. If the backup is damaged,
+/// returns the cards before the damage, and a description of the loss.
+pub(super) fn past_cards(state: &AccountState<'_>) -> (Vec<Vec<CardWrite>>, Option<String>) {
+    let (mut writes, mut next, mut loss) = (Vec::new(), Some(0), None);
+    while let Some(since) = next.take() {
+        let query = ContactsQuery::Changes {
+            since,
+            limit: CARD_CHANGES_MAX,
+            with_content: true,
+        };
+        match state.contacts(query) {
+            Ok(page) => {
+                next = page.next;
+                writes.extend(page.cards.into_iter().map(|card| CardWrite::Create {
+                    key: card.id.key,
+                    token: None,
+                    content: card.content,
+                }));
+            }
+            Err(error) => loss = Some(format!("contacts: {error}")),
+        }
+    }
+    (batch_card_writes(writes), loss)
+}
+
+/// Adds the cards that the account `user` lacks. `is_new` is true if the account is recreated, or
+/// would be without `--dry-run`.
+pub(super) fn restore_contacts(
+    restore: &AccountRestore<'_>,
+    state: &AccountState<'_>,
+    user: &Address,
+    is_new: bool,
+    report: &mut AccountReport,
+) -> Result<(), CliError> {
+    let (batches, loss) = past_cards(state);
+    report.losses.extend(loss);
+    let is_whole = is_new || (restore.selection.is_everything() && restore.into_folder.is_none());
+    let add = is_whole && !restore.dry_run;
+    let (mut all_missing, mut all_changed, mut all_refused) = (0, 0, 0);
+    for batch in batches {
+        let count = batch.len() as u64;
+        if is_new && restore.dry_run {
+            all_missing += count;
+            continue;
+        }
+        let cards = batch.into_iter().filter_map(to_restored).collect();
+        let (user, step) = (user.clone(), RestoreStep::Cards { cards, add });
+        match restore.context.ask(&AdminRequest::Restore { user, step }) {
+            Ok(AdminReply::Restored {
+                restored:
+                    RestoreReply::Cards {
+                        missing,
+                        changed,
+                        without_space,
+                    },
+            }) => {
+                all_missing += missing.saturating_sub(without_space);
+                all_changed += changed;
+                all_refused += without_space;
+            }
+            Ok(_) => return Err(unexpected()),
+            Err(CliError::Refused(why)) => {
+                report.losses.push(format!("{}: {why}", contacts(count)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let verb = match (is_whole, add) {
+        (false, _) => "Restored only with the whole account",
+        (true, false) => "Missing",
+        (true, true) => "Restored",
+    };
+    let unchanged = "Changed since the backup, and left unchanged";
+    for (verb, count) in [(verb, all_missing), (unchanged, all_changed)] {
+        if count > 0 {
+            report.notes.push(format!("{verb}: {}.", contacts(count)));
+        }
+    }
+    if all_refused > 0 {
+        let loss = format!("{}: the address book is full", contacts(all_refused));
+        report.losses.push(loss);
+    }
+    report.creates |= is_whole && all_missing > 0;
+    Ok(())
+}
+
+fn to_restored(write: CardWrite) -> Option<RestoredCard> {
+    match write {
+        CardWrite::Create { key, content, .. } => Some(RestoredCard { key, content }),
+        CardWrite::Update(_) | CardWrite::Destroy(_) => None,
+    }
+}
+
+fn contacts(count: u64) -> String {
+    counted(count, "contact", "contacts")
+}
