@@ -1,4 +1,5 @@
-//! Table `[web]`: mail client autoconfiguration and MTA-STS policies served over HTTPS.
+//! Table `[web]`: mail client autoconfiguration, MTA-STS policies and the directory lookup, served
+//! over HTTPS.
 
 use mailrook_types::Domain;
 use serde::Serialize;
@@ -13,6 +14,8 @@ pub struct WebConfig {
     pub mail_host: Option<Domain>,
     /// MTA-STS mode published for the hosted domains.
     pub mta_sts: MtaStsConfig,
+    /// True if users may list and search the accounts and groups of their own domain.
+    pub directory_lookup: bool,
 }
 
 /// Mode of the published MTA-STS policy (RFC 8461).
@@ -36,6 +39,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> WebConfig {
     let web = WebConfig {
         mail_host: section.get("mail_host", value::parsed_string(value::hostname)),
         mta_sts: section.get_or("mta_sts", MtaStsConfig::Testing, value::choice(modes)),
+        directory_lookup: section.get_or("directory_lookup", true, value::boolean),
     };
     section.report_unknown_keys();
     web
@@ -54,5 +58,13 @@ mod tests {
         assert_eq!(config.web.mta_sts, MtaStsConfig::Enforce);
         assert_shown_whole(&config);
         assert!(parse("[web]\nmta_sts = \"yes\"").is_err());
+    }
+
+    #[test]
+    fn directory_lookup_can_be_turned_off() {
+        assert!(parse("[web]").unwrap().web.directory_lookup);
+        let config = parse("[web]\ndirectory_lookup = false").unwrap();
+        assert!(!config.web.directory_lookup);
+        assert_shown_whole(&config);
     }
 }
