@@ -1,0 +1,160 @@
+//! The people and groups of one domain, read from the directory.
+
+use std::collections::HashMap;
+
+use mailrook_jmap::Id;
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    meta::{AliasRecord, LIST_MAX, MetaAnswer, MetaQuery, PolicyKind, PolicySubject},
+    policies::{Policy, Stored},
+    unexpected_reply,
+};
+use mailrook_types::Domain;
+use serde::{Deserialize, Serialize};
+
+use crate::principal::Principal;
+
+/// The fields that principals need of the link between an account or alias and its LDAP entry. The
+/// account sync writes these records.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LdapLink {
+    name: Option<String>,
+    is_group: bool,
+}
+
+impl Policy for LdapLink {
+    const KIND: PolicyKind = PolicyKind::LDAP_LINK;
+}
+
+/// Links by account or alias.
+pub(crate) type LdapLinks = HashMap<PolicySubject, LdapLink>;
+
+pub(crate) fn index_links(links: Vec<Stored<LdapLink>>) -> LdapLinks {
+    let links = links.into_iter();
+    links.map(|link| (link.key.owner, link.value)).collect()
+}
+
+/// Enabled accounts and groups of a domain.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// Ascending by name.
+    pub(crate) principals: Vec<Principal>,
+    /// Indexes into `principals`, ascending by id.
+    by_id: Vec<usize>,
+    /// Digest of the contents, which is the same on all nodes.
+    pub(crate) digest: [u8; 32],
+    /// Number of accounts and aliases that were read, listed or not.
+    pub(crate) records: u32,
+}
+
+impl Listing {
+    pub(crate) async fn read(
+        directory: &dyn AccountDirectory,
+        domain: &Domain,
+        links: &LdapLinks,
+    ) -> Result<Listing, StoreError> {
+        let mut listing = Listing::default();
+        listing.read_accounts(directory, domain, links).await?;
+        listing.read_groups(directory, domain, links).await?;
+        let indexing = tokio::task::spawn_blocking(move || listing.indexed());
+        let indexed = indexing.await;
+        indexed.map_err(|error| StoreError::Internal(error.to_string()))
+    }
+
+    pub(crate) fn find(&self, id: &Id) -> Option<&Principal> {
+        let at = (self.by_id).binary_search_by(|index| self.principals[*index].id.cmp(id));
+        Some(&self.principals[self.by_id[at.ok()?]])
+    }
+
+    async fn read_accounts(
+        &mut self,
+        directory: &dyn AccountDirectory,
+        domain: &Domain,
+        links: &LdapLinks,
+    ) -> Result<(), StoreError> {
+        let mut after = None;
+        loop {
+            let query = MetaQuery::Accounts {
+                domain: Some(domain.clone()),
+                after: after.take(),
+                limit: LIST_MAX,
+            };
+            let MetaAnswer::Accounts(page) = directory.query(query).await? else {
+                // Do not include the response in the error: it may contain password hashes.
+                return Err(unexpected_reply(&"no accounts"));
+            };
+            for account in page {
+                self.records += 1;
+                if account.enabled {
+                    let link = links.get(&PolicySubject::Account(account.id));
+                    let name = link.and_then(|link| link.name.as_deref());
+                    let principal = Principal::individual(account.id, &account.address);
+                    self.principals.push(principal.named(name));
+                }
+                after = Some(account.address);
+            }
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn read_groups(
+        &mut self,
+        directory: &dyn AccountDirectory,
+        domain: &Domain,
+        links: &LdapLinks,
+    ) -> Result<(), StoreError> {
+        let mut after = None;
+        loop {
+            let query = MetaQuery::Aliases {
+                domain: Some(domain.clone()),
+                after: after.take(),
+                limit: LIST_MAX,
+            };
+            let MetaAnswer::Aliases(page) = directory.query(query).await? else {
+                return Err(unexpected_reply(&"no aliases"));
+            };
+            for alias in page {
+                self.records += 1;
+                let link = links.get(&PolicySubject::Alias(alias.address.clone()));
+                if is_group(&alias, link) {
+                    let name = link.and_then(|link| link.name.as_deref());
+                    let principal = Principal::group(&alias.address);
+                    self.principals.push(principal.named(name));
+                }
+                after = Some(alias.address);
+            }
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn indexed(mut self) -> Listing {
+        let principals = &mut self.principals;
+        principals.sort_by(|one, other| one.folded_name().cmp(other.folded_name()));
+        self.by_id = (0..principals.len()).collect();
+        self.by_id.sort_by_key(|index| &self.principals[*index].id);
+        let mut hasher = blake3::Hasher::new();
+        for principal in &self.principals {
+            for text in [principal.id.as_str(), &principal.email, principal.name()] {
+                hasher.update(text.as_bytes()).update(b"\n");
+            }
+        }
+        self.digest = hasher.finalize().into();
+        self
+    }
+}
+
+/// True for an LDAP group with members, and for a local alias of several addresses in its domain.
+/// Other aliases are further addresses of one person, or lead elsewhere, and stay private.
+fn is_group(alias: &AliasRecord, link: Option<&LdapLink>) -> bool {
+    let targets = alias.targets.iter();
+    let mut inside = targets.filter(|target| target.domain == alias.address.domain);
+    match link {
+        Some(link) => link.is_group && !alias.targets.is_empty(),
+        None => inside.nth(1).is_some(),
+    }
+}

@@ -1,0 +1,115 @@
+//! Listings of the domains in use on this node, so that a keystroke reads no list from the
+//! directory.
+//!
+//! A listing is read again when it is used and due. The larger it is, the later it is due, so a
+//! node reads at most 1,000 records a second for a domain, however many users type.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_store_api::{AccountDirectory, StoreError, policies::PolicyCache};
+use mailrook_types::Domain;
+use moka::{policy::EvictionPolicy, sync::Cache};
+use parking_lot::Mutex;
+use tokio::{sync::OwnedMutexGuard, time::Instant};
+
+use crate::listing::{LdapLink, LdapLinks, Listing, index_links};
+
+/// Age at which the listing of an empty domain is due.
+const DUE_AFTER_MIN: Duration = Duration::from_millis(500);
+
+/// Increase of that age for each account and alias.
+const DUE_AFTER_PER_RECORD: Duration = Duration::from_millis(1);
+
+/// Multiple of that age up to which a listing is used while its successor is read.
+const STALE_FACTOR_MAX: u32 = 3;
+
+/// Maximum number of cached principals in all domains; about 300 MB.
+const PRINCIPALS_MAX: u64 = 1_000_000;
+
+/// Time after which an unused listing is dropped.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Cache of listings by domain.
+pub(crate) struct ListingCache {
+    directory: Arc<dyn AccountDirectory>,
+    links: PolicyCache<LdapLink, LdapLinks>,
+    domains: Cache<Domain, Arc<Slot>>,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// The listing, and the time at which it was complete.
+    current: Mutex<Option<(Arc<Listing>, Instant)>>,
+    /// Held while the listing is read, so that concurrent calls share one read.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl ListingCache {
+    pub(crate) fn new(directory: Arc<dyn AccountDirectory>) -> ListingCache {
+        let domains = Cache::builder()
+            .max_capacity(PRINCIPALS_MAX)
+            .weigher(|_: &Domain, slot: &Arc<Slot>| slot.weight())
+            // The default policy may refuse a new listing, which would then be read for each call.
+            .eviction_policy(EvictionPolicy::lru())
+            .time_to_idle(IDLE_MAX);
+        ListingCache {
+            directory,
+            links: PolicyCache::new(index_links),
+            domains: domains.build(),
+        }
+    }
+
+    pub(crate) async fn get(self: &Arc<Self>, domain: &Domain) -> Result<Arc<Listing>, StoreError> {
+        let slot = self.domains.get_with_by_ref(domain, Arc::default);
+        let refresh = |turn| {
+            // In a task, because clients abandon a request at the next keystroke.
+            tokio::spawn(Arc::clone(self).refresh(domain.clone(), Arc::clone(&slot), turn))
+        };
+        if let Some(listing) = slot.within(STALE_FACTOR_MAX) {
+            if slot.within(1).is_none()
+                && let Ok(turn) = Arc::clone(&slot.reading).try_lock_owned()
+            {
+                drop(refresh(turn));
+            }
+            return Ok(listing);
+        }
+        let turn = Arc::clone(&slot.reading).lock_owned().await;
+        let refreshed = refresh(turn).await;
+        refreshed.map_err(|error| StoreError::Internal(error.to_string()))?
+    }
+
+    async fn refresh(
+        self: Arc<Self>,
+        domain: Domain,
+        slot: Arc<Slot>,
+        _turn: OwnedMutexGuard<()>,
+    ) -> Result<Arc<Listing>, StoreError> {
+        // The previous holder of the turn may have just read it.
+        if let Some(listing) = slot.within(1) {
+            return Ok(listing);
+        }
+        let links = self.links.get(&*self.directory).await?;
+        let listing = Arc::new(Listing::read(&*self.directory, &domain, &links).await?);
+        *slot.current.lock() = Some((Arc::clone(&listing), Instant::now()));
+        // Only an insertion updates the weight.
+        self.domains.insert(domain, slot);
+        Ok(listing)
+    }
+}
+
+impl Slot {
+    /// Returns the listing if it is younger than `factor` times the age at which it is due.
+    fn within(&self, factor: u32) -> Option<Arc<Listing>> {
+        let (listing, read_at) = self.current.lock().clone()?;
+        let due_after = DUE_AFTER_MIN + DUE_AFTER_PER_RECORD * listing.records;
+        (read_at.elapsed() < due_after * factor).then_some(listing)
+    }
+
+    fn weight(&self) -> u32 {
+        let current = self.current.lock();
+        let listed = current
+            .as_ref()
+            .map_or(0, |(listing, _)| listing.principals.len());
+        u32::try_from(listed + 1).unwrap_or(u32::MAX)
+    }
+}
