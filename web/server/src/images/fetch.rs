@@ -1,33 +1,24 @@
 //! Fetches an image from an untrusted URL.
 //!
-//! To prevent SSRF, only public hosts on the standard web ports are contacted. The IP address that
-//! is checked is the one that is connected to, again for each redirect, so no DNS answer can point
-//! into a private network.
+//! The [`GuardedClient`] checks the host again for each redirect.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{Request, StatusCode, header};
-use mailrook_dns::{
-    DnsName, Resolve,
-    https::{HTTP_PORT, HTTPS_PORT, HttpsClient},
-};
-use mailrook_net::{HttpResponse, is_internet_address};
-use rustls::RootCertStore;
+use hyper::{HeaderMap, Method, StatusCode, header, header::HeaderValue};
+use mailrook_net::HttpResponse;
 use thiserror::Error;
 use tokio::{sync::Semaphore, time::timeout};
-use url::{Host, Position, Url};
+use url::Url;
 
-use super::raster::raster_media_type;
+use crate::{GuardedClient, OutboundError};
+use mailrook_mime::raster_media_type;
 
 /// Maximum image size; ten times a typical newsletter photograph.
 pub(super) const IMAGE_BYTES_MAX: usize = 5 << 20;
 
 /// Maximum redirects: a click tracker, a shop, its CDN, and one to spare.
 const REDIRECTS_MAX: usize = 4;
-
-/// Maximum URL length: the minimum that RFC 9110 §4.1 recommends supporting.
-const URL_BYTES_MAX: usize = 8_000;
 
 /// Timeout for an image, including redirects and queueing.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,8 +28,7 @@ const FETCHES_MAX: usize = 64;
 
 /// HTTP client for remote images in messages.
 pub struct ImageFetcher {
-    client: HttpsClient,
-    is_port_allowed: fn(u16) -> bool,
+    client: GuardedClient,
     turns: Semaphore,
 }
 
@@ -54,8 +44,6 @@ pub(super) struct Image {
 pub(super) enum ImageError {
     #[error("an image URL must start with http: or https:, and have a host but no port or user")]
     BadUrl,
-    /// The host is unreachable. The cause is withheld, because it would reveal how internal names
-    /// resolve.
     #[error("the image host cannot be reached")]
     Unreachable,
     #[error("the image host responded with {0}")]
@@ -71,29 +59,12 @@ pub(super) enum ImageError {
 }
 
 impl ImageFetcher {
-    /// Creates a client that resolves names with `resolver` and trusts `roots`.
-    ///
-    /// # Errors
-    /// Fails if rustls's provider lacks a default protocol version.
-    pub fn new(
-        resolver: Arc<dyn Resolve>,
-        roots: Arc<RootCertStore>,
-    ) -> Result<ImageFetcher, rustls::Error> {
-        let is_web_port = |port| port == HTTP_PORT || port == HTTPS_PORT;
-        ImageFetcher::restricted_to(resolver, roots, is_internet_address, is_web_port)
-    }
-
-    pub(super) fn restricted_to(
-        resolver: Arc<dyn Resolve>,
-        roots: Arc<RootCertStore>,
-        is_address_allowed: fn(IpAddr) -> bool,
-        is_port_allowed: fn(u16) -> bool,
-    ) -> Result<ImageFetcher, rustls::Error> {
-        Ok(ImageFetcher {
-            client: HttpsClient::new(resolver, roots, is_address_allowed)?,
-            is_port_allowed,
+    /// Creates a fetcher that sends its requests with `client`.
+    pub fn new(client: GuardedClient) -> ImageFetcher {
+        ImageFetcher {
+            client,
             turns: Semaphore::new(FETCHES_MAX),
-        })
+        }
     }
 
     pub(super) async fn fetch(&self, url: &str) -> Result<Image, ImageError> {
@@ -125,32 +96,14 @@ impl ImageFetcher {
     }
 
     async fn request(&self, url: &Url) -> Result<HttpResponse, ImageError> {
-        let (host, port) = self.destination(url).ok_or(ImageError::BadUrl)?;
-        let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
-            .header(header::ACCEPT, "image/webp,image/png,image/jpeg,image/gif");
-        let (client, body) = (&self.client, Bytes::new());
-        let response = match url.scheme() {
-            "https" => client.send_request(&host, port, request, body).await,
-            _ => client.send_plain_request(&host, port, request, body).await,
-        };
-        response.map_err(|error| {
-            tracing::debug!(%host, %error, "cannot fetch an image for the webmail");
-            ImageError::Unreachable
+        let formats = HeaderValue::from_static("image/webp,image/png,image/jpeg,image/gif");
+        let headers = HeaderMap::from_iter([(header::ACCEPT, formats)]);
+        let response = self.client.send(Method::GET, url, headers, Bytes::new());
+        response.await.map_err(|error| match error {
+            OutboundError::BadUrl => ImageError::BadUrl,
+            OutboundError::Unreachable => ImageError::Unreachable,
+            OutboundError::Timeout => ImageError::Timeout,
         })
-    }
-
-    /// Host and port of a URL that may be fetched.
-    fn destination(&self, url: &Url) -> Option<(DnsName, u16)> {
-        let Host::Domain(host) = url.host()? else {
-            return None;
-        };
-        let port = url.port_or_known_default()?;
-        let is_allowed = matches!(url.scheme(), "http" | "https")
-            && (self.is_port_allowed)(port)
-            && url.username().is_empty()
-            && url.password().is_none()
-            && url.as_str().len() <= URL_BYTES_MAX;
-        is_allowed.then_some((DnsName::parse(host).ok()?, port))
     }
 }
 

@@ -11,7 +11,6 @@
 //! | 429 | the user has too many requests in flight |
 
 mod fetch;
-mod raster;
 
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,7 @@ use super::{
     fetch::{FETCH_TIMEOUT, IMAGE_BYTES_MAX},
     *,
 };
+use crate::GuardedClient;
 
 /// `u@a.test` with the password `secret`.
 const LOGIN: &str = "Basic dUBhLnRlc3Q6c2VjcmV0";
@@ -91,7 +92,8 @@ fn resolver() -> Arc<FakeResolver> {
 fn fetcher() -> ImageFetcher {
     let is_outside = |address: IpAddr| address == OUTSIDE;
     let roots = Arc::new(RootCertStore::empty());
-    ImageFetcher::restricted_to(resolver(), roots, is_outside, |_| true).unwrap()
+    let client = GuardedClient::restricted_to(resolver(), roots, is_outside, |_| true);
+    ImageFetcher::new(client.unwrap())
 }
 
 async fn ask(proxy: &Router, url: &str, has_user: bool) -> Response {
@@ -167,7 +169,8 @@ async fn neither_a_name_nor_a_redirect_leads_inside() {
 async fn a_server_asks_at_the_ports_of_the_web_alone() {
     let (site, resolver) = (SenderSite::start().await, resolver());
     let roots = Arc::new(RootCertStore::empty());
-    let fetcher = ImageFetcher::new(Arc::clone(&resolver) as _, roots).unwrap();
+    let client = GuardedClient::new(Arc::clone(&resolver) as _, roots).unwrap();
+    let fetcher = ImageFetcher::new(client);
     for url in [
         &*site.url("/logo.png"),
         "ftp://unknown.test:80/logo.png",

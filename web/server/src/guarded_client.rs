@@ -1,0 +1,141 @@
+//! HTTP client for URLs that users or senders choose: remote images, unsubscribe links and push
+//! endpoints.
+//!
+//! To prevent SSRF, only public hosts on the standard web ports are contacted. The IP address that
+//! is checked is the one that is connected to, so no DNS answer can point into a private network.
+//! The client keeps no cookies and follows no redirects.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use hyper::{HeaderMap, Method, Request};
+use mailrook_dns::{
+    DnsName, Resolve,
+    https::{HTTP_PORT, HTTPS_PORT, HttpsClient},
+};
+use mailrook_net::{HttpResponse, is_internet_address};
+use rustls::RootCertStore;
+use thiserror::Error;
+use tokio::time::timeout;
+use url::{Host, Position, Url};
+
+/// Maximum URL length: the minimum that RFC 9110 §4.1 recommends supporting.
+const URL_BYTES_MAX: usize = 8_000;
+
+/// Timeout for a POST, from the DNS lookup to the head of the response.
+const POST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// HTTP client that contacts only public hosts. Clones are cheap.
+#[derive(Clone)]
+pub struct GuardedClient {
+    client: Arc<HttpsClient>,
+    is_port_allowed: fn(u16) -> bool,
+}
+
+/// Failure of a request to an untrusted URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum OutboundError {
+    /// The URL is malformed or too long, or has another scheme, an IP address, a port or a user.
+    #[error("the URL must have a host name, but no port or user")]
+    BadUrl,
+    /// The host is unreachable. The cause is withheld, because it would reveal how internal names
+    /// resolve.
+    #[error("the host cannot be reached")]
+    Unreachable,
+    /// The host did not respond in time.
+    #[error("the request timed out")]
+    Timeout,
+}
+
+impl GuardedClient {
+    /// Creates a client that resolves names with `resolver` and trusts `roots`.
+    ///
+    /// # Errors
+    /// Fails if rustls's provider lacks a default protocol version.
+    pub fn new(
+        resolver: Arc<dyn Resolve>,
+        roots: Arc<RootCertStore>,
+    ) -> Result<GuardedClient, rustls::Error> {
+        let is_web_port = |port| port == HTTP_PORT || port == HTTPS_PORT;
+        GuardedClient::restricted_to(resolver, roots, is_internet_address, is_web_port)
+    }
+
+    /// Creates a client with other guards, for tests with a server on loopback.
+    ///
+    /// # Errors
+    /// Fails if rustls's provider lacks a default protocol version.
+    pub fn restricted_to(
+        resolver: Arc<dyn Resolve>,
+        roots: Arc<RootCertStore>,
+        is_address_allowed: fn(IpAddr) -> bool,
+        is_port_allowed: fn(u16) -> bool,
+    ) -> Result<GuardedClient, rustls::Error> {
+        Ok(GuardedClient {
+            client: Arc::new(HttpsClient::new(resolver, roots, is_address_allowed)?),
+            is_port_allowed,
+        })
+    }
+
+    /// Parses a URL that [`GuardedClient::post`] would accept. The host is not looked up.
+    ///
+    /// # Errors
+    /// [`OutboundError::BadUrl`] for any other URL.
+    pub fn check_https_url(&self, url: &str) -> Result<Url, OutboundError> {
+        let is_allowed = |url: &Url| url.scheme() == "https" && self.destination(url).is_some();
+        let url = Url::parse(url).ok().filter(is_allowed);
+        url.ok_or(OutboundError::BadUrl)
+    }
+
+    /// Posts to an `https` URL. The caller limits concurrency, and the time for reading the body.
+    ///
+    /// # Errors
+    /// Fails if no response is received. An error status or a redirect is returned as a response.
+    pub async fn post(
+        &self,
+        url: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<HttpResponse, OutboundError> {
+        let url = self.check_https_url(url)?;
+        let sending = timeout(POST_TIMEOUT, self.send(Method::POST, &url, headers, body));
+        sending.await.unwrap_or(Err(OutboundError::Timeout))
+    }
+
+    /// Sends a request to an `http` or `https` URL. The caller applies the timeout.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<HttpResponse, OutboundError> {
+        let (host, port) = self.destination(url).ok_or(OutboundError::BadUrl)?;
+        let target = &url[Position::BeforePath..Position::AfterQuery];
+        let mut request = Request::builder().method(method).uri(target);
+        *request.headers_mut().ok_or(OutboundError::BadUrl)? = headers;
+        let client = &self.client;
+        let response = match url.scheme() {
+            "https" => client.send_request(&host, port, request, body).await,
+            _ => client.send_plain_request(&host, port, request, body).await,
+        };
+        response.map_err(|error| {
+            // Only the host is logged: the rest of the URL may be a secret.
+            tracing::debug!(%host, %error, "outbound HTTP request failed");
+            OutboundError::Unreachable
+        })
+    }
+
+    /// Host and port of a URL that may be requested.
+    fn destination(&self, url: &Url) -> Option<(DnsName, u16)> {
+        let Host::Domain(host) = url.host()? else {
+            return None;
+        };
+        let port = url.port_or_known_default()?;
+        let is_allowed = matches!(url.scheme(), "http" | "https")
+            && (self.is_port_allowed)(port)
+            && url.username().is_empty()
+            && url.password().is_none()
+            && url.as_str().len() <= URL_BYTES_MAX;
+        is_allowed.then_some((DnsName::parse(host).ok()?, port))
+    }
+}
