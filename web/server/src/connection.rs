@@ -17,7 +17,10 @@ use hyper_util::{
 use mailrook_net::{ClientConnection, ConnectionRefusal, SessionRegistry, Stream};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
-use crate::{ClientAddress, request_connection::RequestConnection};
+use crate::{
+    ClientAddress,
+    request_connection::{RequestConnection, UpgradedConnection},
+};
 
 /// Timeout for a request's header, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +49,8 @@ pub async fn serve_connection(
         ..
     } = connection;
     let mut end = registration.end_signal(shutdown);
-    let shared = RequestConnection::new(registration, permit, end.clone());
+    let connection = RequestConnection::new(registration, permit, end.clone());
+    let shared = connection.clone();
     let site = TowerToHyperService::new(site);
     let is_tls = stream.is_tls();
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -75,11 +79,25 @@ pub async fn serve_connection(
         Pin::new(&mut serving).graceful_shutdown();
         ended = tokio::select! {
             ended = poll_fn(|context| serving.poll_without_shutdown(context)) => Some(ended),
-            () = end.wait_until_overdue() => None,
+            () = end.clone().wait_until_overdue() => None,
         };
     }
     match ended {
-        Some(Ok(())) => close(serving.into_parts().io.into_inner()).await,
+        Some(Ok(())) => {
+            let http1::Parts { io, read_buf, .. } = serving.into_parts();
+            let Some(upgrade) = connection.take_upgrade() else {
+                return close(io.into_inner()).await;
+            };
+            let upgraded = upgrade(UpgradedConnection {
+                stream: io.into_inner(),
+                read_ahead: read_buf,
+                connection,
+            });
+            tokio::select! {
+                () = upgraded => {}
+                () = end.wait_until_overdue() => {}
+            }
+        }
         // The connection was idle.
         Some(Err(error)) if error.is_timeout() => {
             close(serving.into_parts().io.into_inner()).await;

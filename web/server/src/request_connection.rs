@@ -2,8 +2,23 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use mailrook_auth::RequestUser;
-use mailrook_net::{ConnectionPermit, SessionEndSignal, SessionRegistration};
+use mailrook_net::{ConnectionPermit, SessionEndSignal, SessionRegistration, Stream};
+use parking_lot::Mutex;
+
+/// Protocol that takes over a connection after a response with status 101.
+pub(crate) type UpgradeHandler =
+    Box<dyn FnOnce(UpgradedConnection) -> BoxFuture<'static, ()> + Send>;
+
+/// Connection on which HTTP has ended.
+pub(crate) struct UpgradedConnection {
+    pub(crate) stream: Stream,
+    /// Bytes that the client has sent after its request.
+    pub(crate) read_ahead: Bytes,
+    pub(crate) connection: RequestConnection,
+}
 
 /// Connection of a request. Tests may have none.
 #[derive(Clone, Default)]
@@ -15,6 +30,7 @@ struct ConnectionState {
     /// Permit that counts against the connection limits.
     permit: ConnectionPermit,
     end: SessionEndSignal,
+    upgrade: Mutex<Option<UpgradeHandler>>,
 }
 
 impl RequestConnection {
@@ -27,6 +43,7 @@ impl RequestConnection {
             registration,
             permit,
             end,
+            upgrade: Mutex::default(),
         })))
     }
 
@@ -37,6 +54,19 @@ impl RequestConnection {
             state.registration.set_user(&name, Some(user.account));
             state.permit.mark_logged_in();
         }
+    }
+
+    /// Sets the protocol that follows the current response. It runs in the connection's own task,
+    /// so it stays in the list of sessions, and a drain waits for it.
+    pub(crate) fn upgrade(&self, handler: UpgradeHandler) {
+        if let Some(state) = &self.0 {
+            *state.upgrade.lock() = Some(handler);
+        }
+    }
+
+    /// Returns the protocol that a request has switched to, if any.
+    pub(crate) fn take_upgrade(&self) -> Option<UpgradeHandler> {
+        self.0.as_ref()?.upgrade.lock().take()
     }
 
     /// Waits until the connection must close, because of a shutdown, a drain, or an administrator's

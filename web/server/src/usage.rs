@@ -6,11 +6,14 @@ use mailrook_jmap::{Limits, RequestError};
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
-/// Maximum event streams per user and node: many browser windows and several devices.
+/// Maximum event streams and WebSockets per user and node: many browser windows and several devices.
 const EVENT_STREAMS_MAX: u32 = 32;
 
 /// Maximum concurrent image fetches per user and node. A page requests four at a time.
 const IMAGES_MAX: u32 = 12;
+
+/// Maximum concurrent requests to unsubscribe per user and node. Each takes a click.
+const UNSUBSCRIBES_MAX: u32 = 4;
 
 /// Kind of request. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,10 +22,12 @@ pub(crate) enum RequestKind {
     Api,
     /// Upload of a file.
     Upload,
-    /// Push event stream.
+    /// Push event stream, or WebSocket.
     Events,
     /// Proxied remote image.
     Image,
+    /// One-click unsubscribing.
+    Unsubscribe,
 }
 
 /// Counts each user's requests in flight.
@@ -58,6 +63,7 @@ impl UserUsage {
             RequestKind::Upload => (self.uploads_max, "maxConcurrentUpload"),
             RequestKind::Events => (EVENT_STREAMS_MAX, "maxConcurrentRequests"),
             RequestKind::Image => (IMAGES_MAX, "maxConcurrentRequests"),
+            RequestKind::Unsubscribe => (UNSUBSCRIBES_MAX, "maxConcurrentRequests"),
         };
         let counted = (account, kind);
         let mut under_way = self.under_way.lock();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use mailrook_jmap::{AccessibleAccount, CallContext, Invocation};
 use serde_json::{Map, Value, json};
 
-use super::{JmapCapability, JmapServer};
+use super::{JmapCapability, JmapServer, state_changes::digest_of};
 
 /// States of the data types that are polled for push to a client. They are read periodically, and
 /// after changes to the account.
@@ -44,8 +44,7 @@ impl PolledStates {
 
     /// Digest of all polled states; `None` if the client subscribes to none.
     pub(super) fn digest(&self) -> Option<String> {
-        let digest = || blake3::hash(json!(self.told).to_string().as_bytes()).to_hex();
-        (!self.is_empty()).then(|| digest()[..16].to_owned())
+        (!self.is_empty()).then(|| digest_of(&json!(self.told)))
     }
 
     /// Forces all states to be sent again.

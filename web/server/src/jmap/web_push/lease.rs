@@ -1,0 +1,110 @@
+//! The lease that lets one node at a time send changes.
+//!
+//! The holder regularly replaces the entry with new random bytes. Another node takes over when it
+//! has seen the same value for [`LEASE`] on its own clock, so clocks are never compared. In a
+//! cluster without subscriptions, nobody holds the lease, and nothing is written.
+
+use std::{sync::Arc, time::Duration};
+
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::PUSH,
+};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::jmap::account_row::random_bytes;
+
+/// Key of the entry that exists while the cluster may have subscriptions.
+pub(super) const WANTED_KEY: &[u8] = b"w";
+
+const LEASE_KEY: &[u8] = b"l";
+
+/// Time after which a silent holder is replaced.
+const LEASE: Duration = Duration::from_secs(10);
+
+/// Time after which a holder that cannot renew stops: before it is replaced.
+const HELD_FOR: Duration = Duration::from_secs(9);
+
+/// Interval of renewals, and of the other nodes' reads.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// One node's view of the lease.
+pub(super) struct SenderLease {
+    tables: Arc<dyn SharedTables>,
+    /// Last value that was read or written.
+    value: Option<Vec<u8>>,
+    /// Time at which that value was first read, or at which writing it began.
+    since: Instant,
+}
+
+impl SenderLease {
+    pub(super) fn new(tables: Arc<dyn SharedTables>) -> SenderLease {
+        SenderLease {
+            tables,
+            value: None,
+            since: Instant::now(),
+        }
+    }
+
+    /// Waits until this node holds the lease.
+    pub(super) async fn acquire(&mut self) {
+        loop {
+            sleep(INTERVAL).await;
+            match self.try_acquire().await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(error) => tracing::debug!(%error, "cannot take the lease of the push sender"),
+            }
+        }
+    }
+
+    /// Renews the lease until it is lost or no longer needed.
+    pub(super) async fn hold(&mut self) {
+        loop {
+            let deadline = self.since + HELD_FOR;
+            let renewing = async {
+                sleep(INTERVAL).await;
+                Ok::<_, StoreError>(self.is_wanted().await? && self.write().await?)
+            };
+            if !matches!(timeout_at(deadline, renewing).await, Ok(Ok(true))) {
+                return;
+            }
+        }
+    }
+
+    async fn try_acquire(&mut self) -> Result<bool, StoreError> {
+        if !self.is_wanted().await? {
+            return Ok(false);
+        }
+        let value = self.tables.get(PUSH, LEASE_KEY.to_vec()).await?;
+        if value != self.value {
+            (self.value, self.since) = (value, Instant::now());
+        }
+        let is_free = self.value.is_none() || self.since.elapsed() >= LEASE;
+        Ok(is_free && self.write().await?)
+    }
+
+    async fn is_wanted(&self) -> Result<bool, StoreError> {
+        Ok(self.tables.get(PUSH, WANTED_KEY.to_vec()).await?.is_some())
+    }
+
+    /// Replaces the value if it is still as last seen.
+    async fn write(&mut self) -> Result<bool, StoreError> {
+        let (value, began) = (random_bytes::<16>()?.to_vec(), Instant::now());
+        let swap = SharedTableOp::CompareAndPut {
+            expected: self.value.clone(),
+            value: value.clone(),
+            expires: None,
+        };
+        let replies = self
+            .tables
+            .update(vec![(PUSH, LEASE_KEY.to_vec(), swap)])
+            .await?;
+        let is_written = matches!(replies.as_slice(), [SharedTableReply::Done(_)]);
+        if is_written {
+            (self.value, self.since) = (Some(value), began);
+        }
+        Ok(is_written)
+    }
+}

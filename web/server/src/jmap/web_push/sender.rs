@@ -1,0 +1,205 @@
+//! The sender, which runs a task for each verified subscription while its node holds the lease.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use mailrook_store_api::{
+    ClusterBroadcast, SharedTables, StoreError, shard::SharedTableOp, table_ids::PUSH,
+};
+use mailrook_types::{AccountId, Timestamp};
+use tokio::{
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep},
+};
+
+use super::{
+    WebPush,
+    lease::{SenderLease, WANTED_KEY},
+    subscription::{LIFETIME_MAX, Subscription, Subscriptions},
+    subscription_task::SubscriptionTask,
+};
+use crate::jmap::{
+    JmapServer,
+    account_row::{self, account_key},
+};
+
+/// First byte of the keys that list the accounts with subscriptions.
+const INDEX_PREFIX: u8 = b'i';
+
+/// Maximum number of accounts that a new sender finds; the list takes about 3 MB.
+const ACCOUNTS_MAX: u32 = 200_000;
+
+/// Interval at which announcements are read.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Retention of an announcement. It also lets one read return 600 of them.
+const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(300);
+
+/// Interval at which all accounts are read again, in case an announcement was missed.
+const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Maximum number of accounts read per poll, which spreads the start of a sender.
+const BATCH_MAX: usize = 1_000;
+
+/// Number of accounts that are read concurrently.
+const READ_AHEAD: usize = 32;
+
+/// Tells the present sender and all later ones that an account's subscriptions have changed.
+pub(super) async fn announce(
+    tables: &Arc<dyn SharedTables>,
+    account: AccountId,
+) -> Result<(), StoreError> {
+    let mark = SharedTableOp::Put {
+        value: Vec::new(),
+        expires: Some(Timestamp::now().saturating_add(LIFETIME_MAX)),
+    };
+    let key = account_key(INDEX_PREFIX, account);
+    let marks = vec![
+        (PUSH, key.clone(), mark.clone()),
+        (PUSH, WANTED_KEY.to_vec(), mark),
+    ];
+    tables.update(marks).await?;
+    announcements(tables).publish(key).await
+}
+
+/// Sends changes whenever this node holds the lease. Never returns.
+pub(super) async fn run(server: Arc<JmapServer>, push: Arc<WebPush>) {
+    let mut lease = SenderLease::new(Arc::clone(&push.tables));
+    loop {
+        lease.acquire().await;
+        tracing::info!("this node now sends the cluster's push messages");
+        let sender = Sender {
+            server: Arc::clone(&server),
+            push: Arc::clone(&push),
+            due: VecDeque::new(),
+            running: HashMap::new(),
+            tasks: JoinSet::new(),
+        };
+        tokio::select! {
+            biased;
+            () = lease.hold() => {}
+            () = sender.run() => {}
+        }
+        tracing::info!("this node no longer sends push messages");
+    }
+}
+
+fn announcements(tables: &Arc<dyn SharedTables>) -> ClusterBroadcast {
+    ClusterBroadcast::new(Arc::clone(tables), PUSH, ANNOUNCEMENT_RETENTION)
+}
+
+fn account_of(index_key: &[u8]) -> Option<AccountId> {
+    let number = index_key.get(1..)?.try_into().ok()?;
+    Some(AccountId(u64::from_be_bytes(number)))
+}
+
+struct Sender {
+    server: Arc<JmapServer>,
+    push: Arc<WebPush>,
+    /// Accounts whose subscriptions are to be read.
+    due: VecDeque<AccountId>,
+    running: HashMap<AccountId, Vec<RunningTask>>,
+    /// Tasks, each of which returns its account when its subscription has ended.
+    tasks: JoinSet<AccountId>,
+}
+
+struct RunningTask {
+    id: String,
+    types: Option<Vec<String>>,
+    handle: AbortHandle,
+}
+
+impl RunningTask {
+    fn serves(&self, subscription: &Subscription) -> bool {
+        self.id == subscription.id && self.types == subscription.types && !self.handle.is_finished()
+    }
+}
+
+impl Sender {
+    /// Keeps the tasks in step with the stored subscriptions. Failed reads are repeated.
+    async fn run(mut self) {
+        let mut announcements = announcements(&self.push.tables);
+        let mut next_scan = Instant::now();
+        loop {
+            if self.due.is_empty() && next_scan <= Instant::now() && self.scan().await.is_ok() {
+                next_scan = Instant::now() + SCAN_INTERVAL;
+            }
+            for key in announcements.receive().await.unwrap_or_default() {
+                if let Some(account) = account_of(&key) {
+                    self.due.push_front(account);
+                }
+            }
+            while let Some(ended) = self.tasks.try_join_next() {
+                self.due.extend(ended.ok());
+            }
+            self.read_due().await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn scan(&mut self) -> Result<(), StoreError> {
+        let index = self
+            .push
+            .tables
+            .scan(PUSH, vec![INDEX_PREFIX], ACCOUNTS_MAX)
+            .await?;
+        if index.len() >= ACCOUNTS_MAX as usize {
+            tracing::error!(
+                "more than {ACCOUNTS_MAX} accounts have push subscriptions: some get no messages"
+            );
+        }
+        self.due
+            .extend(index.iter().filter_map(|(key, _)| account_of(key)));
+        Ok(())
+    }
+
+    async fn read_due(&mut self) {
+        let mut reads = Vec::new();
+        for account in self.due.drain(..self.due.len().min(BATCH_MAX)) {
+            let tables = Arc::clone(&self.push.tables);
+            reads.push(async move {
+                (
+                    account,
+                    account_row::read::<Subscriptions>(&*tables, account).await,
+                )
+            });
+        }
+        let mut reads = stream::iter(reads).buffered(READ_AHEAD);
+        while let Some((account, row)) = reads.next().await {
+            match row {
+                Ok(row) => self.adjust(account, row.list),
+                Err(StoreError::Unavailable(_)) => self.due.push_back(account),
+                Err(error) => tracing::warn!(%account, %error, "cannot read push subscriptions"),
+            }
+        }
+    }
+
+    /// Starts and stops tasks, so that each verified subscription of an account has one.
+    fn adjust(&mut self, account: AccountId, mut subscriptions: Vec<Subscription>) {
+        subscriptions.retain(|subscription| subscription.is_verified);
+        let mut running = self.running.remove(&account).unwrap_or_default();
+        running.retain(|task| {
+            let is_needed = subscriptions
+                .iter()
+                .any(|subscription| task.serves(subscription));
+            if !is_needed {
+                task.handle.abort();
+            }
+            is_needed
+        });
+        for Subscription { id, types, .. } in subscriptions {
+            if running.iter().all(|task| task.id != id) {
+                let task = SubscriptionTask::new(&self.server, &self.push, account, id.clone());
+                let handle = self.tasks.spawn(task.run());
+                running.push(RunningTask { id, types, handle });
+            }
+        }
+        if !running.is_empty() {
+            self.running.insert(account, running);
+        }
+    }
+}

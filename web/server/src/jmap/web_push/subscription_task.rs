@@ -1,0 +1,192 @@
+//! The task that sends the changes of one subscription.
+//!
+//! After each message, the push state is stored. A failure is handled like a takeover by another
+//! node: the task follows the changes from that state again. No message is queued, so a retry
+//! reports only what the user may still see.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use futures::StreamExt;
+use mailrook_auth::RequestUser;
+use mailrook_store_api::{StoreError, shard::SharedTableOp, table_ids::PUSH};
+use mailrook_types::{AccountId, Timestamp};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    WebPush,
+    push_service::{PushMessage, SendOutcome},
+    subscription::{LIFETIME_MAX, Subscription, Subscriptions},
+};
+use crate::jmap::{
+    JmapServer,
+    account_row::{self, account_key},
+    state_changes::{self, Consumer, StateChange},
+};
+
+/// Average interval between the messages of a subscription. Changes in between are combined.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Number of messages that follow the first without that interval.
+const BURST: u32 = 10;
+
+/// Delay after a failure, which doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+
+/// Maximum delay after a failure, also if the push service asks for more.
+const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+/// Sends the changes of one subscription.
+pub(super) struct SubscriptionTask {
+    server: Arc<JmapServer>,
+    push: Arc<WebPush>,
+    account: AccountId,
+    id: String,
+    backoff: Duration,
+    /// Time at which the messages so far would have been sent at the average interval.
+    paced_until: Instant,
+}
+
+/// Reason why changes are no longer followed.
+enum Interruption {
+    /// The subscription or its login has ended.
+    Ended,
+    /// The push service has failed, and may have asked for a delay.
+    Service(Duration),
+    /// The store has failed.
+    Store,
+}
+
+impl From<StoreError> for Interruption {
+    fn from(error: StoreError) -> Interruption {
+        tracing::debug!(%error, "cannot serve a push subscription");
+        Interruption::Store
+    }
+}
+
+impl SubscriptionTask {
+    pub(super) fn new(
+        server: &Arc<JmapServer>,
+        push: &Arc<WebPush>,
+        account: AccountId,
+        id: String,
+    ) -> SubscriptionTask {
+        SubscriptionTask {
+            server: Arc::clone(server),
+            push: Arc::clone(push),
+            account,
+            id,
+            backoff: BACKOFF_MIN,
+            paced_until: Instant::now(),
+        }
+    }
+
+    /// Serves the subscription until it ends, removes it, and returns its account.
+    pub(super) async fn run(mut self) -> AccountId {
+        loop {
+            let Err(interruption) = self.follow().await;
+            let delay = match interruption {
+                Interruption::Ended if self.remove().await.is_ok() => return self.account,
+                Interruption::Store => MESSAGE_INTERVAL,
+                Interruption::Ended => self.next_backoff(),
+                Interruption::Service(asked) => asked.clamp(self.next_backoff(), BACKOFF_MAX),
+            };
+            sleep(delay).await;
+        }
+    }
+
+    fn next_backoff(&mut self) -> Duration {
+        let next = (self.backoff * 2).min(BACKOFF_MAX);
+        std::mem::replace(&mut self.backoff, next)
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Interruption> {
+        // Subscribe before the first check, so that no revocation is missed in between.
+        let mut logins = self.server.logins.watch_logins(self.account);
+        let (mut subscription, user) = self.current().await?;
+        let state = match self.push.tables.get(PUSH, self.state_key()).await? {
+            Some(stored) => String::from_utf8_lossy(&stored).into_owned(),
+            None => subscription.first_state.to_string(),
+        };
+        let (types, consumer) = (subscription.types.as_deref(), Consumer::Subscription);
+        let following = state_changes::follow(&self.server, &user, types, Some(&state), consumer);
+        let mut changes = following.await?;
+        loop {
+            let left = subscription.expires.saturating_since(Timestamp::now());
+            tokio::select! {
+                Some(change) = changes.next() => self.send(change).await?,
+                _ = logins.changed() => subscription = self.current().await?.0,
+                () = sleep(left.max(MESSAGE_INTERVAL)) => subscription = self.current().await?.0,
+            }
+        }
+    }
+
+    /// Reads the subscription, and checks its login.
+    async fn current(&self) -> Result<(Subscription, RequestUser), Interruption> {
+        let row: Subscriptions = account_row::read(&*self.push.tables, self.account).await?;
+        let subscription = row
+            .list
+            .into_iter()
+            .find(|known| known.id == self.id && known.is_verified);
+        let subscription = subscription.ok_or(Interruption::Ended)?;
+        let user = self
+            .server
+            .logins
+            .user_of_login(self.account, &subscription.login)
+            .await?;
+        Ok((subscription, user.ok_or(Interruption::Ended)?))
+    }
+
+    /// Sends a change, stores its push state, and waits until the next one may be sent.
+    async fn send(&mut self, change: StateChange) -> Result<(), Interruption> {
+        let state = change.push_state.clone().into_bytes();
+        for message in PushMessage::of_change(change) {
+            // The semaphore is never closed.
+            let _turn = self.push.turns.acquire().await;
+            let (subscription, _) = self.current().await?;
+            match self.push.send(&subscription, message).await {
+                SendOutcome::Accepted => {}
+                SendOutcome::Gone => return Err(Interruption::Ended),
+                SendOutcome::Failed(delay) => return Err(Interruption::Service(delay)),
+            }
+        }
+        self.backoff = BACKOFF_MIN;
+        let put = SharedTableOp::Put {
+            value: state,
+            expires: Some(Timestamp::now().saturating_add(LIFETIME_MAX)),
+        };
+        // Without the state, the worst case is that a later sender repeats this message.
+        if let Err(error) = self
+            .push
+            .tables
+            .update(vec![(PUSH, self.state_key(), put)])
+            .await
+        {
+            tracing::debug!(%error, "cannot store the state of a push subscription");
+        }
+        let now = Instant::now();
+        self.paced_until = self.paced_until.max(now) + MESSAGE_INTERVAL;
+        sleep((self.paced_until - now).saturating_sub(MESSAGE_INTERVAL * BURST)).await;
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<(), StoreError> {
+        let tables = &*self.push.tables;
+        let remove = |row: &mut Subscriptions| {
+            row.list
+                .retain(|known| known.id != self.id || !known.is_verified);
+        };
+        account_row::update(tables, self.account, remove).await?;
+        tables
+            .update(vec![(PUSH, self.state_key(), SharedTableOp::Delete)])
+            .await?;
+        Ok(())
+    }
+
+    fn state_key(&self) -> Vec<u8> {
+        [
+            account_key(b'p', self.account).as_slice(),
+            self.id.as_bytes(),
+        ]
+        .concat()
+    }
+}

@@ -1,0 +1,85 @@
+//! The key by which push services recognize the cluster (VAPID, RFC 8292). Browsers bind their
+//! subscriptions to it, so it never changes.
+
+use std::time::Duration;
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::PUSH,
+};
+use mailrook_types::Timestamp;
+use ring::{
+    error::Unspecified,
+    rand::SystemRandom,
+    signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
+};
+use serde_json::json;
+
+/// Key of the table entry, whose value is a PKCS #8 document.
+const ENTRY: &[u8] = b"k";
+
+/// Lifetime of a token: half of the maximum (RFC 8292 §2), which tolerates a wrong clock.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+
+/// Signing key of the cluster.
+pub(super) struct VapidKey(EcdsaKeyPair);
+
+impl VapidKey {
+    /// Reads the key. The first node that needs it creates it.
+    pub(super) async fn load(tables: &dyn SharedTables) -> Result<VapidKey, StoreError> {
+        let document = match tables.get(PUSH, ENTRY.to_vec()).await? {
+            Some(document) => document,
+            None => create(tables).await?,
+        };
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let pair = EcdsaKeyPair::from_pkcs8(algorithm, &document, &SystemRandom::new());
+        let invalid = |error| StoreError::Internal(format!("invalid VAPID key: {error}"));
+        pair.map(VapidKey).map_err(invalid)
+    }
+
+    /// Returns the public key as an uncompressed point in base64url (RFC 8292 §3.2).
+    pub(super) fn public_key(&self) -> String {
+        URL_SAFE_NO_PAD.encode(self.0.public_key())
+    }
+
+    /// Returns the `Authorization` of a request to an origin (RFC 8292 §3).
+    pub(super) fn authorization(&self, origin: &str, contact: &str) -> Result<String, Unspecified> {
+        let expires = Timestamp::now().saturating_add(TOKEN_LIFETIME).as_secs();
+        let header = json!({"typ": "JWT", "alg": "ES256"});
+        let claims = json!({"aud": origin, "exp": expires, "sub": contact});
+        let parts = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let signed = parts.join(".");
+        let signature = self.0.sign(&SystemRandom::new(), signed.as_bytes())?;
+        let signature = URL_SAFE_NO_PAD.encode(signature);
+        Ok(format!(
+            "vapid t={signed}.{signature}, k={}",
+            self.public_key()
+        ))
+    }
+}
+
+/// Stores a new key unless another node has been faster, and returns the stored one.
+async fn create(tables: &dyn SharedTables) -> Result<Vec<u8>, StoreError> {
+    let document =
+        EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
+            .map(|document| document.as_ref().to_vec())
+            .map_err(|_| StoreError::Internal("cannot generate a VAPID key".to_owned()))?;
+    let put = SharedTableOp::CompareAndPut {
+        expected: None,
+        value: document.clone(),
+        expires: None,
+    };
+    match tables
+        .update(vec![(PUSH, ENTRY.to_vec(), put)])
+        .await?
+        .pop()
+    {
+        Some(SharedTableReply::Done(_)) => Ok(document),
+        Some(SharedTableReply::Mismatch(Some(earlier))) => Ok(earlier),
+        _ => Err(StoreError::Internal(
+            "cannot store the VAPID key".to_owned(),
+        )),
+    }
+}
