@@ -1,8 +1,10 @@
 /**
  * Service worker. It caches the client's files, so that the page opens offline, and an open page can load all its
- * modules whichever version the servers run. It also sends the requests that a page had pending when it closed.
+ * modules whichever version the servers run. It also sends the requests that a page had pending when it closed, and
+ * announces new mail.
  */
 import { postCalls } from "../jmap/post-calls.ts";
+import { type PushMessage, receivePush } from "./push-messages.ts";
 import { noteSent } from "./sent-entries.ts";
 
 /** Paths of the built files; the build fills them in. */
@@ -11,12 +13,14 @@ declare const VERSION: string;
 
 /** The parts of the service worker API used here, which the DOM type definitions lack. */
 interface WorkerScope {
+  registration: ServiceWorkerRegistration;
   skipWaiting(): Promise<void>;
   clients: {
     claim(): Promise<void>;
     matchAll(): Promise<OpenPage[]>;
     openWindow(address: string): Promise<unknown>;
   };
+  addEventListener(type: "push", listener: (event: PushEvent) => void): void;
   addEventListener(type: string, listener: (event: WorkerEvent) => void): void;
 }
 
@@ -34,6 +38,11 @@ interface WorkerEvent {
   respondWith(response: Promise<Response>): void;
 }
 
+interface PushEvent {
+  data: { json(): PushMessage };
+  waitUntil(promise: Promise<unknown>): void;
+}
+
 const scope = globalThis as unknown as WorkerScope;
 
 const PREFIX = "mailrook-";
@@ -47,12 +56,14 @@ const PAGE_TIMEOUT_MS = 3_000;
 /** API requests that a closing page hands over, in order. */
 export interface LastRequests {
   url: string;
+  /** The user's own account. */
+  ownId: string;
   entries: { id: string; body: string }[];
 }
 
-async function sendLast({ url, entries }: LastRequests): Promise<void> {
+async function sendLast({ url, ownId, entries }: LastRequests): Promise<void> {
   for (const { id, body } of entries) {
-    await postCalls(url, body, id);
+    await postCalls(url, body, ownId, id);
     await noteSent(id);
   }
 }
@@ -101,6 +112,7 @@ async function followNotification(notification: Notification): Promise<void> {
 }
 
 scope.addEventListener("notificationclick", (event) => event.waitUntil(followNotification(event.notification)));
+scope.addEventListener("push", (event) => event.waitUntil(receivePush(scope.registration, event.data.json())));
 scope.addEventListener("install", (event) => event.waitUntil(install()));
 scope.addEventListener("activate", (event) => event.waitUntil(removeOldVersions()));
 scope.addEventListener("message", (event) => event.waitUntil(sendLast(event.data)));
