@@ -1,19 +1,20 @@
-/** The real program, as a cluster, and Chromium: nobody notices when a node dies. */
+/** The real program, as a cluster, and real browsers: nobody notices when a node dies. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
-import type { Email, Identity, Mailbox, SetResponse } from "../../src/jmap/types.ts";
+import type { Identity, SetResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
+import { type Firefox, launchFirefox } from "../server/firefox.ts";
 import { listenInFront } from "../server/front.ts";
 import { annasMail, bensMail, fillSignIn, type Place, prepare, TASKS } from "./everyday-tasks.ts";
+import { Desk } from "./everyday-tasks-desk.ts";
+import { TIDYING_TASKS, WRITING_TASKS } from "./everyday-tasks-mail.ts";
+import { TEAM_TASKS } from "./everyday-tasks-team.ts";
+import { expectSoon, mailOf } from "./server-state.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
-
-/** Time in which sending can be taken back, and for the last node to return. */
-const SENT_MS_MAX = 60_000;
 
 let cluster: Cluster;
 let browser: Browser;
@@ -21,7 +22,7 @@ let address: string;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 5);
+  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 10);
   address = cluster.address;
   // A program that was built before has an older client in it.
   if (process.env.MAILROOK_CLIENT_PORT) {
@@ -37,35 +38,13 @@ after(async () => {
   await cluster?.stop();
 });
 
-/** All messages of an account, as another client sees them. */
-async function mailOf(account: Account): Promise<string[]> {
-  const { list: mailboxes } = await cluster.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null });
-  const names = new Map(mailboxes.map(({ id, name, role }) => [id, role === "inbox" ? "Inbox" : name]));
-  const { ids } = await cluster.call<{ ids: string[] }>(account, "Email/query", {});
-  const properties = ["subject", "mailboxIds", "keywords"];
-  const { list } = await cluster.call<{ list: Email[] }>(account, "Email/get", { ids, properties });
-  const lines = list.map(({ subject, mailboxIds, keywords }) => {
-    const places = Object.keys(mailboxIds).map((id) => names.get(id));
-    return [`${places.join("+")}: ${subject}`, ...Object.keys(keywords).sort()].join(" ");
-  });
-  return lines.sort();
+function expectMail(account: Account, expected: string[]): Promise<void> {
+  return expectSoon(() => mailOf(cluster, account), expected);
 }
 
-/** Asserts what an account holds, once the last message has left. */
-async function expectMail(account: Account, expected: string[]): Promise<void> {
-  const until = Date.now() + SENT_MS_MAX;
-  let mail = await mailOf(account);
-  while (`${mail}` !== `${expected}` && Date.now() < until) {
-    await sleep(500);
-    mail = await mailOf(account);
-  }
-  assert.deepEqual(mail, expected);
-}
-
-async function spendDay(rounds: string[], killNodes: () => Promise<unknown>): Promise<void> {
-  const [anna, ben] = cluster.accounts as [Account, Account];
-  const round = rounds.at(-1) ?? "";
-  const context = await browser.newContext({ locale: "en-GB" });
+/** A page, and a function that runs a task in it and fails on a script error, a dialog or an error message. */
+async function openPage(visitor: Browser) {
+  const context = await visitor.newContext({ locale: "en-GB", timezoneId: "UTC", ignoreHTTPSErrors: true });
   context.setDefaultTimeout(30_000);
   const page = await context.newPage();
   const complaints: string[] = [];
@@ -74,32 +53,95 @@ async function spendDay(rounds: string[], killNodes: () => Promise<unknown>): Pr
     complaints.push(dialog.message());
     void dialog.dismiss();
   });
+  const run = <T>(name: string, task: () => Promise<T>) =>
+    named(name, async () => {
+      const result = await task();
+      complaints.push(...(await page.getByText(/has refused|could not be|Not sent/).allTextContents()));
+      assert.deepEqual(complaints, []);
+      return result;
+    });
+  return { page, run };
+}
+
+async function named<T>(name: string, step: () => Promise<T>): Promise<T> {
+  try {
+    return await step();
+  } catch (cause) {
+    throw new Error(`${name}: ${cause}`, { cause });
+  }
+}
+
+interface Day {
+  /** The last is today's; the mail of the others is in the accounts already. */
+  rounds: string[];
+  killNodes: () => Promise<unknown>;
+  firefox?: Firefox;
+}
+
+async function spendDay({ rounds, killNodes, firefox }: Day): Promise<void> {
+  const [anna, ben] = cluster.accounts.slice(firefox ? 8 : 0) as [Account, Account];
+  const { page, run } = await openPage(firefox?.browser ?? browser);
   let restarted: Promise<unknown> = Promise.resolve();
-  const strike = async () => {
-    restarted = killNodes();
+  const place: Place = {
+    page,
+    address: firefox ? address.replace("localhost", "127.0.0.1") : address,
+    cluster,
+    anna,
+    ben,
+    round: rounds.at(-1) ?? "",
+    async strike() {
+      restarted = killNodes();
+    },
+    nextDownload: firefox?.nextDownload ?? (async () => (await page.waitForEvent("download")).path()),
   };
-  const place: Place = { page, address, cluster, anna, ben, round, strike };
   await prepare(place);
   for (const [name, carryOut] of Object.entries(TASKS)) {
-    await carryOut(place);
-    complaints.push(...(await page.getByText(/has refused|could not be|Not sent/).allTextContents()));
-    assert.deepEqual(complaints, [], name);
+    await run(name, () => carryOut(place));
     // Between tasks: within one, a notice and its Undo would expire during a slow restart.
     await restarted;
   }
   await page.goto("about:blank");
   await expectMail(anna, rounds.flatMap(annasMail).sort());
   await expectMail(ben, rounds.flatMap(bensMail).sort());
-  await context.close();
+  await page.context().close();
+}
+
+async function spendDayWithFailures(day: Omit<Day, "killNodes">): Promise<void> {
+  const kills = cluster.kills;
+  await spendDay({ ...day, killNodes: () => Promise.all([cluster.killFront(), cluster.killBack()]) });
+  assert.equal(cluster.kills - kills, 2 * Object.keys(TASKS).length);
 }
 
 test("ten everyday tasks, on three nodes", { skip }, async () => {
-  await spendDay(["1"], async () => {});
+  await spendDay({ rounds: ["1"], killNodes: async () => {} });
 });
 
-test("the same while a front end and a back end die during each", { skip }, async () => {
-  await spendDay(["1", "2"], () => Promise.all([cluster.killFront(), cluster.killBack()]));
-  assert.equal(cluster.kills, 2 * Object.keys(TASKS).length);
+test("twenty more everyday tasks, on three nodes", { skip }, async () => {
+  const { page, run } = await openPage(browser);
+  const desk = new Desk(page, cluster, cluster.accounts.slice(5));
+  cluster.command("account", "team", "add", desk.team, desk.anna.user);
+  await fillSignIn(page, address, desk.anna);
+  await page.keyboard.press("Enter");
+  // The tasks that send come first, so that their mail leaves during the others.
+  const tasks = Object.entries({ ...WRITING_TASKS, ...TEAM_TASKS, ...TIDYING_TASKS });
+  const checks = new Map<string, () => Promise<unknown>>();
+  for (const [name, carryOut] of tasks) {
+    await desk.openFolder("Inbox");
+    checks.set(name, await run(name, () => carryOut(desk)));
+  }
+  for (const [name, check] of checks) await run(name, check);
+  assert.equal(checks.size, 20);
+  await page.context().close();
+});
+
+test("the ten tasks while a front end and a back end die during each", { skip }, async () => {
+  await spendDayWithFailures({ rounds: ["1", "2"] });
+});
+
+test("the same in Firefox", { skip: skip || (!process.env.MAILROOK_LONG && "needs --long") }, async (t) => {
+  const firefox = await launchFirefox();
+  t.after(firefox.close);
+  await spendDayWithFailures({ rounds: ["1"], firefox });
 });
 
 test("mail that is taken back stays, and other mail leaves though the browser is gone", { skip }, async () => {
@@ -198,7 +240,7 @@ test("with all disks full, one signs in, hears what finds no room, deletes mail,
   await button("Settings").click();
   await button("Sign out").click();
   await page.getByLabel("Password", { exact: true }).waitFor();
-  assert.ok(!(await mailOf(reader)).some((line) => /Ballast|No room/.test(line)));
+  assert.ok(!(await mailOf(cluster, reader)).some((line) => /Ballast|No room/.test(line)));
   const update = { [later]: { undoStatus: "canceled" } };
   const { updated, notUpdated } = await cluster.call<SetResponse<null>>(reader, "EmailSubmission/set", { update });
   assert.deepEqual([updated, notUpdated], [{ [later]: null }, null]);

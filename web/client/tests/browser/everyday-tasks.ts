@@ -16,6 +16,8 @@ export interface Place {
   round: string;
   /** Called at the worst moment of each task. */
   strike: () => Promise<void>;
+  /** Resolves with the path of the next file that the browser saves. */
+  nextDownload: () => Promise<string>;
 }
 
 export async function fillSignIn(page: Page, address: string, { user, password }: Account): Promise<void> {
@@ -154,10 +156,10 @@ export const TASKS: Record<string, (place: Place) => Promise<void>> = {
   async "save an attachment"(place) {
     const { page, strike } = place;
     await open(place, "Minutes");
-    const saved = page.waitForEvent("download");
+    const saved = place.nextDownload();
     await strike();
     await page.locator(".attachments").getByText("minutes.txt").click();
-    assert.equal(await readFile(await (await saved).path(), "utf8"), MINUTES);
+    assert.equal(await readFile(await saved, "utf8"), MINUTES);
   },
 };
 

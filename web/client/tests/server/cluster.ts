@@ -24,10 +24,17 @@ interface Node {
 
 const START_MS_MAX = 60_000;
 
+/** Capabilities that calls use, if the server has them. */
+const USED = /:jmap:(core|mail|mail:share|submission|vacationresponse|sieve|contacts|principals)$/;
+
 /** Nodes with copies, and nodes that only serve clients. */
 export interface ClusterSize {
   backs: number;
   fronts: number;
+}
+
+function ownId(session: Session): string {
+  return session.primaryAccounts["urn:ietf:params:jmap:mail"] ?? "";
 }
 
 export class Cluster {
@@ -200,23 +207,36 @@ export class Cluster {
     return JSON.parse(response.text);
   }
 
-  private async accountId(account: Account, address = this.address): Promise<string> {
-    const session = (await this.ask(account, `${address}jmap/session`)) as Session;
-    return session.primaryAccounts["urn:ietf:params:jmap:mail"] ?? "";
+  async session(account: Account, address = this.address): Promise<Session> {
+    return (await this.ask(account, `${address}jmap/session`)) as Session;
   }
 
   async upload(account: Account, content: string): Promise<Upload> {
-    return (await this.ask(account, `${this.address}jmap/upload/${await this.accountId(account)}`, content)) as Upload;
+    const url = `${this.address}jmap/upload/${ownId(await this.session(account))}`;
+    return (await this.ask(account, url, content)) as Upload;
   }
 
+  /** Calls a method in the user's own account, unless `args` names another. */
   async call<T>(account: Account, name: string, args: Arguments, address = this.address): Promise<T> {
-    const using = ["core", "mail", "submission"].map((part) => `urn:ietf:params:jmap:${part}`);
-    const methodCalls = [[name, { accountId: await this.accountId(account, address), ...args }, "c"]];
+    const session = await this.session(account, address);
+    const using = Object.keys(session.capabilities).filter((capability) => USED.test(capability));
+    const methodCalls = [[name, { accountId: ownId(session), ...args }, "c"]];
     const response = await this.ask(account, `${address}jmap/api`, JSON.stringify({ using, methodCalls }));
     const { methodResponses } = response as { methodResponses: Invocation[] };
     const [answered, result] = methodResponses[0] ?? [];
     if (answered !== name || !result) throw new Error(`${name}: ${JSON.stringify(methodResponses)}`);
     return result as T;
+  }
+
+  /** Puts a message, whose lines may end in LF, into the inbox of the user's own account or of a shared one. */
+  async importMessage(account: Account, source: string, shared: { accountId?: string } = {}): Promise<Email> {
+    const { list } = await this.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null, ...shared });
+    const mailboxIds = { [list.find(({ role }) => role === "inbox")?.id ?? ""]: true };
+    const { blobId } = await this.upload(account, source.replace(/\r?\n/g, "\r\n"));
+    const args = { emails: { made: { blobId, mailboxIds } }, ...shared };
+    const { created, notCreated } = await this.call<SetResponse<Email>>(account, "Email/import", args);
+    if (!created?.made) throw new Error(JSON.stringify(notCreated));
+    return created.made;
   }
 
   /** Puts a message without a text into a mailbox. */
