@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_types::AccountId;
+use serde_json::{Map, Value};
 
-use crate::{ByteBudget, Id, IdReference, Limits, MethodError, MethodErrorType};
+use crate::{ByteBudget, Id, IdReference, Limits, MethodError, MethodErrorType, SharedAccount};
 
-/// An account that the user can access.
+/// An account that belongs to the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessibleAccount {
     /// JMAP account id.
@@ -20,8 +21,15 @@ pub struct AccessibleAccount {
 pub struct CallContext {
     /// Limits advertised in the session object.
     pub limits: Arc<Limits>,
-    /// Accounts that the user can access, their own first.
+    /// Accounts that belong to the user, the primary one first.
     pub accounts: Vec<AccessibleAccount>,
+    /// Accounts of other users in the session object. The list may be out of date, and must not
+    /// decide on access.
+    pub shared_accounts: Arc<[SharedAccount]>,
+    /// The `accounts` property of the session object.
+    pub session_accounts: Arc<Map<String, Value>>,
+    /// Opaque reference to the credential of the request.
+    pub login: Vec<u8>,
     /// State of the session object.
     pub session_state: String,
     /// Idempotency key, which stays the same if the client retries after a lost response.
@@ -42,6 +50,9 @@ impl CallContext {
             budget: ByteBudget::new(&limits),
             limits,
             accounts,
+            shared_accounts: Arc::default(),
+            session_accounts: Arc::default(),
+            login: Vec::new(),
             session_state: String::new(),
             request_key: [0; 32],
             using: Vec::new(),
@@ -50,14 +61,19 @@ impl CallContext {
         }
     }
 
-    /// Finds the account that a method is called for.
+    /// Finds the account that a method is called for, which must belong to the user. Methods that
+    /// also serve shared accounts check the user's rights themselves.
     ///
     /// # Errors
-    /// `accountNotFound` if the account does not exist or the user cannot access it.
+    /// `accountNotSupportedByMethod` for a shared account, and `accountNotFound` for any other.
     pub fn account(&self, id: &Id) -> Result<AccountId, MethodError> {
-        let found = self.accounts.iter().find(|account| account.id == *id);
-        let found = found.ok_or(MethodErrorType::AccountNotFound)?;
-        Ok(found.account)
+        if let Some(own) = self.accounts.iter().find(|own| own.id == *id) {
+            return Ok(own.account);
+        }
+        match self.shared_accounts.iter().any(|shared| shared.id == *id) {
+            true => Err(MethodErrorType::AccountNotSupportedByMethod.into()),
+            false => Err(MethodErrorType::AccountNotFound.into()),
+        }
     }
 
     /// True if the request lists the capability in `using`. Properties and methods of other

@@ -26,6 +26,7 @@ mod request;
 mod request_error;
 mod result_reference;
 mod set_error;
+mod shared_account;
 mod standard;
 
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use patch::{Patch, PatchObject};
 pub use request::{Invocation, Request, Response};
 pub use request_error::RequestError;
 pub use set_error::{SetError, SetErrorType};
+pub use shared_account::{NoSharedAccounts, SharedAccount, SharedAccountSource, TypeStates};
 pub use standard::{
     AddedItem, ChangesArguments, ChangesResponse, Comparator, CopyArguments, CopyResponse, Filter,
     FilterOperator, GetArguments, GetResponse, QueryArguments, QueryChangesArguments,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::{
     MailMethods,
+    account::MailAccount,
     blob_id::{BlobId, BlobSource},
     email::decode_detail,
 };
@@ -46,22 +47,45 @@ enum BlobContent {
 }
 
 impl MailMethods {
-    /// Finds a blob in an account. Blobs of other accounts are not found.
+    /// Finds a blob in the user's own account. Blobs of other accounts are not found.
     ///
     /// # Errors
     /// Fails if the store is unavailable.
     pub async fn find_blob(&self, account: AccountId, id: &Id) -> Result<Option<Blob>, StoreError> {
+        self.open_own(account).find_blob(id).await
+    }
+
+    /// Finds a blob in another user's account, if `user` may read it.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub async fn find_shared_blob(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+        id: &Id,
+    ) -> Result<Option<Blob>, StoreError> {
+        match self.open_shared(user, owner).await? {
+            Some(account) => account.find_blob(id).await,
+            None => Ok(None),
+        }
+    }
+}
+
+impl MailAccount<'_> {
+    /// Finds one of the user's uploads, or a message or part that the user can read.
+    pub(crate) async fn find_blob(&self, id: &Id) -> Result<Option<Blob>, StoreError> {
         let Some(BlobId { source, parts }) = BlobId::parse(id) else {
             return Ok(None);
         };
         let mut parts = parts.iter();
         let mut blob = match source {
             BlobSource::Upload(id) => {
-                let file = self.uploads.read(account, &id).await?;
-                file.map(|file| self.blob(account, BlobContent::Memory(file)))
+                let file = self.methods.uploads.read(self.uploader(), &id).await?;
+                file.map(|file| self.blob(BlobContent::Memory(file)))
             }
             BlobSource::Message(message) => {
-                let found = self.store.emails(account, vec![message], true).await?;
+                let found = self.emails(vec![message], true).await?;
                 let email = found.unwrap_or_default().into_iter().next();
                 let Some(stored) = email.and_then(|email| email.detail) else {
                     return Ok(None);
@@ -73,7 +97,7 @@ impl MailMethods {
                     encoding: "8bit".into(),
                 };
                 match parts.next() {
-                    None => Some(self.blob(account, whole)),
+                    None => Some(self.blob(whole)),
                     Some(numbers) => {
                         let structure = decode_detail(&stored)?.structure;
                         part_range(&structure, numbers).map(|(range, encoding)| {
@@ -83,7 +107,7 @@ impl MailMethods {
                                 range,
                                 encoding,
                             };
-                            self.blob(account, part)
+                            self.blob(part)
                         })
                     }
                 }
@@ -100,16 +124,16 @@ impl MailMethods {
                 // An unknown encoding leaves the part as it is.
                 let decoded = mailrook_mime::decode_transfer(&encoding, part);
                 let file = decoded.unwrap_or_else(|_| part.to_vec());
-                self.blob(account, BlobContent::Memory(file.into()))
+                self.blob(BlobContent::Memory(file.into()))
             });
         }
         Ok(blob)
     }
 
-    fn blob(&self, account: AccountId, content: BlobContent) -> Blob {
+    fn blob(&self, content: BlobContent) -> Blob {
         Blob {
-            store: Arc::clone(&self.store),
-            account,
+            store: Arc::clone(&self.methods.store),
+            account: self.id,
             content,
         }
     }

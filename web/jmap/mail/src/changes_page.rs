@@ -44,6 +44,8 @@ pub(crate) struct ChangesPage {
     /// The `until` and `after` parts of an intermediate state string, if the client is continuing
     /// from one.
     resumed: Option<(ModSeq, u64)>,
+    /// New state of a guest, whose changes are not split into pages.
+    guest_state: Option<String>,
     len_max: usize,
     response: ChangesResponse,
 }
@@ -62,9 +64,26 @@ impl ChangesPage {
             }
             _ => (parse_state(&asked.since_state)?, None),
         };
-        Ok(ChangesPage {
+        Ok(ChangesPage::starting_at(asked, since, resumed))
+    }
+
+    /// Creates the only page of the changes that lead to a guest's state.
+    pub(crate) fn for_guest(asked: ChangesArguments, new_state: String) -> ChangesPage {
+        ChangesPage {
+            guest_state: Some(new_state),
+            ..ChangesPage::starting_at(asked, ModSeq::ZERO, None)
+        }
+    }
+
+    fn starting_at(
+        asked: ChangesArguments,
+        since: ModSeq,
+        resumed: Option<(ModSeq, u64)>,
+    ) -> ChangesPage {
+        ChangesPage {
             since,
             resumed,
+            guest_state: None,
             len_max: asked.max_changes.unwrap_or(PAGE_MAX).min(PAGE_MAX) as usize,
             response: ChangesResponse {
                 account_id: asked.account_id,
@@ -75,18 +94,26 @@ impl ChangesPage {
                 updated: Vec::new(),
                 destroyed: Vec::new(),
             },
-        })
+        }
     }
 
     /// Returns this page of all changes from `since` to `current`.
     ///
     /// # Errors
-    /// `cannotCalculateChanges` if the client is ahead, as after a restore.
+    /// `cannotCalculateChanges` if the client is ahead, as after a restore, or if a guest's changes do
+    /// not fit one page.
     pub(crate) fn select(
         &mut self,
         mut all: Changes,
         current: ModSeq,
     ) -> Result<Changes, MethodError> {
+        if let Some(state) = self.guest_state.take() {
+            self.response.new_state = state;
+            return match all.len() <= self.len_max {
+                true => Ok(all),
+                false => Err(MethodErrorType::CannotCalculateChanges.into()),
+            };
+        }
         let (until, after) = self.resumed.unwrap_or((current, 0));
         if until > current || self.since > until {
             return Err(MethodErrorType::CannotCalculateChanges.into());

@@ -1,7 +1,11 @@
 //! JMAP ids and states. They match those that IMAP exposes, as RFC 8621 §1.5 requires.
 
 use mailrook_jmap::{Id, MethodError, MethodErrorType};
-use mailrook_types::{MailboxId, MessageId, ModSeq, ThreadId};
+use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId};
+
+pub(crate) fn account_id(account: AccountId) -> Id {
+    displayed(&account)
+}
 
 pub(crate) fn email_id(message: MessageId) -> Id {
     displayed(&message)

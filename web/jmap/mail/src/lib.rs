@@ -2,10 +2,11 @@
 //!
 //! [`MailMethods`] implements the methods, and [finds blobs](MailMethods::find_blob) for downloads.
 //! `index` caches what queries and counts need for each email, `email` renders messages, and
-//! `compose` creates them.
+//! `compose` creates them. `account` and `sharing` restrict a shared account to what its ACLs allow.
 //!
 //! *Architecture Invariant:* this crate knows no sockets, no sessions and no other capability.
 
+mod account;
 mod blob;
 mod blob_id;
 mod blob_methods;
@@ -18,6 +19,7 @@ mod ids;
 mod index;
 mod mailbox;
 mod query;
+mod sharing;
 mod snippet;
 mod stored_body;
 mod thread;
@@ -31,7 +33,9 @@ use std::sync::Arc;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::JunkTrainer;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
-use mailrook_store_api::{Mailstore, StoreError, shard::LEVEL_EMAILS};
+use mailrook_store_api::{
+    AccountDirectory, Mailstore, SharedTables, StoreError, shard::LEVEL_EMAILS,
+};
 use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
 use moka::sync::Cache;
 use serde_json::{Value, json};
@@ -42,12 +46,15 @@ pub use crate::{
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
     error::{store_error, store_set_error},
+    query::parse_words,
+    sharing::{MAIL_SHARE_CAPABILITY, SharedMailAccounts},
     stored_body::read_range,
 };
 use crate::{
     error::unknown_account,
     index::IndexCache,
     query::{SEARCH_MEMORY_KIB, SORT_PROPERTIES, SortKeyCache},
+    sharing::Sharing,
 };
 
 /// Capability of these methods.
@@ -63,6 +70,7 @@ pub struct MailMethods {
     /// Maximum size of a new message.
     message_bytes_max: usize,
     trainer: Option<JunkTrainer>,
+    sharing: Option<Sharing>,
     /// Accounts whose shards are known to track their changes.
     tracking_accounts: Cache<AccountId, ()>,
     indexes: IndexCache,
@@ -83,6 +91,7 @@ impl MailMethods {
             uploads,
             message_bytes_max,
             trainer: None,
+            sharing: None,
             tracking_accounts: Cache::new(TRACKING_ACCOUNTS_MAX),
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
@@ -95,6 +104,19 @@ impl MailMethods {
     pub fn with_trainer(self, trainer: JunkTrainer) -> MailMethods {
         MailMethods {
             trainer: Some(trainer),
+            ..self
+        }
+    }
+
+    /// Lets users share mailboxes, and use those that are shared with them.
+    #[must_use]
+    pub fn with_sharing(
+        self,
+        directory: Arc<dyn AccountDirectory>,
+        tables: Arc<dyn SharedTables>,
+    ) -> MailMethods {
+        MailMethods {
+            sharing: Some(Sharing::new(directory, tables)),
             ..self
         }
     }
@@ -113,7 +135,7 @@ impl MailMethods {
         })
     }
 
-    /// State string of an account, shared by emails, threads and mailboxes.
+    /// State string of a whole account, shared by emails, threads and mailboxes.
     async fn state(&self, account: AccountId) -> Result<String, MethodError> {
         if !self.tracking_accounts.contains_key(&account) {
             // A shard starts tracking changes at an account's first message or email query. Trigger

@@ -114,7 +114,7 @@ pub(crate) async fn get(
         let text = format!("{} emails, more than \"maxObjectsInGet\"", ids.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
-    let account = context.account(&query.account_id)?;
+    let account = methods.open(context, &query.account_id).await?;
     let mut words = SearchedWords::default();
     query.filter.iter().for_each(|filter| words.add(filter));
     let wanted: Vec<MessageId> = ids
@@ -123,12 +123,12 @@ pub(crate) async fn get(
         .collect();
     let mut list = Vec::with_capacity(wanted.len());
     for page in wanted.chunks(DETAIL_PAGE) {
-        let emails = methods.store.emails(account, page.to_vec(), true).await;
+        let emails = account.emails(page.to_vec(), true).await;
         let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
         let visible = emails
             .into_iter()
             .filter(|email| visible_copies(email).next().is_some());
-        let snippets = visible.map(|email| snippet(methods, account, email, &words));
+        let snippets = visible.map(|email| snippet(methods, account.id, email, &words));
         let snippets = stream::iter(snippets).buffered(IN_FLIGHT_MAX);
         let snippets: Vec<SearchSnippet> = snippets.try_collect().await.map_err(store_error)?;
         list.extend(snippets);

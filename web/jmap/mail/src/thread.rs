@@ -23,9 +23,9 @@ pub(crate) async fn get(
 ) -> Result<Vec<Invocation>, MethodError> {
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    let account = context.account(&get.account_id)?;
+    let account = methods.open(context, &get.account_id).await?;
     let store = &*methods.store;
-    let state = methods.state(account).await?;
+    let state = account.state().await?;
     let Some(ids) = &get.ids else {
         let text = "too many threads to return them all: specify their ids";
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
@@ -34,18 +34,17 @@ pub(crate) async fn get(
         .iter()
         .filter_map(|id| ThreadId::parse(id.as_str()))
         .collect();
-    let threads = store.threads(account, wanted).await.map_err(store_error)?;
+    let threads = store
+        .threads(account.id, wanted)
+        .await
+        .map_err(store_error)?;
     let threads = threads.ok_or_else(unknown_account)?;
     // Emails that are marked as deleted do not exist for JMAP.
     let emails: Vec<MessageId> = threads
         .iter()
         .flat_map(|(_, emails)| emails.clone())
         .collect();
-    let emails = store
-        .emails(account, emails, false)
-        .await
-        .map_err(store_error)?;
-    let emails = emails.unwrap_or_default();
+    let emails = account.read_emails(emails).await?;
     let visible = emails
         .iter()
         .filter(|email| visible_copies(email).next().is_some());

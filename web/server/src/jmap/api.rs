@@ -8,11 +8,15 @@ use axum::{
     http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse, Response},
 };
+use mailrook_auth::{RequestUser, StoredLogin};
 use mailrook_jmap::{CORE_CAPABILITY, CallContext, Methods, Request, RequestError, execute};
+use mailrook_jmap_principals::PRINCIPALS_OWNER_CAPABILITY;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{JmapState, JmapUser, Problem, answers::RequestIdentity, capability::AllMethods};
-use crate::usage::RequestKind;
+use super::{
+    JmapServer, JmapState, JmapUser, Problem, answers::RequestIdentity, capability::AllMethods,
+};
+use crate::usage::{RequestKind, UsagePermit};
 
 /// Header field by which a client marks a request and its retries (draft-ietf-httpapi-idempotency-key-header).
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -30,36 +34,59 @@ pub(super) async fn api(
     let permit = server.usage.begin(user.account, RequestKind::Api)?;
     let reading = read_body(&headers, body, server.limits.max_size_request);
     let body = server.while_authorized(&user, reading).await?;
-    let supported = server.capabilities.iter().map(|capability| capability.uri);
-    let supported: Vec<&str> = supported.chain([CORE_CAPABILITY]).collect();
-    let request = Request::parse(&body, &server.limits, &supported)?;
-
-    let mut context = CallContext::new(Arc::clone(&server.limits), server.accounts(&user));
-    context.session_state = server.session_state(&user);
-    let answer = if request.may_create() {
-        let key = headers.get(IDEMPOTENCY_KEY).map(HeaderValue::as_bytes);
-        let identity = RequestIdentity::new(user.account, key.filter(|key| !key.is_empty()), &body);
-        drop(body);
-        // If the client disconnects, this handler is dropped. The work continues in a task, because
-        // the client will retry.
-        let (client, answer) = oneshot::channel();
-        tokio::spawn(async move {
-            let _permit = permit;
-            server.answer_once(request, context, identity, client).await;
-        });
-        let answer = answer.await;
-        answer
-            .map_err(|_| Problem::new(500, "the request failed; see the server log for details"))?
-    } else {
-        drop(body);
-        Ok(run_calls(request, &AllMethods(&server.capabilities), context).await)
-    };
-    let answer = answer.map_err(|error| Problem::unavailable(&error))?;
+    let key = headers.get(IDEMPOTENCY_KEY).map(HeaderValue::as_bytes);
+    let answer = server.run_request(&user, body, key, permit).await?;
     let headers = [
         (header::CONTENT_TYPE, "application/json"),
         (header::CACHE_CONTROL, "no-store"),
     ];
     Ok((headers, answer).into_response())
+}
+
+impl JmapServer {
+    /// Executes the body of a request, and returns that of its response. `key` is the client's
+    /// idempotency key.
+    pub(super) async fn run_request(
+        self: Arc<Self>,
+        user: &RequestUser,
+        body: Bytes,
+        key: Option<&[u8]>,
+        permit: UsagePermit,
+    ) -> Result<Vec<u8>, Problem> {
+        let supported = self.capabilities.iter().map(|capability| capability.uri);
+        let mut supported: Vec<&str> = supported.chain([CORE_CAPABILITY]).collect();
+        supported.extend([
+            super::websocket::WEBSOCKET_CAPABILITY,
+            super::websocket::TICKET_CAPABILITY,
+            super::web_push::VAPID_CAPABILITY,
+        ]);
+        if self.has_principals() {
+            supported.push(PRINCIPALS_OWNER_CAPABILITY);
+        }
+        let request = Request::parse(&body, &self.limits, &supported)?;
+
+        let mut context = CallContext::new(Arc::clone(&self.limits), self.accounts(user));
+        context.login = mailrook_kv::encode(&StoredLogin::of(user));
+        context.shared_accounts = self.shared_accounts.cached(user.account);
+        context.session_accounts = Arc::new(self.session_accounts(user, &context.shared_accounts));
+        context.session_state = self.session_state(&context.session_accounts);
+        if !request.may_create() {
+            drop(body);
+            return Ok(run_calls(request, &AllMethods(&self.capabilities), context).await);
+        }
+        let identity = RequestIdentity::new(user.account, key.filter(|key| !key.is_empty()), &body);
+        drop(body);
+        // If the client disconnects, this future is dropped. The work continues in a task, because
+        // the client will retry.
+        let (client, answer) = oneshot::channel();
+        tokio::spawn(async move {
+            let _permit = permit;
+            self.answer_once(request, context, identity, client).await;
+        });
+        let failed = |_| Problem::new(500, "the request failed; see the server log for details");
+        let answer = answer.await.map_err(failed)?;
+        answer.map_err(|error| Problem::unavailable(&error))
+    }
 }
 
 pub(super) async fn run_calls(

@@ -10,6 +10,16 @@ use mailrook_types::{AccountId, UploadId};
 pub trait BlobSource: Send + Sync + 'static {
     /// Finds a blob in an account; `None` if there is no blob with this id.
     fn find<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<BlobContent>>;
+
+    /// Finds a blob in another user's account; `None` also if `user` has no right to read it.
+    fn find_shared<'a>(
+        &'a self,
+        _user: AccountId,
+        _owner: AccountId,
+        _id: &'a Id,
+    ) -> StoreFuture<'a, Option<BlobContent>> {
+        std::future::ready(Ok(None)).boxed()
+    }
 }
 
 /// Content of a blob.

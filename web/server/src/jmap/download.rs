@@ -7,6 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mailrook_jmap::Id;
+use mailrook_types::AccountId;
 use serde::Deserialize;
 
 use super::{JmapState, JmapUser, Problem, media_type::safe_media_type};
@@ -29,11 +30,12 @@ pub(super) async fn download(
     Query(query): Query<DownloadQuery>,
 ) -> Result<Response, Problem> {
     let unknown = || Problem::new(404, "there is no such blob in this account");
-    if !server.can_reach(&user, &account) {
-        return Err(unknown());
-    }
+    let account = AccountId::parse(&account).ok_or_else(unknown)?;
     let id = Id::parse(&blob).map_err(|_| unknown())?;
-    let found = server.blobs.find(user.account, &id).await;
+    let found = match account == user.account {
+        true => server.blobs.find(account, &id).await,
+        false => server.blobs.find_shared(user.account, account, &id).await,
+    };
     let found = found.map_err(|error| Problem::unavailable(&error))?;
     let content = found.ok_or_else(unknown)?;
 

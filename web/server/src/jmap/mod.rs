@@ -7,9 +7,11 @@
 //! | `/jmap/upload/ACCOUNT` | files for new mail |
 //! | `/jmap/download/ACCOUNT/BLOB/NAME?accept=TYPE` | messages, their parts and uploaded files |
 //! | `/jmap/events?types=…&closeafter=…&ping=…` | push notifications |
+//! | `/jmap/ws`, `/jmap/ws/ticket` | method calls and push notifications over WebSocket |
 //!
 //! Methods are provided by [`JmapCapability`] values, and download contents by a [`BlobSource`].
 
+mod account_row;
 mod answers;
 mod api;
 mod blobs;
@@ -22,7 +24,10 @@ mod media_type;
 mod polled_states;
 mod retry;
 mod session;
+mod state_changes;
 mod upload;
+mod web_push;
+mod websocket;
 
 #[cfg(test)]
 mod tests;
@@ -38,14 +43,20 @@ use axum::{
     routing::{get, post},
 };
 use mailrook_auth::{BrowserLogins, RequestUser};
-use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError};
+use mailrook_jmap::{AccessibleAccount, Id, Limits, RequestError, SharedAccountSource};
 use mailrook_store_api::{Mailstore, SharedTables, UploadedFiles};
+use mailrook_types::AccountId;
 
 use answers::AnswerStore;
 pub use blobs::{BlobContent, BlobSource, UploadedBlobs};
 pub use capability::JmapCapability;
+use web_push::WebPush;
+pub use web_push::{WebPushCounters, WebPushServices};
 
 use crate::{AuthRefusal, SignedInUser, request_connection::RequestConnection, usage::UserUsage};
+
+/// Explanation of the status 503.
+const UNAVAILABLE: &str = "the mail store cannot be reached now; try again later";
 
 /// Dependencies of the JMAP server.
 pub struct JmapServices {
@@ -59,10 +70,14 @@ pub struct JmapServices {
     pub uploads: UploadedFiles,
     /// Source of download contents.
     pub blobs: Arc<dyn BlobSource>,
+    /// Source of the accounts that are shared with users.
+    pub shared_accounts: Arc<dyn SharedAccountSource>,
     /// Capabilities besides the core.
     pub capabilities: Vec<JmapCapability>,
     /// Limits that are advertised and enforced.
     pub limits: Limits,
+    /// Dependencies of push subscriptions; `None` on a node that cannot send requests.
+    pub web_push: Option<WebPushServices>,
 }
 
 /// JMAP server of a process.
@@ -71,9 +86,12 @@ struct JmapServer {
     mailstore: Arc<dyn Mailstore>,
     uploads: UploadedFiles,
     blobs: Arc<dyn BlobSource>,
+    shared_accounts: Arc<dyn SharedAccountSource>,
     capabilities: Vec<JmapCapability>,
     limits: Arc<Limits>,
     answers: AnswerStore,
+    tables: Arc<dyn SharedTables>,
+    web_push: Option<Arc<WebPush>>,
     usage: Arc<UserUsage>,
 }
 
@@ -95,19 +113,29 @@ pub fn jmap_router(services: JmapServices) -> Router {
         tables,
         uploads,
         blobs,
-        capabilities,
+        shared_accounts,
+        mut capabilities,
         limits,
+        web_push,
     } = services;
-    let server = JmapServer {
+    let web_push = web_push.map(|services| WebPush::new(services, &mailstore, &tables));
+    capabilities.extend(web_push.as_ref().map(WebPush::capability));
+    let server = Arc::new(JmapServer {
         logins,
         mailstore,
         uploads,
         blobs,
+        shared_accounts,
         capabilities,
-        answers: AnswerStore::new(tables),
+        answers: AnswerStore::new(Arc::clone(&tables)),
+        tables,
+        web_push,
         usage: UserUsage::new(&limits),
         limits: Arc::new(limits),
-    };
+    });
+    if let Some(web_push) = &server.web_push {
+        web_push.start(&server);
+    }
     Router::new()
         // Served directly, because browsers do not follow redirects in a CORS preflight.
         .route("/.well-known/jmap", get(session::session))
@@ -119,12 +147,14 @@ pub fn jmap_router(services: JmapServices) -> Router {
             get(download::download),
         )
         .route("/jmap/events", get(events::events))
+        .route("/jmap/ws", get(websocket::open))
+        .route("/jmap/ws/ticket", post(websocket::ticket::issue))
         .layer(middleware::from_fn(cors::allow_other_sites))
-        .with_state(JmapState(Arc::new(server)))
+        .with_state(JmapState(server))
 }
 
 impl JmapServer {
-    /// Accounts that a user can access: only their own.
+    /// Accounts that belong to a user.
     fn accounts(&self, user: &RequestUser) -> Vec<AccessibleAccount> {
         let id = Id::parse(&user.account.to_string());
         let own = id.ok().map(|id| AccessibleAccount {
@@ -152,10 +182,16 @@ impl JmapServer {
         Ok(body)
     }
 
-    fn can_reach(&self, user: &RequestUser, account: &str) -> bool {
-        self.accounts(user)
-            .iter()
-            .any(|accessible| accessible.id.as_str() == account)
+    /// True if an account is the user's own, or shares something with the user now.
+    async fn can_reach(&self, user: &RequestUser, account: &str) -> Result<bool, Problem> {
+        match AccountId::parse(account) {
+            None => Ok(false),
+            Some(account) if account == user.account => Ok(true),
+            Some(owner) => match self.shared_accounts.states(user.account, owner).await {
+                Ok(states) => Ok(states.is_some()),
+                Err(_) => Err(Problem::new(503, UNAVAILABLE)),
+            },
+        }
     }
 }
 
@@ -195,7 +231,7 @@ impl Problem {
     /// The store is unreachable; the client may retry on this or another node.
     fn unavailable(error: &mailrook_store_api::StoreError) -> Problem {
         tracing::warn!(%error, "JMAP request failed");
-        Problem::new(503, "the mail store cannot be reached now; try again later")
+        Problem::new(503, UNAVAILABLE)
     }
 }
 

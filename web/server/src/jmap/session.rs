@@ -7,7 +7,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mailrook_auth::RequestUser;
-use mailrook_jmap::CORE_CAPABILITY;
+use mailrook_jmap::{CORE_CAPABILITY, SharedAccount};
+use mailrook_jmap_principals::{
+    PRINCIPALS_CAPABILITY, PRINCIPALS_OWNER_CAPABILITY, account_principal_id,
+};
+use mailrook_types::{AccountId, Address};
 use serde_json::{Map, Value, json};
 
 use super::{JmapCapability, JmapServer, JmapState, Problem};
@@ -28,7 +32,8 @@ pub(super) async fn session(
             .and_then(|host| Authority::try_from(host.as_bytes()).ok()),
     };
     let host = host.ok_or_else(|| Problem::new(400, "the request has no valid Host header"))?;
-    let mut session = server.session_object(&user);
+    let shared = server.shared_accounts.read(user.account).await;
+    let mut session = server.session_object(&user, &shared);
     let base = format!("https://{host}/jmap");
     session["apiUrl"] = json!(format!("{base}/api"));
     session["uploadUrl"] = json!(format!("{base}/upload/{{accountId}}"));
@@ -38,30 +43,21 @@ pub(super) async fn session(
     session["eventSourceUrl"] = json!(format!(
         "{base}/events?types={{types}}&closeafter={{closeafter}}&ping={{ping}}"
     ));
+    super::websocket::advertise(&mut session, &user.account.to_string(), host.as_str());
+    if let Some(web_push) = &server.web_push {
+        web_push.advertise(&mut session).await;
+    }
     let no_store = [(header::CACHE_CONTROL, "no-cache, no-store, must-revalidate")];
     Ok((no_store, Json(session)).into_response())
 }
 
 impl JmapServer {
     /// Session object without its URLs, which depend on the requested host.
-    fn session_object(&self, user: &RequestUser) -> Value {
-        let accounts = self.accounts(user);
-        let own = accounts.first().map(|own| &own.id);
-        let account_capabilities = self.by_capability(json!({}), |capability| {
-            capability.account_properties.clone()
-        });
-        let account = json!({
-            "name": user.address.to_string(),
-            "isPersonal": true,
-            "isReadOnly": false,
-            "accountCapabilities": account_capabilities,
-        });
+    fn session_object(&self, user: &RequestUser, shared: &[SharedAccount]) -> Value {
+        let own = user.account.to_string();
         // RFC 8620 §2 advises against an entry for the core, but mujmap cannot parse the session without it.
         let primary_accounts = self.by_capability(json!(own), |_| json!(own));
-        let accounts = accounts.iter();
-        let accounts: Map<String, Value> = accounts
-            .map(|accessible| (accessible.id.to_string(), account.clone()))
-            .collect();
+        let accounts = self.session_accounts(user, shared);
         json!({
             "capabilities": self.by_capability(json!(*self.limits), |capability| {
                 capability.properties.clone()
@@ -69,8 +65,64 @@ impl JmapServer {
             "accounts": accounts,
             "primaryAccounts": primary_accounts,
             "username": user.address.to_string(),
-            "state": self.session_state(user),
+            "state": self.session_state(&accounts),
         })
+    }
+
+    /// The `accounts` property of the session object.
+    pub(super) fn session_accounts(
+        &self,
+        user: &RequestUser,
+        shared: &[SharedAccount],
+    ) -> Map<String, Value> {
+        let entry = |owner: AccountId,
+                     address: &Address,
+                     is_read_only: bool,
+                     mut capabilities: Map<String, Value>| {
+            // RFC 9670 §1.5: principals are read from the user's own account.
+            if self.has_principals() {
+                let principal = account_principal_id(owner, address);
+                if owner == user.account {
+                    let properties = json!({"currentUserPrincipalId": principal});
+                    capabilities.insert(PRINCIPALS_CAPABILITY.to_owned(), properties);
+                }
+                let properties = json!({
+                    "accountIdForPrincipal": user.account.to_string(),
+                    "principalId": principal,
+                });
+                capabilities.insert(PRINCIPALS_OWNER_CAPABILITY.to_owned(), properties);
+            }
+            let account = json!({
+                "name": address.to_string(),
+                "isPersonal": owner == user.account,
+                "isReadOnly": is_read_only,
+                "accountCapabilities": capabilities,
+            });
+            (owner.to_string(), account)
+        };
+        let all = self.by_capability(json!({}), |capability| {
+            capability.account_properties.clone()
+        });
+        let mut accounts = Map::from_iter([entry(user.account, &user.address, false, all)]);
+        accounts.extend(shared.iter().map(|shared| {
+            let applying = shared.capabilities.iter().cloned();
+            let applying = applying.chain([(CORE_CAPABILITY, json!({}))]);
+            let applying = applying.map(|(uri, properties)| (uri.to_owned(), properties));
+            let applying = applying.collect();
+            entry(
+                shared.account,
+                &shared.address,
+                shared.is_read_only,
+                applying,
+            )
+        }));
+        accounts
+    }
+
+    /// True if the server has the data type `Principal`.
+    pub(super) fn has_principals(&self) -> bool {
+        let mut capabilities = self.capabilities.iter();
+        capabilities.any(|capability| capability.uri == PRINCIPALS_CAPABILITY)
     }
 
     /// Map with a value for the core and for each capability.
@@ -86,25 +138,12 @@ impl JmapServer {
     }
 
     /// State of the session object, which changes whenever its contents do.
-    pub(super) fn session_state(&self, user: &RequestUser) -> String {
+    pub(super) fn session_state(&self, accounts: &Map<String, Value>) -> String {
         let mut hasher = blake3::Hasher::new();
-        hasher.update(
-            json!([*self.limits, user.address.to_string()])
-                .to_string()
-                .as_bytes(),
-        );
+        hasher.update(json!([*self.limits, accounts]).to_string().as_bytes());
         for capability in &self.capabilities {
-            let JmapCapability {
-                uri,
-                properties,
-                account_properties,
-                ..
-            } = capability;
-            hasher.update(
-                json!([uri, properties, account_properties])
-                    .to_string()
-                    .as_bytes(),
-            );
+            let capability = json!([capability.uri, capability.properties]);
+            hasher.update(capability.to_string().as_bytes());
         }
         hasher.finalize().to_hex()[..16].to_owned()
     }

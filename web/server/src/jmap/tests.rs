@@ -38,6 +38,9 @@ use tower::ServiceExt;
 use super::*;
 
 mod retries;
+mod shared_events;
+mod web_push;
+mod websocket;
 
 /// `u@a.test` with the password `secret`.
 const LOGIN: (&str, &str) = ("authorization", "Basic dUBhLnRlc3Q6c2VjcmV0");
@@ -188,6 +191,10 @@ impl Site {
 
 /// JMAP server of another process of the cluster.
 fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
+    jmap_router(services(cluster, notes))
+}
+
+fn services(cluster: &MemoryCluster, notes: &Arc<Notes>) -> JmapServices {
     let process = Arc::new(cluster.connect_process());
     let services = LoginServices {
         cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
@@ -217,11 +224,12 @@ fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
         Arc::clone(&process) as _,
         revocations,
     );
-    jmap_router(JmapServices {
+    JmapServices {
         logins,
         mailstore: Arc::clone(&process) as _,
         tables: process,
         blobs: Arc::new(UploadedBlobs(uploads.clone())),
+        shared_accounts: Arc::new(mailrook_jmap::NoSharedAccounts),
         uploads,
         capabilities: vec![JmapCapability {
             uri: "urn:test:notes",
@@ -232,7 +240,8 @@ fn node(cluster: &MemoryCluster, notes: &Arc<Notes>) -> Router {
             methods: Arc::clone(notes) as _,
         }],
         limits,
-    })
+        web_push: None,
+    }
 }
 
 struct Answer {

@@ -21,7 +21,8 @@ use crate::usage::RequestKind;
 /// Idle timeout for an upload.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Stores a file, and returns its blob id.
+/// Stores a file, and returns its blob id. A file for a shared account is kept with the user's own
+/// uploads, where neither the owner nor other guests find it.
 pub(super) async fn upload(
     State(JmapState(server)): State<JmapState>,
     JmapUser { user, .. }: JmapUser,
@@ -29,7 +30,7 @@ pub(super) async fn upload(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    if !server.can_reach(&user, &account) {
+    if !server.can_reach(&user, &account).await? {
         return Err(Problem::new(404, "there is no such account"));
     }
     let _permit = server.usage.begin(user.account, RequestKind::Upload)?;

@@ -7,10 +7,9 @@ use mailrook_jmap::{
     SetErrorType,
 };
 use mailrook_store_api::UploadError;
-use mailrook_types::AccountId;
 use serde_json::json;
 
-use crate::{MailMethods, error::store_set_error};
+use crate::{MailMethods, account::MailAccount, error::store_set_error};
 
 /// Runs `Blob/copy`.
 pub(super) async fn copy(
@@ -26,12 +25,11 @@ pub(super) async fn copy(
         let text = format!("{} blobs, more than \"maxObjectsInSet\"", blobs.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
-    let to = context.account(&account_id)?;
-    let from = context.account(&from_account_id);
-    let from = from.map_err(|_| MethodError::from(MethodErrorType::FromAccountNotFound))?;
+    let to = methods.open(context, &account_id).await?;
+    let from = methods.open_source(context, &from_account_id).await?;
     let (mut copied, mut not_copied) = (BTreeMap::new(), BTreeMap::new());
     for blob in blobs {
-        match copy_blob(methods, from, to, &blob, &context.budget).await {
+        match copy_blob(&from, &to, &blob, &context.budget).await {
             Ok(copy) => {
                 copied.insert(blob, copy);
             }
@@ -50,22 +48,24 @@ pub(super) async fn copy(
 }
 
 async fn copy_blob(
-    methods: &MailMethods,
-    from: AccountId,
-    to: AccountId,
+    from: &MailAccount<'_>,
+    to: &MailAccount<'_>,
     id: &Id,
     budget: &ByteBudget,
 ) -> Result<Id, SetError> {
     budget.spend(0)?;
-    let blob = methods.find_blob(from, id).await.map_err(store_set_error)?;
+    let blob = from.find_blob(id).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| SetError::from(SetErrorType::NotFound))?;
     let size = blob.size().and_then(|size| usize::try_from(size).ok());
     budget.spend(size.unwrap_or_default())?;
-    if from == to {
+    if from.id == to.id {
         return Ok(id.clone());
     }
     let file = blob.read_all().await.map_err(store_set_error)?;
-    let copy = methods.uploads.write(to, file.into()).await;
+    if size.is_none() {
+        budget.spend(file.len())?;
+    }
+    let copy = to.methods.uploads.write(to.uploader(), file.into()).await;
     copy.map_err(|error| match error {
         UploadError::Store(error) => store_set_error(error),
         error => SetError::new(SetErrorType::TooLarge, error),

@@ -80,7 +80,7 @@ pub(super) async fn get(
     let names = names.into_iter().filter(|name| name != "id");
     let properties = names.map(|name| Ok((Property::parse(&name)?, name)));
     let properties: Vec<(Property, String)> = properties.collect::<Result<_, MethodError>>()?;
-    let account = context.account(&account_id)?;
+    let account = methods.open(context, &account_id).await?;
 
     let wants_size = properties
         .iter()
@@ -100,7 +100,7 @@ pub(super) async fn get(
     let mut not_found: Vec<Value> = unknown.iter().map(|id| json!(id)).collect();
     for id in ids {
         context.budget.spend(0)?;
-        let blob = methods.find_blob(account, &id).await.map_err(store_error)?;
+        let blob = account.find_blob(&id).await.map_err(store_error)?;
         let Some(blob) = blob else {
             not_found.push(json!(id));
             continue;

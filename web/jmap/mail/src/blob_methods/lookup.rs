@@ -36,13 +36,13 @@ pub(super) async fn lookup(
         );
         return Err(MethodError::new(MethodErrorType::UnknownDataType, text));
     }
-    let account = context.account(&account_id)?;
+    let account = methods.open(context, &account_id).await?;
     let message = |id: &Id| match BlobId::parse(id)?.source {
         BlobSource::Message(message) => Some(message),
         BlobSource::Upload(_) => None,
     };
     let messages: Vec<MessageId> = ids.iter().filter_map(message).collect();
-    let emails = methods.store.emails(account, messages, false).await;
+    let emails = account.emails(messages, false).await;
     let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
     let emails: HashMap<MessageId, EmailRecord> = emails
         .into_iter()

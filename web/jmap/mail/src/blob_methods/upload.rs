@@ -8,12 +8,11 @@ use mailrook_jmap::{
     SetErrorType,
 };
 use mailrook_store_api::UploadError;
-use mailrook_types::AccountId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::DATA_SOURCES_MAX;
-use crate::{MailMethods, error::store_set_error};
+use crate::{MailMethods, account::MailAccount, error::store_set_error};
 
 /// New blob.
 #[derive(Deserialize)]
@@ -51,14 +50,14 @@ pub(super) async fn upload(
     let account_id: Id = arguments.take("accountId")?;
     let create = arguments.take_creations("create")?;
     arguments.finish()?;
-    let account = context.account(&account_id)?;
+    let account = methods.open(context, &account_id).await?;
     if create.len() > context.limits.max_objects_in_set {
         let text = format!("{} blobs, more than \"maxObjectsInSet\"", create.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let (mut created, mut not_created) = (Map::new(), BTreeMap::new());
     for (creation, blob) in create {
-        match store(methods, account, blob, context).await {
+        match store(&account, blob, context).await {
             Ok((id, blob)) => {
                 context.record_created(creation.clone(), id);
                 created.insert(creation.to_string(), blob);
@@ -77,11 +76,11 @@ pub(super) async fn upload(
 }
 
 async fn store(
-    methods: &MailMethods,
-    account: AccountId,
+    account: &MailAccount<'_>,
     blob: Map<String, Value>,
     context: &CallContext,
 ) -> Result<(Id, Value), SetError> {
+    let methods = account.methods;
     let wrong = |text: String| SetError::invalid_properties(["data"], text);
     let new: NewBlob =
         serde_json::from_value(Value::Object(blob)).map_err(|error| wrong(error.to_string()))?;
@@ -118,7 +117,7 @@ async fn store(
                 length,
             } => {
                 context.budget.spend(0)?;
-                let piece = read(methods, account, &blob, context).await?;
+                let piece = read(account, &blob, context).await?;
                 context.budget.spend(piece.len())?;
                 let start = offset.unwrap_or(0);
                 let end = length.map_or(piece.len() as u64, |length| start.saturating_add(length));
@@ -138,7 +137,7 @@ async fn store(
         }
     }
     let size = file.len();
-    let id = methods.uploads.write(account, file.into()).await;
+    let id = methods.uploads.write(account.uploader(), file.into()).await;
     let id = id.map_err(|error| match error {
         UploadError::TooLarge(bytes_max) => too_large(bytes_max),
         UploadError::Interrupted(why) => SetError::new(SetErrorType::RateLimit, why),
@@ -154,13 +153,12 @@ fn too_large(bytes_max: u64) -> SetError {
 }
 
 async fn read(
-    methods: &MailMethods,
-    account: AccountId,
+    account: &MailAccount<'_>,
     blob: &IdReference,
     context: &CallContext,
 ) -> Result<Vec<u8>, SetError> {
     let found = match context.resolve(blob) {
-        Some(id) => methods.find_blob(account, &id).await,
+        Some(id) => account.find_blob(&id).await,
         None => Ok(None),
     };
     match found.map_err(store_set_error)? {

@@ -9,10 +9,11 @@ use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, Invocation, MethodError, MethodErrorType,
 };
 use mailrook_store_api::shard::{EmailChanges, EmailRecord};
-use mailrook_types::{AccountId, MessageId, ThreadId};
+use mailrook_types::{MessageId, ThreadId};
 
 use crate::{
     MailMethods,
+    account::MailAccount,
     changes_page::{ChangeKind, Changes, ChangesPage, join_changes},
     error::store_error,
     ids::{email_id, thread_id},
@@ -29,7 +30,7 @@ pub(crate) async fn email_changes(
     let lists = [&changes.created[..], &changes.updated, &changes.destroyed];
     let mut emails = page.select(join_changes(lists, |email| email.0), changes.modseq)?;
     let existing = existing(&emails).map(MessageId).collect();
-    let visible = visible_emails(methods, account, existing).await?;
+    let visible = visible_emails(&account, existing).await?;
     for (number, kind) in &mut emails {
         if !visible.contains(&MessageId(*number)) {
             *kind = ChangeKind::Destroyed;
@@ -52,18 +53,18 @@ pub(crate) async fn thread_changes(
         &changes.threads_destroyed,
     ];
     let mut all = join_changes(lists, |thread| thread.0);
-    for email in methods.read_emails(account, changes.updated).await? {
+    for email in account.read_emails(changes.updated).await? {
         if !is_visible(&email) {
             all.entry(email.thread.0).or_insert(ChangeKind::Updated);
         }
     }
     let mut threads = page.select(all, changes.modseq)?;
     let existing = existing(&threads).map(ThreadId).collect();
-    let members = methods.store.threads(account, existing).await;
+    let members = methods.store.threads(account.id, existing).await;
     let members = members.map_err(store_error)?.unwrap_or_default();
     let emails = members.iter().flat_map(|(_, emails)| emails.clone());
     let emails: Vec<MessageId> = emails.collect();
-    let visible = visible_emails(methods, account, emails).await?;
+    let visible = visible_emails(&account, emails).await?;
     let created: HashSet<MessageId> = changes.created.into_iter().collect();
     for kind in threads.values_mut() {
         *kind = ChangeKind::Destroyed;
@@ -84,16 +85,23 @@ pub(crate) async fn thread_changes(
 }
 
 /// Reads all changes since the client's state.
-async fn read(
-    methods: &MailMethods,
+async fn read<'m>(
+    methods: &'m MailMethods,
     mut arguments: Arguments,
     context: &CallContext,
-) -> Result<(ChangesPage, AccountId, EmailChanges), MethodError> {
+) -> Result<(ChangesPage, MailAccount<'m>, EmailChanges), MethodError> {
     let asked = ChangesArguments::take(&mut arguments)?;
     arguments.finish()?;
-    let account = context.account(&asked.account_id)?;
+    let account = methods.open(context, &asked.account_id).await?;
+    if let Some(view) = account.partial_view() {
+        let changes = account.partial_changes(view, &asked.since_state).await?;
+        let page = ChangesPage::for_guest(asked, view.email_state());
+        return Ok((page, account, changes));
+    }
     let page = ChangesPage::new(asked)?;
-    let changes = methods.store.email_changes(account, page.since, u32::MAX);
+    let changes = methods
+        .store
+        .email_changes(account.id, page.since, u32::MAX);
     let changes = changes.await.map_err(store_error)?;
     let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
     Ok((page, account, changes))
@@ -110,23 +118,10 @@ fn is_visible(email: &EmailRecord) -> bool {
 }
 
 async fn visible_emails(
-    methods: &MailMethods,
-    account: AccountId,
+    account: &MailAccount<'_>,
     emails: Vec<MessageId>,
 ) -> Result<HashSet<MessageId>, MethodError> {
-    let emails = methods.read_emails(account, emails).await?;
+    let emails = account.read_emails(emails).await?;
     let visible = emails.into_iter().filter(is_visible);
     Ok(visible.map(|email| email.message).collect())
-}
-
-impl MailMethods {
-    /// Reads emails without their details. Unknown ones are left out.
-    pub(crate) async fn read_emails(
-        &self,
-        account: AccountId,
-        emails: Vec<MessageId>,
-    ) -> Result<Vec<EmailRecord>, MethodError> {
-        let emails = self.store.emails(account, emails, false).await;
-        Ok(emails.map_err(store_error)?.unwrap_or_default())
-    }
 }

@@ -7,7 +7,7 @@ use mailrook_jmap::{
     MethodErrorType, SetError, SetErrorType,
 };
 use mailrook_store_api::shard::EmailRecord;
-use mailrook_types::{AccountId, MessageId};
+use mailrook_types::MessageId;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     blob_id::BlobId,
     error::{store_error, store_set_error},
     index::visible_copies,
@@ -30,23 +31,21 @@ pub(crate) async fn copy(
 ) -> Result<Vec<Invocation>, MethodError> {
     let copy = CopyArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    let from = context
-        .account(&copy.from_account_id)
-        .map_err(|_| MethodErrorType::FromAccountNotFound)?;
-    let to = context.account(&copy.account_id)?;
-    let from_state = methods.state(from).await?;
-    let old_state = methods.state(to).await?;
+    let from = methods.open_source(context, &copy.from_account_id).await?;
+    let mut to = methods.open(context, &copy.account_id).await?;
+    let from_state = from.state().await?;
+    let old_state = to.state().await?;
     let differs = |expected: &Option<String>, state: &str| {
         expected.as_ref().is_some_and(|expected| expected != state)
     };
     if differs(&copy.if_from_in_state, &from_state) || differs(&copy.if_in_state, &old_state) {
         return Err(MethodErrorType::StateMismatch.into());
     }
-    let names = methods.mailbox_names(to).await.map_err(store_error)?;
+    let names = to.mailbox_names().await.map_err(store_error)?;
     let (mut created, mut not_created) = (BTreeMap::new(), BTreeMap::new());
     let (mut originals, mut steps) = (Vec::new(), 0);
     for (creation, properties) in copy.create {
-        let copied = copy_email(methods, from, to, &names, &creation, properties, context).await;
+        let copied = copy_email(&from, &to, &names, &creation, properties, context).await;
         match copied {
             Ok((original, email, taken)) => {
                 steps += taken;
@@ -60,7 +59,7 @@ pub(crate) async fn copy(
             }
         }
     }
-    let new_state = methods.state(to).await?;
+    let new_state = to.new_state().await?;
     let response = CopyResponse {
         from_account_id: copy.from_account_id.clone(),
         account_id: copy.account_id,
@@ -77,16 +76,18 @@ pub(crate) async fn copy(
             "destroy": originals,
         });
         if let Value::Object(arguments) = arguments {
-            responses.extend(set(methods, Arguments::new(arguments), context).await?);
+            // The client must learn of the copies even if the originals stay.
+            let destroyed = set(methods, Arguments::new(arguments), context).await;
+            let failed = |error| vec![Invocation::reply("error", &error)];
+            responses.extend(destroyed.unwrap_or_else(failed));
         }
     }
     Ok(responses)
 }
 
 async fn copy_email(
-    methods: &MailMethods,
-    from: AccountId,
-    to: AccountId,
+    from: &MailAccount<'_>,
+    to: &MailAccount<'_>,
     names: &MailboxNames,
     creation: &Id,
     mut properties: Map<String, Value>,
@@ -110,32 +111,35 @@ async fn copy_email(
         return Err(SetError::invalid_properties([name], text));
     }
     let message = MessageId::parse(id.as_str()).ok_or_else(not_found)?;
-    let emails = methods
-        .store
-        .emails(from, vec![message], false)
+    let emails = from
+        .emails(vec![message], false)
         .await
         .map_err(store_set_error)?;
     let email = emails.unwrap_or_default().into_iter().next();
     let visible = email.filter(|email| visible_copies(email).next().is_some());
     let original = visible.ok_or_else(not_found)?;
     let blob = Id::parse(&BlobId::message(message).to_string()).map_err(|_| not_found())?;
-    let blob = methods
-        .find_blob(from, &blob)
-        .await
-        .map_err(store_set_error)?;
+    context.budget.spend(original.size as usize)?;
+    let blob = from.find_blob(&blob).await.map_err(store_set_error)?;
     let raw = blob
         .ok_or_else(not_found)?
         .read_all()
         .await
         .map_err(store_set_error)?;
     let steps = if mailboxes.len() > 1 { 2 } else { 1 };
+    let flags = match (flags, &to.guest) {
+        (Some(flags), _) => flags,
+        (None, Some(view)) => view.permitted_flags(&mailboxes, email_flags(&original)),
+        (None, None) => email_flags(&original),
+    };
     let copy = NewEmail {
         raw,
         mailboxes,
-        flags: flags.unwrap_or_else(|| email_flags(&original)),
+        flags,
         received: received.unwrap_or(original.received),
         key: context.creation_key(creation),
     };
-    let copy = methods.create_email(to, names, copy).await?;
+    let copy = to.create_email(names, copy).await?;
+    to.train_copied(&copy);
     Ok((id, copy, steps))
 }

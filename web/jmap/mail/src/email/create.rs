@@ -13,14 +13,17 @@ use mailrook_store_api::{
     },
     unexpected_reply,
 };
-use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, MessageId, Timestamp, UidSet};
+use mailrook_types::{
+    AccountId, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
+};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    MailMethods,
+    account::MailAccount,
     blob_id::BlobId,
     error::{refusal_error, store_set_error},
     ids::{email_id, thread_id},
+    sharing::flag_rights,
 };
 
 /// Maximum size of a message parsed on an I/O thread, which takes under a millisecond.
@@ -40,13 +43,21 @@ pub(crate) struct NewEmail {
 /// Names of an account's mailboxes, which deliveries use to address them.
 pub(crate) type MailboxNames = std::collections::HashMap<MailboxId, MailboxName>;
 
-impl MailMethods {
-    /// Reads the names of all mailboxes.
-    pub(crate) async fn mailbox_names(
-        &self,
-        account: AccountId,
-    ) -> Result<MailboxNames, StoreError> {
-        let list = self.store.mailboxes(account).await?.unwrap_or_default();
+impl MailAccount<'_> {
+    /// Reads the names of all mailboxes that the user sees.
+    pub(crate) async fn mailbox_names(&self) -> Result<MailboxNames, StoreError> {
+        if let Some(view) = &self.guest {
+            let mailboxes = view.mailboxes.iter();
+            return Ok(mailboxes
+                .map(|(id, shared)| (*id, shared.info.name.clone()))
+                .collect());
+        }
+        let list = self
+            .methods
+            .store
+            .mailboxes(self.id)
+            .await?
+            .unwrap_or_default();
         let name =
             |mailbox: mailrook_store_api::shard::MailboxInfo| (mailbox.status.id, mailbox.name);
         Ok(list.mailboxes.into_iter().map(name).collect())
@@ -56,16 +67,11 @@ impl MailMethods {
     /// another node.
     pub(crate) async fn create_email(
         &self,
-        account: AccountId,
         names: &MailboxNames,
         email: NewEmail,
     ) -> Result<EmailRecord, SetError> {
-        if email.raw.len() > self.message_bytes_max {
-            let max = self.message_bytes_max;
-            let text =
-                format!("a message can be at most {max} bytes long, including encoded attachments");
-            return Err(SetError::new(SetErrorType::TooLarge, text));
-        }
+        self.check_new_email(&email)?;
+        let account = self.id;
         let unknown = || SetError::invalid_properties(["mailboxIds"], "there is no such mailbox");
         let mailboxes: Option<Vec<&MailboxName>> =
             email.mailboxes.iter().map(|id| names.get(id)).collect();
@@ -88,7 +94,7 @@ impl MailMethods {
             }],
             confirmed_acks: Vec::new(),
         };
-        let store = &*self.store;
+        let store = &*self.methods.store;
         let mut sequence = store
             .open_operation_sequence()
             .await
@@ -142,6 +148,22 @@ impl MailMethods {
             }
         }
         Ok(created)
+    }
+
+    /// Refuses an email that is too large, or for which a guest lacks a right.
+    fn check_new_email(&self, email: &NewEmail) -> Result<(), SetError> {
+        let max = self.methods.message_bytes_max;
+        if email.raw.len() > max {
+            let text =
+                format!("a message can be at most {max} bytes long, including encoded attachments");
+            return Err(SetError::new(SetErrorType::TooLarge, text));
+        }
+        let Some(view) = &self.guest else {
+            return Ok(());
+        };
+        let needed = Rights::INSERT | flag_rights(&email.flags);
+        let mut mailboxes = email.mailboxes.iter();
+        mailboxes.try_for_each(|mailbox| view.require(*mailbox, needed))
     }
 }
 

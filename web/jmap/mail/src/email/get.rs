@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     blob_id::BlobId,
     error::{store_error, unknown_account},
     ids::{email_id, mailbox_id, thread_id},
@@ -54,17 +55,17 @@ pub(crate) async fn get(
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     let fields = EmailFields::take_for_get(&mut arguments, get.properties)?;
     arguments.finish()?;
-    let account = context.account(&get.account_id)?;
+    let account = methods.open(context, &get.account_id).await?;
     // Read the state first, so that a concurrent change is reported again rather than lost.
-    let state = methods.state(account).await?;
+    let state = account.state().await?;
     let ids = match get.ids {
         Some(ids) => ids,
-        None => all_ids(methods, account, context.limits.max_objects_in_get).await?,
+        None => all_ids(&account, context.limits.max_objects_in_get).await?,
     };
     let mut list = Vec::with_capacity(ids.len());
     let reader = EmailReader {
         methods,
-        account,
+        account: account.id,
         fields: &fields,
         may_be_long: ids.len() <= 1,
         body_bytes: AtomicU64::new(0),
@@ -75,10 +76,7 @@ pub(crate) async fn get(
         .filter_map(|id| MessageId::parse(id.as_str()))
         .collect();
     for page in wanted.chunks(DETAIL_PAGE) {
-        let emails = methods
-            .store
-            .emails(account, page.to_vec(), fields.needs_detail())
-            .await;
+        let emails = account.emails(page.to_vec(), fields.needs_detail()).await;
         let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
         let objects = emails
             .into_iter()
@@ -104,17 +102,8 @@ pub(crate) async fn get(
 }
 
 /// Ids of all emails, if one call may return them.
-async fn all_ids(
-    methods: &MailMethods,
-    account: AccountId,
-    count_max: usize,
-) -> Result<Vec<Id>, MethodError> {
-    let index = methods
-        .indexes
-        .read(&*methods.store, account)
-        .await
-        .map_err(store_error)?;
-    let index = index.ok_or_else(unknown_account)?;
+async fn all_ids(account: &MailAccount<'_>, count_max: usize) -> Result<Vec<Id>, MethodError> {
+    let index = account.index().await?;
     let index = index.get();
     let emails = index.by_received();
     if emails.len() > count_max {

@@ -7,7 +7,7 @@ use mailrook_jmap::{
 };
 use mailrook_mime::{parse_date, parse_header_fields};
 use mailrook_store_api::shard::EmailRecord;
-use mailrook_types::{AccountId, Timestamp};
+use mailrook_types::Timestamp;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     error::{store_error, store_set_error},
 };
 
@@ -48,15 +49,15 @@ pub(crate) async fn import(
         let text = format!("{} emails, more than \"maxObjectsInSet\"", emails.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
-    let account = context.account(&account_id)?;
-    let old_state = methods.state(account).await?;
+    let mut account = methods.open(context, &account_id).await?;
+    let old_state = account.state().await?;
     if if_in_state.is_some_and(|state| state != old_state) {
         return Err(MethodErrorType::StateMismatch.into());
     }
-    let names = methods.mailbox_names(account).await.map_err(store_error)?;
+    let names = account.mailbox_names().await.map_err(store_error)?;
     let (mut created, mut not_created, mut steps) = (BTreeMap::new(), BTreeMap::new(), 0);
     for (creation, properties) in emails {
-        let email = import_email(methods, account, &names, &creation, properties, context).await;
+        let email = import_email(&account, &names, &creation, properties, context).await;
         match email {
             Ok((email, taken)) => {
                 steps += taken;
@@ -69,7 +70,7 @@ pub(crate) async fn import(
             }
         }
     }
-    let new_state = methods.state(account).await?;
+    let new_state = account.new_state().await?;
     let response = ImportResponse {
         account_id,
         old_state: is_successor(&old_state, &new_state, steps).then_some(old_state),
@@ -81,8 +82,7 @@ pub(crate) async fn import(
 }
 
 async fn import_email(
-    methods: &MailMethods,
-    account: AccountId,
+    account: &MailAccount<'_>,
     names: &MailboxNames,
     creation: &Id,
     mut properties: Map<String, Value>,
@@ -104,10 +104,7 @@ async fn import_email(
         return Err(SetError::invalid_properties([name], text));
     }
     context.budget.spend(0)?;
-    let blob = methods
-        .find_blob(account, &blob)
-        .await
-        .map_err(store_set_error)?;
+    let blob = account.find_blob(&blob).await.map_err(store_set_error)?;
     let blob = blob.ok_or_else(|| wrong_blob("there is no such blob"))?;
     let raw = blob.read_all().await.map_err(store_set_error)?;
     context.budget.spend(raw.len())?;
@@ -125,7 +122,7 @@ async fn import_email(
         flags,
         key: context.creation_key(creation),
     };
-    let email = methods.create_email(account, names, email).await?;
+    let email = account.create_email(names, email).await?;
     Ok((email, steps))
 }
 

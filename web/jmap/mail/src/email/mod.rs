@@ -2,6 +2,7 @@
 
 mod body_lists;
 mod body_ranges;
+mod by_mailbox;
 mod changes;
 mod copy;
 mod create;
@@ -34,6 +35,12 @@ pub(crate) use self::{fields::EmailFields, message::Message};
 /// `hasAttachment` of a message.
 pub(crate) fn has_attachment(structure: &BodyPart) -> bool {
     BodyLists::new(NumberedPart::root(structure)).has_attachment
+}
+
+/// File names of a message's parts, without those inside attached messages.
+pub(crate) fn file_names(structure: &BodyPart) -> impl Iterator<Item = String> {
+    let leaves = NumberedPart::root(structure).leaves();
+    leaves.into_iter().filter_map(|part| part.name())
 }
 
 /// Text parts to display, preferring plain text.

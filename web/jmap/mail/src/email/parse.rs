@@ -40,11 +40,11 @@ pub(crate) async fn parse(
         let text = format!("{} blobs, the limit is {BLOBS_MAX}", blob_ids.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
-    let account = context.account(&account_id)?;
+    let account = methods.open(context, &account_id).await?;
     let (mut parsed, mut not_parsable, mut not_found) = (BTreeMap::new(), Vec::new(), Vec::new());
     for id in blob_ids {
         context.budget.spend(0)?;
-        let blob = methods.find_blob(account, &id).await.map_err(store_error)?;
+        let blob = account.find_blob(&id).await.map_err(store_error)?;
         let (Some(blob), Some(source)) = (blob, BlobId::parse(&id)) else {
             not_found.push(id);
             continue;

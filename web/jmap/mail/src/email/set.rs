@@ -10,10 +10,11 @@ use mailrook_store_api::{
     StoreError,
     shard::{AccountOperation, AccountOperationReply, EmailRecord, EmailUpdate, MailboxesUpdate},
 };
-use mailrook_types::{AccountId, MessageId, Timestamp};
+use mailrook_types::{MessageId, Timestamp};
 use serde_json::{Map, Value};
 
 use super::{
+    by_mailbox::update_by_mailbox,
     create::{MailboxNames, NewEmail, created_value},
     get::get,
     place::{parse_update, take_keywords, take_mailboxes},
@@ -21,6 +22,7 @@ use super::{
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     compose::NewMessage,
     error::{refusal_error, store_error, store_set_error, unknown_account},
     ids::email_id,
@@ -42,8 +44,8 @@ pub(crate) async fn set(
 ) -> Result<Vec<Invocation>, MethodError> {
     let set = SetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    let account = context.account(&set.account_id)?;
-    let old_state = methods.state(account).await?;
+    let account = methods.open(context, &set.account_id).await?;
+    let old_state = account.state().await?;
     set.check_state(&old_state)?;
     let mut setter = EmailSetter {
         methods,
@@ -59,11 +61,12 @@ pub(crate) async fn set(
         });
     }
     let EmailSetter {
+        mut account,
         mut response,
         steps,
         ..
     } = setter;
-    response.new_state = methods.state(account).await?;
+    response.new_state = account.new_state().await?;
     // Omit the old state after a concurrent change, so that the client fetches the changes.
     response.old_state = is_successor(&old_state, &response.new_state, steps).then_some(old_state);
     Ok(vec![Invocation::reply("Email/set", &response)])
@@ -81,7 +84,7 @@ pub(crate) fn is_successor(old_state: &str, new_state: &str, steps: u64) -> bool
 
 struct EmailSetter<'a> {
     methods: &'a MailMethods,
-    account: AccountId,
+    account: MailAccount<'a>,
     response: SetResponse,
     /// Number of MODSEQ increments that the changes caused.
     steps: u64,
@@ -96,11 +99,7 @@ impl EmailSetter<'_> {
         if create.is_empty() {
             return Ok(());
         }
-        let names = self
-            .methods
-            .mailbox_names(self.account)
-            .await
-            .map_err(store_error)?;
+        let names = self.account.mailbox_names().await.map_err(store_error)?;
         for (creation, properties) in create {
             match self
                 .create_email(&names, &creation, properties, context)
@@ -150,10 +149,7 @@ impl EmailSetter<'_> {
             received,
             key,
         };
-        let email = self
-            .methods
-            .create_email(self.account, names, email)
-            .await?;
+        let email = self.account.create_email(names, email).await?;
         Ok((email, steps))
     }
 
@@ -165,11 +161,7 @@ impl EmailSetter<'_> {
     ) -> Result<BTreeMap<Id, Vec<u8>>, SetError> {
         let (mut blobs, mut missing, mut len) = (BTreeMap::new(), Vec::new(), 0);
         for (id, parts) in message.blobs() {
-            let blob = self
-                .methods
-                .find_blob(self.account, &id)
-                .await
-                .map_err(store_set_error)?;
+            let blob = self.account.find_blob(&id).await.map_err(store_set_error)?;
             let Some(blob) = blob else {
                 missing.push(id);
                 continue;
@@ -194,7 +186,28 @@ impl EmailSetter<'_> {
         }
     }
 
-    /// Updates and destroys emails, all in one operation of the store.
+    /// Reads the emails that exist for the user, and the ids of those with further, hidden copies.
+    async fn read_emails(
+        &self,
+        ids: Vec<MessageId>,
+    ) -> Result<(HashMap<MessageId, EmailRecord>, BTreeSet<MessageId>), MethodError> {
+        let emails = self.methods.store.emails(self.account.id, ids, false).await;
+        let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
+        let has_hidden = |email: &&EmailRecord| {
+            self.account.readable().is_some_and(|readable| {
+                let mut copies = email.locations.iter();
+                copies.any(|copy| !readable.contains(copy.mailbox))
+            })
+        };
+        let partly_hidden = emails.iter().filter(has_hidden);
+        let partly_hidden = partly_hidden.map(|email| email.message).collect();
+        let visible = (self.account.restrict(emails).into_iter())
+            .filter(|email| visible_copies(email).next().is_some())
+            .map(|email| (email.message, email));
+        Ok((visible.collect(), partly_hidden))
+    }
+
+    /// Updates and destroys emails, in as few operations of the store as possible.
     async fn change(
         &mut self,
         update: BTreeMap<IdReference, Map<String, Value>>,
@@ -208,13 +221,7 @@ impl EmailSetter<'_> {
         let to_destroy: BTreeSet<MessageId> = destroy.iter().filter_map(message).collect();
         let ids: BTreeSet<MessageId> = update.keys().filter_map(message).collect();
         let ids = ids.union(&to_destroy).copied().collect();
-        let emails = self.methods.store.emails(self.account, ids, false).await;
-        let emails = emails.map_err(store_error)?.ok_or_else(unknown_account)?;
-        let visible = emails
-            .into_iter()
-            .filter(|email| visible_copies(email).next().is_some());
-        let emails: HashMap<MessageId, EmailRecord> =
-            visible.map(|email| (email.message, email)).collect();
+        let (emails, partly_hidden) = self.read_emails(ids).await?;
         let not_found = || SetError::from(SetErrorType::NotFound);
         let mut updates: Vec<(Change, EmailUpdate)> = Vec::new();
         for (reference, patch) in update {
@@ -259,11 +266,13 @@ impl EmailSetter<'_> {
             Some((update.message, TelltaleChange::of(email, update)))
         };
         let mut telltale: HashMap<_, _> = updates.iter().filter_map(telltale).collect();
+        let updates = self.execute_for_guest(updates, &emails, &partly_hidden, context);
+        let updates = updates.await?;
         self.execute(updates, context).await?;
         telltale.retain(|message, changes| {
             !changes.is_empty() && self.response.updated.contains_key(&email_id(*message))
         });
-        self.methods.train(self.account, telltale).await;
+        self.account.train(telltale).await;
         Ok(())
     }
 
@@ -282,6 +291,42 @@ impl EmailSetter<'_> {
         patch
     }
 
+    /// Refuses the updates for which a guest lacks a right, and applies those that must not reach
+    /// hidden copies. Returns the others.
+    async fn execute_for_guest(
+        &mut self,
+        updates: Vec<(Change, EmailUpdate)>,
+        emails: &HashMap<MessageId, EmailRecord>,
+        partly_hidden: &BTreeSet<MessageId>,
+        context: &CallContext,
+    ) -> Result<Vec<(Change, EmailUpdate)>, MethodError> {
+        let Some(view) = &self.account.guest else {
+            return Ok(updates);
+        };
+        let (mut refused, mut others) = (Vec::new(), Vec::new());
+        let (mut changes, mut by_mailbox) = (Vec::new(), Vec::new());
+        for (change, update) in updates {
+            // Updates are made only for these emails.
+            let email = &emails[&update.message];
+            // A hidden copy may be added at any time, and must not be destroyed.
+            let may_hit_hidden = partly_hidden.contains(&email.message)
+                || (view.readable.is_some() && matches!(change, Change::Destroy(_)));
+            match view.check_update(email, &update) {
+                Err(error) => refused.push((change, Err(error))),
+                Ok(()) if may_hit_hidden => {
+                    changes.push(change);
+                    by_mailbox.push((email, update));
+                }
+                Ok(()) => others.push((change, update)),
+            }
+        }
+        let outcomes = update_by_mailbox(&self.account, &by_mailbox).await?;
+        for (change, outcome) in changes.into_iter().zip(outcomes).chain(refused) {
+            self.note_outcome(change, outcome, context);
+        }
+        Ok(others)
+    }
+
     async fn execute(
         &mut self,
         updates: Vec<(Change, EmailUpdate)>,
@@ -298,7 +343,7 @@ impl EmailSetter<'_> {
             let (changes, page): (Vec<Change>, Vec<EmailUpdate>) = page.unzip();
             let operation = AccountOperation::UpdateEmails(page);
             let reply = store
-                .execute_operation(&mut sequence, self.account, operation)
+                .execute_operation(&mut sequence, self.account.id, operation)
                 .await;
             let outcomes = match reply {
                 Ok(Ok(AccountOperationReply::EmailsUpdated(updated))) => {
@@ -318,22 +363,31 @@ impl EmailSetter<'_> {
                 Err(error) => return Err(store_error(error)),
             };
             for (change, outcome) in changes.into_iter().zip(outcomes) {
-                self.steps += u64::from(outcome.is_ok());
-                match (change, outcome) {
-                    (Change::Update(reference), Ok(())) => self.note_updated(&reference, context),
-                    (Change::Update(reference), Err(error)) => {
-                        self.response.not_updated.insert(reference, error);
-                    }
-                    (Change::Destroy(reference), Ok(())) => {
-                        self.response.destroyed.extend(context.resolve(&reference));
-                    }
-                    (Change::Destroy(reference), Err(error)) => {
-                        self.response.not_destroyed.insert(reference, error);
-                    }
-                }
+                self.note_outcome(change, outcome, context);
             }
         }
         Ok(())
+    }
+
+    fn note_outcome(
+        &mut self,
+        change: Change,
+        outcome: Result<(), SetError>,
+        context: &CallContext,
+    ) {
+        self.steps += u64::from(outcome.is_ok());
+        match (change, outcome) {
+            (Change::Update(reference), Ok(())) => self.note_updated(&reference, context),
+            (Change::Update(reference), Err(error)) => {
+                self.response.not_updated.insert(reference, error);
+            }
+            (Change::Destroy(reference), Ok(())) => {
+                self.response.destroyed.extend(context.resolve(&reference));
+            }
+            (Change::Destroy(reference), Err(error)) => {
+                self.response.not_destroyed.insert(reference, error);
+            }
+        }
     }
 
     fn note_updated(&mut self, reference: &IdReference, context: &CallContext) {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use mailrook_bayes::UserMailAction;
 use mailrook_store_api::shard::{EmailRecord, EmailUpdate, MailboxesUpdate};
-use mailrook_types::{AccountId, FlagUpdate, Flags, MailboxId, MessageId, UidSet};
+use mailrook_types::{FlagUpdate, Flags, MailboxId, MessageId, UidSet};
 
-use crate::{MailMethods, index::visible_copies};
+use crate::{account::MailAccount, index::visible_copies};
 
 /// An email change that may classify the email as spam or ham.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,20 +50,32 @@ impl TelltaleChange {
     }
 }
 
-impl MailMethods {
+impl MailAccount<'_> {
+    /// Reports an email that was copied from another account, which IMAP counts as appended.
+    pub(super) fn train_copied(&self, email: &EmailRecord) {
+        let Some(trainer) = &self.methods.trainer else {
+            return;
+        };
+        for copy in &email.locations {
+            let uids = UidSet::from_range(copy.uid..=copy.uid);
+            trainer.record_action(self.id, copy.mailbox, &uids, UserMailAction::Appended);
+        }
+    }
+
     /// Reports applied changes to the trainer. Emails with the same change count as one user
     /// action.
-    pub(super) async fn train(
-        &self,
-        account: AccountId,
-        changes: HashMap<MessageId, Vec<TelltaleChange>>,
-    ) {
-        let Some(trainer) = self.trainer.as_ref().filter(|_| !changes.is_empty()) else {
+    pub(super) async fn train(&self, changes: HashMap<MessageId, Vec<TelltaleChange>>) {
+        let Some(trainer) = self
+            .methods
+            .trainer
+            .as_ref()
+            .filter(|_| !changes.is_empty())
+        else {
             return;
         };
         // Look up the emails' current UIDs. A failure only loses this training.
         let messages = changes.keys().copied().collect();
-        let Ok(Some(emails)) = self.store.emails(account, messages, false).await else {
+        let Ok(Some(emails)) = self.emails(messages, false).await else {
             return;
         };
         let mut actions: BTreeMap<MailboxId, Vec<(&TelltaleChange, UidSet)>> = BTreeMap::new();
@@ -85,7 +97,7 @@ impl MailMethods {
         }
         for (mailbox, of_mailbox) in actions {
             for (change, uids) in of_mailbox {
-                trainer.record_action(account, mailbox, &uids, change.to_action());
+                trainer.record_action(self.id, mailbox, &uids, change.to_action());
             }
         }
     }

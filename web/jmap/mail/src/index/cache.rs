@@ -2,6 +2,9 @@
 //!
 //! An index is loaded once, and then updated incrementally. Each request fetches the latest
 //! changes, so it sees everything committed before it.
+//!
+//! Guests who can read only some mailboxes of an account have an index of just those, which they
+//! share with all who can read the same ones.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -14,6 +17,7 @@ use moka::sync::Cache;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::{AccountIndex, MailboxCounts};
+use crate::sharing::ReadableMailboxes;
 
 /// Memory limit for all indexes; enough for five million emails.
 const CACHE_BYTES_MAX: u64 = 256 << 20;
@@ -26,7 +30,7 @@ const CHANGES_PAGE: u32 = 1_000;
 
 /// Process-wide cache of account indexes.
 #[derive(Debug)]
-pub(crate) struct IndexCache(Cache<AccountId, Arc<CurrentIndex>>);
+pub(crate) struct IndexCache(Cache<(AccountId, Option<ReadableMailboxes>), Arc<CurrentIndex>>);
 
 /// An account's index, updated for each request.
 #[derive(Debug, Default)]
@@ -51,21 +55,23 @@ impl Default for IndexCache {
 
 impl IndexCache {
     /// Returns the index of an account with all that was committed before the call; `None` if there is no such
-    /// account.
+    /// account. It covers the `readable` mailboxes, or else all.
     pub(crate) async fn read(
         &self,
         store: &dyn Mailstore,
         account: AccountId,
+        readable: Option<&ReadableMailboxes>,
     ) -> Result<Option<Arc<CurrentIndex>>, StoreError> {
-        let current = self.0.get_with(account, Arc::default);
+        let key = (account, readable.cloned());
+        let current = self.0.get_with(key.clone(), Arc::default);
         let mut is_loaded = current.is_loaded.lock().await;
         let bytes = current.index.read().memory_bytes();
         if *is_loaded {
-            *is_loaded = current.update(store, account).await?;
+            *is_loaded = current.update(store, account, readable).await?;
         }
         if !*is_loaded {
-            let Some(index) = load(store, account).await? else {
-                self.0.invalidate(&account);
+            let Some(index) = load(store, account, readable).await? else {
+                self.0.invalidate(&key);
                 return Ok(None);
             };
             *current.index.write() = index;
@@ -74,7 +80,7 @@ impl IndexCache {
         drop(is_loaded);
         if current.index.read().memory_bytes() > bytes {
             // Reinsert, because the cache only weighs an entry on insertion.
-            self.0.insert(account, Arc::clone(&current));
+            self.0.insert(key, Arc::clone(&current));
         }
         Ok(Some(current))
     }
@@ -98,7 +104,12 @@ impl CurrentIndex {
     }
 
     /// Applies the changes since the index's MODSEQ. Returns false if they are unavailable.
-    async fn update(&self, store: &dyn Mailstore, account: AccountId) -> Result<bool, StoreError> {
+    async fn update(
+        &self,
+        store: &dyn Mailstore,
+        account: AccountId,
+        readable: Option<&ReadableMailboxes>,
+    ) -> Result<bool, StoreError> {
         loop {
             let since = self.index.read().modseq;
             let changes = store.email_changes(account, since, CHANGES_PAGE).await?;
@@ -107,14 +118,17 @@ impl CurrentIndex {
             };
             let mut destroyed = changes.destroyed;
             let changed: Vec<MessageId> = [changes.created, changes.updated].concat();
-            let emails = match changed.is_empty() {
+            let mut emails = match changed.is_empty() {
                 true => Vec::new(),
                 false => {
                     let found = store.emails(account, changed.clone(), false).await?;
                     found.unwrap_or_default()
                 }
             };
-            // Find the emails that were destroyed between the two calls.
+            if let Some(readable) = readable {
+                readable.restrict(&mut emails);
+            }
+            // Find the emails that are hidden, or were destroyed between the two calls.
             let mut found: Vec<MessageId> = emails.iter().map(|email| email.message).collect();
             found.sort_unstable();
             let is_gone = |message: &MessageId| found.binary_search(message).is_err();
@@ -135,6 +149,7 @@ impl CurrentIndex {
 async fn load(
     store: &dyn Mailstore,
     account: AccountId,
+    readable: Option<&ReadableMailboxes>,
 ) -> Result<Option<AccountIndex>, StoreError> {
     let Some(changes) = store.account_changes(account, ModSeq::MAX).await? else {
         return Ok(None);
@@ -146,6 +161,9 @@ async fn load(
         let mut copies = Vec::new();
         for mailbox in &list.mailboxes {
             let id = mailbox.status.id;
+            if readable.is_some_and(|readable| !readable.contains(id)) {
+                continue;
+            }
             let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
             let entries = store.index(account, id, all, u32::MAX).await?;
             copies.extend(

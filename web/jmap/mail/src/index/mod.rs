@@ -13,7 +13,7 @@ pub(crate) use self::{
     account_index::{
         AccountIndex, EmailRow, KeywordTest, SYSTEM_KEYWORDS, merged_flags, visible_copies,
     },
-    cache::IndexCache,
+    cache::{CurrentIndex, IndexCache},
     counts::MailboxCounts,
     interner::InternedSet,
 };

@@ -8,10 +8,11 @@ use mailrook_store_api::shard::MailboxListChanges;
 use mailrook_types::{AccountId, MailboxId, MailboxName, MessageId, ModSeq};
 use serde::Serialize;
 
-use super::{sort_order::changed_sort_orders, tree::MailboxNode};
+use super::{guest::require_same_tree, sort_order::changed_sort_orders, tree::MailboxNode};
 use crate::{
-    MailMethods,
-    changes_page::{ChangeKind, ChangesPage, join_changes},
+    MAIL_SHARE_CAPABILITY, MailMethods,
+    account::MailAccount,
+    changes_page::{ChangeKind, Changes, ChangesPage, join_changes},
     error::store_error,
     ids::mailbox_id,
     index::visible_copies,
@@ -45,7 +46,11 @@ pub(crate) async fn changes(
 ) -> Result<Vec<Invocation>, MethodError> {
     let asked = ChangesArguments::take(&mut arguments)?;
     arguments.finish()?;
-    let account = context.account(&asked.account_id)?;
+    let account = methods.open(context, &asked.account_id).await?;
+    if account.guest.is_some() {
+        return guest_changes(&account, asked).await;
+    }
+    let account = account.id;
     let mut page = ChangesPage::new(asked)?;
     let changes = methods.mailbox_changes(account, page.since).await?;
     let lists = [&changes.created[..], &changes.updated, &changes.destroyed];
@@ -72,13 +77,45 @@ pub(crate) async fn changes(
             all.entry(mailbox.0).or_insert(ChangeKind::Updated);
         }
     }
+    if context.uses(MAIL_SHARE_CAPABILITY) && changes.modseq > page.since {
+        // The store does not record which mailbox's ACL has changed.
+        only_counts = false;
+        for node in methods.mailbox_tree(account).await?.nodes {
+            all.entry(node.id().0).or_insert(ChangeKind::Updated);
+        }
+    }
     let mailboxes = page.select(all, changes.modseq)?;
+    Ok(reply(page, mailboxes, only_counts))
+}
+
+/// Reports the counts of all readable mailboxes as changed if any message has.
+async fn guest_changes(
+    account: &MailAccount<'_>,
+    asked: ChangesArguments,
+) -> Result<Vec<Invocation>, MethodError> {
+    let (state, _) = account.mailboxes().await?;
+    require_same_tree(&asked.since_state, &state)?;
+    let mut all = Changes::new();
+    if let Some(view) = account
+        .guest
+        .as_ref()
+        .filter(|_| asked.since_state != state)
+    {
+        let readable = view.readable_statuses();
+        all.extend(readable.map(|status| (status.id.0, ChangeKind::Updated)));
+    }
+    let mut page = ChangesPage::for_guest(asked, state);
+    let mailboxes = page.select(all, ModSeq::MAX)?;
+    Ok(reply(page, mailboxes, true))
+}
+
+fn reply(page: ChangesPage, mailboxes: Changes, only_counts: bool) -> Vec<Invocation> {
     let changes = page.into_response(mailboxes, |number| mailbox_id(MailboxId(number)));
     let response = MailboxChangesResponse {
         updated_properties: (only_counts && !changes.updated.is_empty()).then_some(COUNTS),
         changes,
     };
-    Ok(vec![Invocation::reply("Mailbox/changes", &response)])
+    vec![Invocation::reply("Mailbox/changes", &response)]
 }
 
 impl MailMethods {
@@ -97,7 +134,8 @@ impl MailMethods {
             let tree = self.mailbox_tree(account).await?;
             return Ok(tree.nodes.iter().map(MailboxNode::id).collect());
         };
-        let updated = self.read_emails(account, changes.updated).await?;
+        let own = self.open_own(account);
+        let updated = own.read_emails(changes.updated).await?;
         let mut threads = [changes.threads_created, changes.threads_updated].concat();
         threads.extend(updated.iter().map(|email| email.thread));
         threads.sort_unstable();
@@ -110,7 +148,7 @@ impl MailMethods {
         for (_, emails) in threads.map_err(store_error)?.unwrap_or_default() {
             members.extend(emails);
         }
-        let members = self.read_emails(account, members).await?;
+        let members = own.read_emails(members).await?;
         let copies = members.iter().flat_map(visible_copies);
         Ok(copies.map(|copy| copy.mailbox).collect())
     }

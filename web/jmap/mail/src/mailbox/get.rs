@@ -7,21 +7,24 @@ use mailrook_jmap::{
     Arguments, CallContext, GetArguments, GetResponse, Id, Invocation, MethodError,
 };
 use mailrook_store_api::{StoreError, shard::MailboxStatus};
-use mailrook_types::{AccountId, MailboxId, SystemFlags};
+use mailrook_types::{AccountId, MailboxId, Rights, SystemFlags};
 use serde_json::{Map, Value, json};
 
 use super::{
+    share_with::{SHARE_WITH, ShareList},
     sort_order::{read_sort_orders, sort_order},
     tree::{MailboxNode, MailboxTree},
 };
 use crate::{
-    MailMethods,
+    MAIL_SHARE_CAPABILITY, MailMethods,
+    account::MailAccount,
     error::{store_error, unknown_account},
     ids::mailbox_id,
     index::MailboxCounts,
+    sharing::rights_object,
 };
 
-const PROPERTIES: [&str; 11] = [
+const PROPERTIES: [&str; 12] = [
     "id",
     "name",
     "parentId",
@@ -33,6 +36,7 @@ const PROPERTIES: [&str; 11] = [
     "unreadThreads",
     "myRights",
     "isSubscribed",
+    SHARE_WITH,
 ];
 
 /// Number of mailboxes whose counts are queried concurrently.
@@ -46,9 +50,8 @@ pub(crate) async fn get(
 ) -> Result<Vec<Invocation>, MethodError> {
     let get = GetArguments::take(&mut arguments, &context.limits)?;
     arguments.finish()?;
-    let account = context.account(&get.account_id)?;
-    let state = methods.state(account).await?;
-    let tree = methods.mailbox_tree(account).await?;
+    let account = methods.open(context, &get.account_id).await?;
+    let (state, tree) = account.mailboxes().await?;
     let wanted: Option<HashSet<MailboxId>> = get.ids.as_ref().map(|ids| {
         let ids = ids.iter().filter_map(|id| MailboxId::parse(id.as_str()));
         ids.collect()
@@ -60,15 +63,19 @@ pub(crate) async fn get(
     };
     let nodes: Vec<&MailboxNode> = tree.nodes.iter().filter(is_wanted).collect();
     let orders = match get.wants("sortOrder") {
-        true => read_sort_orders(&*methods.store, account)
-            .await
-            .map_err(store_error)?,
+        true => read_sort_orders(&account).await.map_err(store_error)?,
         false => HashMap::new(),
     };
-    let counts = read_counts(methods, account, &tree, &nodes, &get).await?;
+    let counts = read_counts(&account, &tree, &nodes, &get).await?;
+    let uses_sharing = context.uses(MAIL_SHARE_CAPABILITY);
+    let wants = |name: &str| get.wants(name) && (uses_sharing || name != SHARE_WITH);
+    let shares = match wants(SHARE_WITH) {
+        true => read_shares(&account, &nodes).await?,
+        false => HashMap::new(),
+    };
     let object = |node: &&MailboxNode| {
         let counts = counts.get(&node.id()).copied().unwrap_or_default();
-        let named = PROPERTIES.iter().filter(|name| get.wants(name));
+        let named = PROPERTIES.iter().filter(|name| wants(name));
         let property = |name: &&str| {
             let value = match *name {
                 "id" => json!(mailbox_id(node.id())),
@@ -80,7 +87,13 @@ pub(crate) async fn get(
                 "unreadEmails" => json!(counts.unread_emails),
                 "totalThreads" => json!(counts.threads),
                 "unreadThreads" => json!(counts.unread_threads),
-                "myRights" => rights_value(node),
+                "myRights" => {
+                    let may_delete = !node.info.name.is_inbox();
+                    my_rights(node.rights, (node.may_rename, may_delete), uses_sharing)
+                }
+                SHARE_WITH => shares
+                    .get(&node.id())
+                    .map_or(Value::Null, ShareList::to_value),
                 _ => json!(node.is_subscribed),
             };
             ((*name).to_owned(), value)
@@ -100,7 +113,21 @@ pub(crate) async fn get(
     Ok(vec![Invocation::reply("Mailbox/get", &response)])
 }
 
+impl MailAccount<'_> {
+    /// Reads the state string of mailboxes, and the mailboxes at that state or later.
+    pub(crate) async fn mailboxes(&self) -> Result<(String, MailboxTree), MethodError> {
+        match &self.guest {
+            Some(view) => self.guest_mailboxes(view).await,
+            None => Ok((
+                self.state().await?,
+                self.methods.mailbox_tree(self.id).await?,
+            )),
+        }
+    }
+}
+
 impl MailMethods {
+    /// Reads all mailboxes of an account, as its owner sees them.
     pub(super) async fn mailbox_tree(
         &self,
         account: AccountId,
@@ -110,39 +137,50 @@ impl MailMethods {
     }
 }
 
-/// The owner's rights. The inbox receives mail, so it cannot be renamed or deleted.
-fn rights_value(node: &MailboxNode) -> Value {
-    let is_inbox = node.info.name.is_inbox();
-    json!({
-        "mayReadItems": true,
-        "mayAddItems": true,
-        "mayRemoveItems": true,
-        "maySetSeen": true,
-        "maySetKeywords": true,
-        "mayCreateChild": true,
-        "mayRename": !is_inbox,
-        "mayDelete": !is_inbox,
-        "maySubmit": true,
-    })
+/// Builds `myRights`. The flags are false if the mailbox cannot be renamed or deleted despite the
+/// rights, as the inbox cannot.
+pub(super) fn my_rights(
+    rights: Rights,
+    (can_rename, can_delete): (bool, bool),
+    uses_sharing: bool,
+) -> Value {
+    let mut object = rights_object(rights);
+    for (name, is_possible) in [("mayRename", can_rename), ("mayDelete", can_delete)] {
+        if !is_possible {
+            object.insert(name.to_owned(), Value::Bool(false));
+        }
+    }
+    if !uses_sharing {
+        object.remove("mayShare");
+    }
+    Value::Object(object)
+}
+
+/// Reads the shares of the mailboxes that the user may administer.
+async fn read_shares(
+    account: &MailAccount<'_>,
+    nodes: &[&MailboxNode],
+) -> Result<HashMap<MailboxId, ShareList>, MethodError> {
+    let administered: Vec<MailboxId> = (nodes.iter())
+        .filter(|node| node.rights.contains(Rights::ADMINISTER))
+        .map(|node| node.id())
+        .collect();
+    account
+        .share_lists(&administered)
+        .await
+        .map_err(store_error)
 }
 
 /// Reads the requested counts: thread counts from the account's index, email counts from the
 /// mailbox counters.
 async fn read_counts(
-    methods: &MailMethods,
-    account: AccountId,
+    account: &MailAccount<'_>,
     tree: &MailboxTree,
     nodes: &[&MailboxNode],
     get: &GetArguments,
 ) -> Result<HashMap<MailboxId, MailboxCounts>, MethodError> {
     if get.wants("totalThreads") || get.wants("unreadThreads") {
-        let index = methods
-            .indexes
-            .read(&*methods.store, account)
-            .await
-            .map_err(store_error)?;
-        let index = index.ok_or_else(unknown_account)?;
-        return Ok(index.count(tree.trash()));
+        return Ok(account.index().await?.count(tree.trash()));
     }
     if !get.wants("totalEmails") && !get.wants("unreadEmails") {
         return Ok(HashMap::new());
@@ -150,7 +188,7 @@ async fn read_counts(
     // Collect first, because the compiler cannot infer the closure's lifetime through the stream.
     let counts: Vec<_> = nodes
         .iter()
-        .map(|node| count_emails(methods, account, &node.info.status))
+        .map(|node| count_emails(account.methods, account.id, &node.info.status))
         .collect();
     let counts = stream::iter(counts).buffer_unordered(IN_FLIGHT_MAX);
     counts.try_collect().await.map_err(store_error)

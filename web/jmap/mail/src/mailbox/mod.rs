@@ -5,9 +5,11 @@
 
 mod changes;
 mod get;
+mod guest;
 mod input;
 mod query;
 mod set;
+mod share_with;
 mod sort_order;
 mod tree;
 

@@ -10,15 +10,18 @@ use mailrook_jmap::{
     MethodErrorType, QueryArguments, QueryChangesArguments, QueryChangesResponse, QueryResponse,
 };
 use mailrook_search::collation_key;
-use mailrook_types::{AccountId, MailboxId};
+use mailrook_store_api::shard::MailboxListChanges;
+use mailrook_types::MailboxId;
 use serde::{Deserialize, Deserializer};
 
 use super::{
+    guest::require_same_tree,
     sort_order::{read_sort_orders, sort_order},
     tree::{MailboxNode, MailboxTree},
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     error::store_error,
     ids::{mailbox_id, parse_state},
 };
@@ -91,16 +94,12 @@ impl TreeArguments {
 
     async fn find(
         &self,
-        methods: &MailMethods,
-        account: AccountId,
+        account: &MailAccount<'_>,
         filter: Option<&Filter<MailboxCondition>>,
         sort: &[Comparator],
     ) -> Result<FoundMailboxes, MethodError> {
-        let state = methods.state(account).await?;
-        let tree = methods.mailbox_tree(account).await?;
-        let orders = read_sort_orders(&*methods.store, account)
-            .await
-            .map_err(store_error)?;
+        let (state, tree) = account.mailboxes().await?;
+        let orders = read_sort_orders(account).await.map_err(store_error)?;
         let sorter = MailboxSorter::new(sort, &tree, |node| sort_order(node, &orders))?;
 
         let mut matching: HashSet<MailboxId> = HashSet::new();
@@ -141,8 +140,8 @@ pub(crate) async fn query(
     let query = QueryArguments::<MailboxCondition>::take(&mut arguments)?;
     let tree = TreeArguments::take(&mut arguments)?;
     arguments.finish()?;
-    let account = context.account(&query.account_id)?;
-    let found = tree.find(methods, account, query.filter.as_ref(), &query.sort);
+    let account = methods.open(context, &query.account_id).await?;
+    let found = tree.find(&account, query.filter.as_ref(), &query.sort);
     let FoundMailboxes { state, ids, .. } = found.await?;
     let start = query.start(ids.len(), |anchor| ids.iter().position(|id| id == anchor))?;
     let limit = query.limit.and_then(|limit| usize::try_from(limit).ok());
@@ -171,11 +170,19 @@ pub(crate) async fn query_changes(
     let query = QueryChangesArguments::<MailboxCondition>::take(&mut arguments)?;
     let tree = TreeArguments::take(&mut arguments)?;
     arguments.finish()?;
-    let account = context.account(&query.account_id)?;
-    let since = parse_state(&query.since_query_state)?;
-    let found = tree.find(methods, account, query.filter.as_ref(), &query.sort);
+    let account = methods.open(context, &query.account_id).await?;
+    let found = tree.find(&account, query.filter.as_ref(), &query.sort);
     let found = found.await?;
-    let changes = methods.mailbox_changes(account, since).await?;
+    let changes = if account.guest.is_some() {
+        require_same_tree(&query.since_query_state, &found.state)?;
+        MailboxListChanges {
+            only_counts_changed: true,
+            ..MailboxListChanges::default()
+        }
+    } else {
+        let since = parse_state(&query.since_query_state)?;
+        methods.mailbox_changes(account.id, since).await?
+    };
     let (mut removed, mut added) = (Vec::new(), Vec::new());
     if !changes.created.is_empty() || !changes.destroyed.is_empty() || !changes.only_counts_changed
     {

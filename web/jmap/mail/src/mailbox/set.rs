@@ -3,7 +3,10 @@
 //! The mailbox tree is read once for a call's creations, and once for its updates and destructions.
 //! The call's own changes are applied to that in-memory tree.
 
-use std::collections::{HashMap, HashSet};
+mod create;
+mod sharing;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, Invocation, MethodError, SetArguments, SetError,
@@ -11,22 +14,26 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{
     OperationTracker,
-    shard::{AccountOperation, AccountOperationReply, LEVEL_SPECIAL_USE, MailboxRef, NewMailbox},
+    guest_access::owner_prefix,
+    shard::{AccountOperation, AccountOperationReply, LEVEL_SPECIAL_USE},
 };
-use mailrook_types::{AccountId, MailboxId, MailboxName, SpecialUse};
+use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, SpecialUse};
 use serde_json::{Map, Value, json};
 
 use super::{
     get::get,
     input::MailboxInput,
-    sort_order::{default_sort_order, sort_order_update},
-    tree::{MailboxNode, MailboxTree, parse_role, role_of},
+    share_with::take_share_patch,
+    sort_order::sort_order_update,
+    tree::{MailboxNode, MailboxTree, parse_role},
 };
 use crate::{
     MailMethods,
+    account::MailAccount,
     email::is_successor,
     error::{refusal_error, store_error, store_set_error},
     ids::mailbox_id,
+    sharing::forbidden,
     whole_object::{get_fixed, remove_unchanged},
 };
 
@@ -42,8 +49,8 @@ pub(crate) async fn set(
     let set = SetArguments::take(&mut arguments, &context.limits)?;
     let removes_emails = arguments.take_or("onDestroyRemoveEmails", false)?;
     arguments.finish()?;
-    let account = context.account(&set.account_id)?;
-    let old_state = methods.state(account).await?;
+    let account = methods.open(context, &set.account_id).await?;
+    let (old_state, tree) = account.mailboxes().await?;
     set.check_state(&old_state)?;
     let sequence = methods
         .store
@@ -55,7 +62,7 @@ pub(crate) async fn set(
         account_id: set.account_id.clone(),
         account,
         sequence,
-        tree: methods.mailbox_tree(account).await?,
+        tree,
         created: HashMap::new(),
         releasing_role: HashSet::new(),
         steps: 0,
@@ -74,17 +81,10 @@ pub(crate) async fn set(
     }
     if !setter.created.is_empty() && set.update.len() + set.destroy.len() > 0 {
         setter.created.clear();
-        setter.tree = methods.mailbox_tree(account).await?;
+        setter.account.refresh().await?;
+        setter.tree = setter.account.mailboxes().await?.1;
     }
-    for (reference, patch) in &set.update {
-        if let Some(node) = setter.find(context.resolve(reference).as_ref())
-            && patch
-                .get("role")
-                .is_some_and(|role| *role != json!(node.role()))
-        {
-            setter.releasing_role.insert(node.id());
-        }
-    }
+    setter.note_released_roles(&set.update, context);
     for (reference, patch) in set.update {
         let id = context.resolve(&reference);
         match setter.update(id.as_ref(), patch, context).await? {
@@ -103,7 +103,7 @@ pub(crate) async fn set(
             }
         }
     }
-    response.new_state = methods.state(account).await?;
+    response.new_state = setter.new_state().await?;
     // Omit the old state after a concurrent change, so that the client fetches the changes.
     let is_alone = is_successor(&old_state, &response.new_state, setter.steps);
     response.old_state = is_alone.then_some(old_state);
@@ -113,11 +113,11 @@ pub(crate) async fn set(
 struct MailboxSetter<'a> {
     methods: &'a MailMethods,
     account_id: Id,
-    account: AccountId,
+    account: MailAccount<'a>,
     sequence: OperationTracker,
     tree: MailboxTree,
-    /// Names of the mailboxes that were created since the tree was read.
-    created: HashMap<MailboxId, MailboxName>,
+    /// Names of the mailboxes that were created since the tree was read, and the user's rights.
+    created: HashMap<MailboxId, (MailboxName, Rights)>,
     /// Mailboxes whose role this call changes, so that another mailbox may claim the role first.
     releasing_role: HashSet<MailboxId>,
     /// Number of MODSEQ increments that the changes caused.
@@ -129,10 +129,18 @@ type Outcome<T> = Result<Result<T, SetError>, MethodError>;
 
 impl MailboxSetter<'_> {
     async fn execute(&mut self, operation: AccountOperation) -> Outcome<AccountOperationReply> {
+        self.execute_in(self.account.id, operation).await
+    }
+
+    async fn execute_in(
+        &mut self,
+        account: AccountId,
+        operation: AccountOperation,
+    ) -> Outcome<AccountOperationReply> {
         let is_annotation = matches!(operation, AccountOperation::Annotate { .. });
         let store = &*self.methods.store;
         let reply = store
-            .execute_operation(&mut self.sequence, self.account, operation)
+            .execute_operation(&mut self.sequence, account, operation)
             .await;
         match reply {
             Ok(Ok(reply)) => {
@@ -143,6 +151,31 @@ impl MailboxSetter<'_> {
             Ok(Err(refusal)) => Ok(Err(refusal_error(&refusal))),
             Err(error @ mailrook_store_api::StoreError::Unavailable(_)) => Err(store_error(error)),
             Err(error) => Ok(Err(store_set_error(error))),
+        }
+    }
+
+    /// Reads the state after the call's changes.
+    async fn new_state(&mut self) -> Result<String, MethodError> {
+        self.account.refresh().await?;
+        match &self.account.guest {
+            Some(view) => Ok(self.account.guest_mailboxes(view).await?.0),
+            None => self.account.state().await,
+        }
+    }
+
+    fn note_released_roles(
+        &mut self,
+        update: &BTreeMap<IdReference, Map<String, Value>>,
+        context: &CallContext,
+    ) {
+        for (reference, patch) in update {
+            if let Some(node) = self.find(context.resolve(reference).as_ref())
+                && patch
+                    .get("role")
+                    .is_some_and(|role| *role != json!(node.role()))
+            {
+                self.releasing_role.insert(node.id());
+            }
         }
     }
 
@@ -160,92 +193,14 @@ impl MailboxSetter<'_> {
             None => name.to_owned(),
             Some(parent) => {
                 let existing = || self.tree.find(parent).map(|node| &node.info.name);
-                let parent = self.created.get(&parent).or_else(existing).ok_or_else(|| {
+                let created = self.created.get(&parent).map(|(name, _)| name);
+                let parent = created.or_else(existing).ok_or_else(|| {
                     SetError::invalid_properties(["parentId"], "there is no such mailbox")
                 })?;
                 format!("{parent}{}{name}", MailboxName::SEPARATOR)
             }
         };
         MailboxName::parse(&full).map_err(|error| wrong(&error))
-    }
-
-    async fn create(
-        &mut self,
-        mut properties: Map<String, Value>,
-        context: &CallContext,
-    ) -> Outcome<(Id, Map<String, Value>)> {
-        // Clients that send entire objects include server-set properties.
-        let mut told = server_set_properties();
-        properties.retain(|name, value| !value.is_null() && !told.contains_key(name));
-        let sent = properties.clone();
-        let (input, new) = match self.new_mailbox(properties, context) {
-            Ok(new) => new,
-            Err(error) => return Ok(Err(error)),
-        };
-        let create = AccountOperation::CreateMailbox(new.clone());
-        let id = match self.execute(create).await? {
-            Ok(AccountOperationReply::Created(id)) => id,
-            Ok(other) => return Err(store_error(mailrook_store_api::unexpected_reply(&other))),
-            Err(error) => return self.explain_refusal(new.name, error).await.map(Err),
-        };
-        self.created.insert(id, new.name);
-        if let Some(order) = input.sort_order
-            && let Err(error) = self.set_sort_order(id, order).await?
-        {
-            return Ok(Err(error));
-        }
-        told.insert("id".to_owned(), json!(mailbox_id(id)));
-        // RFC 8620 §5.3: also return the defaults of omitted properties.
-        let role = new.special_use.map(role_of);
-        for (name, default) in [
-            ("parentId", Value::Null),
-            ("role", Value::Null),
-            ("sortOrder", json!(default_sort_order(role.as_deref()))),
-            ("isSubscribed", json!(new.subscribed)),
-        ] {
-            if !sent.contains_key(name) {
-                told.insert(name.to_owned(), default);
-            }
-        }
-        Ok(Ok((mailbox_id(id), told)))
-    }
-
-    fn new_mailbox(
-        &self,
-        properties: Map<String, Value>,
-        context: &CallContext,
-    ) -> Result<(MailboxInput, NewMailbox), SetError> {
-        let input = MailboxInput::parse(properties, context)?;
-        let missing = || SetError::invalid_properties(["name"], "a mailbox name is required");
-        let name = input.name.as_deref().ok_or_else(missing)?;
-        let new = NewMailbox {
-            name: self.full_name(input.parent.flatten(), name)?,
-            special_use: special_use(input.role.as_ref().and_then(Option::as_deref))?,
-            subscribed: input.is_subscribed.unwrap_or(true),
-        };
-        Ok((input, new))
-    }
-
-    /// Maps the store's refusal to create a mailbox to `alreadyExists` if a mailbox with that name
-    /// exists.
-    async fn explain_refusal(
-        &self,
-        name: MailboxName,
-        error: SetError,
-    ) -> Result<SetError, MethodError> {
-        let existing = self
-            .methods
-            .store
-            .status(self.account, MailboxRef::Name(name));
-        let existing = existing.await.map_err(store_error)?;
-        Ok(existing.map_or(error, |existing| {
-            // The webmail shows the description.
-            SetError::new(
-                SetErrorType::AlreadyExists,
-                "a mailbox with this name already exists",
-            )
-            .with("existingId", json!(mailbox_id(existing.id)))
-        }))
     }
 
     async fn set_sort_order(&mut self, mailbox: MailboxId, order: Option<u32>) -> Outcome<()> {
@@ -256,9 +211,21 @@ impl MailboxSetter<'_> {
         Ok(self.execute(annotate).await?.map(|_| ()))
     }
 
+    /// Changes a subscription. A guest's is kept in the guest's own account, as in IMAP.
     async fn subscribe(&mut self, name: MailboxName, subscribed: bool) -> Outcome<()> {
+        let (account, name) = match &self.account.guest {
+            None => (self.account.id, Ok(name)),
+            Some(view) => {
+                let prefix = owner_prefix(&view.owner);
+                (view.user, MailboxName::parse(&format!("{prefix}{name}")))
+            }
+        };
+        let name = match name {
+            Ok(name) => name,
+            Err(error) => return Ok(Err(SetError::invalid_properties(["isSubscribed"], error))),
+        };
         let subscribe = AccountOperation::Subscribe { name, subscribed };
-        Ok(self.execute(subscribe).await?.map(|_| ()))
+        Ok(self.execute_in(account, subscribe).await?.map(|_| ()))
     }
 
     async fn update(
@@ -271,6 +238,7 @@ impl MailboxSetter<'_> {
             return Ok(Err(SetErrorType::NotFound.into()));
         };
         let id = mailbox_id(node.id());
+        let share_patch = take_share_patch(&mut patch);
         if let Some(arguments) = get_fixed(&patch, &SETTABLE, &self.account_id, &id)
             && let Ok(answers) = get(self.methods, arguments, context).await
         {
@@ -278,6 +246,11 @@ impl MailboxSetter<'_> {
         }
         let (input, name, special_use) = match self.check_patch(&node, patch, context) {
             Ok(checked) => checked,
+            Err(error) => return Ok(Err(error)),
+        };
+        let shares = self.plan_shares(Some(node.id()), node.rights, share_patch, context);
+        let shares = match shares.await {
+            Ok(shares) => shares,
             Err(error) => return Ok(Err(error)),
         };
         // Check before the rename, so that a refused patch changes nothing.
@@ -310,6 +283,9 @@ impl MailboxSetter<'_> {
                 changed.is_subscribed = is_subscribed;
             }
         }
+        if let Err(error) = self.share(node.id(), shares).await? {
+            return Ok(Err(error));
+        }
         match input.sort_order {
             Some(order) => self.set_sort_order(node.id(), order).await,
             None => Ok(Ok(())),
@@ -323,12 +299,14 @@ impl MailboxSetter<'_> {
         patch: Map<String, Value>,
         context: &CallContext,
     ) -> Result<(MailboxInput, MailboxName, Option<SpecialUse>), SetError> {
-        let input = MailboxInput::parse(patch, context)?;
+        let mut input = MailboxInput::parse(patch, context)?;
+        self.check_may_update(node, &mut input)?;
         let special_use = match &input.role {
             Some(role) if *role != node.role() => self.check_role(node, role.as_deref())?,
             _ => node.info.special_use,
         };
-        if node.info.name.is_inbox() && input.is_subscribed == Some(false) {
+        let is_own_inbox = node.info.name.is_inbox() && self.account.guest.is_none();
+        if is_own_inbox && input.is_subscribed == Some(false) {
             let text = "the inbox cannot be unsubscribed, because mail is delivered to it";
             return Err(SetError::invalid_properties(["isSubscribed"], text));
         }
@@ -448,6 +426,9 @@ impl MailboxSetter<'_> {
             let text = "the inbox cannot be destroyed, because mail is delivered to it";
             return Ok(Err(SetError::new(SetErrorType::Forbidden, text)));
         }
+        if !node.rights.contains(Rights::DELETE_MAILBOX) {
+            return Ok(Err(forbidden()));
+        }
         let is_child = |other: &MailboxNode| other.info.name.is_below(&node.info.name);
         if self.tree.nodes.iter().any(is_child) {
             return Ok(Err(SetErrorType::MailboxHasChild.into()));
@@ -477,22 +458,4 @@ fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {
     };
     role.map(|role| parse_role(role).ok_or_else(unknown))
         .transpose()
-}
-
-/// Properties of a new mailbox that only the server sets. The caller fills in the id.
-fn server_set_properties() -> Map<String, Value> {
-    let rights = json!({
-        "mayReadItems": true, "mayAddItems": true, "mayRemoveItems": true, "maySetSeen": true,
-        "maySetKeywords": true, "mayCreateChild": true, "mayRename": true, "mayDelete": true,
-        "maySubmit": true,
-    });
-    let properties = [
-        ("id", Value::Null),
-        ("totalEmails", json!(0)),
-        ("unreadEmails", json!(0)),
-        ("totalThreads", json!(0)),
-        ("unreadThreads", json!(0)),
-        ("myRights", rights),
-    ];
-    Map::from_iter(properties.map(|(name, value)| (name.to_owned(), value)))
 }

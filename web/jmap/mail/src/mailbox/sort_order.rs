@@ -6,6 +6,7 @@ use mailrook_store_api::{Mailstore, StoreError, shard::AnnotationUpdate};
 use mailrook_types::{AccountId, MailboxId, ModSeq};
 
 use super::tree::MailboxNode;
+use crate::account::MailAccount;
 
 /// Name of the mailbox annotation that stores `sortOrder`.
 const ENTRY: &str = "/private/vendor/mailrook/sort-order";
@@ -14,12 +15,13 @@ const ENTRY: &str = "/private/vendor/mailrook/sort-order";
 pub(super) type SortOrders = HashMap<MailboxId, u32>;
 
 /// Reads the sort orders of all mailboxes. For most accounts, which have none, this is one short
-/// query.
-pub(super) async fn read_sort_orders(
-    store: &dyn Mailstore,
-    account: AccountId,
-) -> Result<SortOrders, StoreError> {
+/// query. They are private to the owner, so a guest gets none.
+pub(super) async fn read_sort_orders(account: &MailAccount<'_>) -> Result<SortOrders, StoreError> {
     let mut orders = SortOrders::new();
+    if account.guest.is_some() {
+        return Ok(orders);
+    }
+    let (store, account) = (&*account.methods.store, account.id);
     let known = store
         .annotations(account, None, false)
         .await?

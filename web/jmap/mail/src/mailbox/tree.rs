@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_store_api::shard::{MailboxInfo, MailboxList};
-use mailrook_types::{MailboxId, MailboxName, SpecialUse};
+use mailrook_types::{MailboxId, MailboxName, Rights, SpecialUse};
 
 /// Name that JMAP clients know the inbox by.
 const INBOX: &str = "Inbox";
@@ -17,11 +17,15 @@ pub(super) struct MailboxNode {
     pub(super) name: String,
     pub(super) parent: Option<MailboxId>,
     pub(super) is_subscribed: bool,
+    /// Rights of the user.
+    pub(super) rights: Rights,
+    /// True if the user may rename or move the mailbox.
+    pub(super) may_rename: bool,
 }
 
-/// All mailboxes of an account, ascending by their full names: parents come before their children.
+/// All mailboxes of an account that the user sees. Parents come before their children.
 #[derive(Clone, Debug)]
-pub(super) struct MailboxTree {
+pub(crate) struct MailboxTree {
     pub(super) nodes: Vec<MailboxNode>,
 }
 
@@ -47,6 +51,8 @@ impl MailboxTree {
                 parent: parent.map(|(id, _)| id),
                 // The inbox receives mail, so it is always subscribed.
                 is_subscribed: info.name.is_inbox() || subscriptions.contains(&info.name),
+                rights: Rights::ALL,
+                may_rename: !info.name.is_inbox(),
                 info,
             }
         };

@@ -6,11 +6,12 @@ use mailrook_jmap::{
     AddedItem, Arguments, CallContext, Invocation, MethodError, MethodErrorType,
     QueryChangesArguments, QueryChangesResponse,
 };
-use mailrook_types::{AccountId, MessageId, ModSeq, ThreadId};
+use mailrook_types::{MessageId, ModSeq, ThreadId};
 
 use super::{EmailCondition, run::EmailSearch};
 use crate::{
     MailMethods,
+    account::MailAccount,
     error::store_error,
     ids::{email_id, parse_state},
 };
@@ -27,23 +28,22 @@ pub(crate) async fn query_changes(
     let query = QueryChangesArguments::<EmailCondition>::take(&mut arguments)?;
     let collapse_threads = arguments.take_or("collapseThreads", false)?;
     arguments.finish()?;
-    let account = context.account(&query.account_id)?;
-    let since = parse_state(&query.since_query_state)?;
+    let mut account = methods.open(context, &query.account_id).await?;
     let search = EmailSearch {
         filter: query.filter.as_ref(),
         sort: &query.sort,
         collapse_threads,
         wanted: usize::MAX,
     };
-    let found = search.run(methods, account).await?;
-    if !found.can_calculate_changes || since > found.modseq {
+    let found = search.run(&account).await?;
+    if !found.can_calculate_changes {
         return Err(MethodErrorType::CannotCalculateChanges.into());
     }
-    let changes = ChangedEmails::read(methods, account, since).await?;
+    let changes = ChangedEmails::read(&mut account, &query.since_query_state, found.modseq).await?;
     let changed = match found.is_by_email {
         true => changes.emails,
         // A changed thread may now be represented by another email.
-        false => changes.with_threads(methods, account).await?,
+        false => changes.with_threads(&account).await?,
     };
     let added = (0..)
         .zip(&found.emails)
@@ -55,7 +55,8 @@ pub(crate) async fn query_changes(
         })
         .collect();
     // The old result is unknown, so any changed email may have been in it.
-    let removed: Vec<_> = changed.iter().map(|email| email_id(*email)).collect();
+    let mut removed: Vec<_> = changed.iter().map(|email| email_id(*email)).collect();
+    removed.sort_unstable();
     let count = (added.len() + removed.len()) as u64;
     if query
         .max_changes
@@ -66,7 +67,7 @@ pub(crate) async fn query_changes(
     let response = QueryChangesResponse {
         account_id: query.account_id,
         old_query_state: query.since_query_state,
-        new_query_state: found.modseq.to_string(),
+        new_query_state: found.state,
         total: query.calculate_total.then_some(found.emails.len() as u64),
         removed,
         added,
@@ -81,15 +82,27 @@ struct ChangedEmails {
 }
 
 impl ChangedEmails {
+    /// Reads the changes since a state, including all that a result at MODSEQ `found` reflects.
     async fn read(
-        methods: &MailMethods,
-        account: AccountId,
-        since: ModSeq,
+        account: &mut MailAccount<'_>,
+        state: &str,
+        found: ModSeq,
     ) -> Result<ChangedEmails, MethodError> {
-        let changes = methods.store.email_changes(account, since, CHANGES_MAX);
-        let changes = changes.await.map_err(store_error)?;
-        let changes = changes.filter(|changes| changes.is_complete);
-        let changes = changes.ok_or(MethodErrorType::CannotCalculateChanges)?;
+        if account.partial_view().is_some() {
+            // The view is older than the result.
+            account.refresh().await?;
+        }
+        let changes = match account.partial_view() {
+            Some(view) => account.partial_changes(view, state).await?,
+            None => {
+                let since = parse_state(state)?;
+                let store = &*account.methods.store;
+                let changes = store.email_changes(account.id, since, CHANGES_MAX).await;
+                let changes = changes.map_err(store_error)?;
+                let changes = changes.filter(|changes| changes.is_complete && since <= found);
+                changes.ok_or(MethodErrorType::CannotCalculateChanges)?
+            }
+        };
         let emails = [changes.created, changes.updated, changes.destroyed];
         let threads = [
             changes.threads_created,
@@ -105,29 +118,18 @@ impl ChangedEmails {
     /// All emails in the affected threads.
     async fn with_threads(
         mut self,
-        methods: &MailMethods,
-        account: AccountId,
+        account: &MailAccount<'_>,
     ) -> Result<HashSet<MessageId>, MethodError> {
-        let store = &*methods.store;
-        // Include hidden emails, whose threads are now represented by another email.
+        // Include emails marked as deleted, whose threads are now represented by another email.
         let changed = self.emails.iter().copied().collect();
-        let changed = store
-            .emails(account, changed, false)
-            .await
-            .map_err(store_error)?;
-        let threads = changed.iter().flatten().map(|email| email.thread);
-        self.threads.extend(threads);
-        let index = methods
-            .indexes
-            .read(store, account)
-            .await
-            .map_err(store_error)?;
-        if let Some(index) = index {
-            let index = index.get();
-            let emails = index.by_received();
-            let concerned = emails.filter(|row| self.threads.contains(&row.thread));
-            self.emails.extend(concerned.map(|row| row.message));
-        }
+        let changed = account.read_emails(changed).await?;
+        self.threads
+            .extend(changed.iter().map(|email| email.thread));
+        let index = account.index().await?;
+        let index = index.get();
+        let emails = index.by_received();
+        let concerned = emails.filter(|row| self.threads.contains(&row.thread));
+        self.emails.extend(concerned.map(|row| row.message));
         Ok(self.emails)
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct EmailCondition {
     pub(crate) has_keyword: Option<String>,
     pub(crate) not_keyword: Option<String>,
     pub(crate) has_attachment: Option<bool>,
+    /// Words in the file names of parts. This is an extension: RFC 8621 has no such condition.
+    pub(crate) attachment_name: Option<String>,
     pub(crate) text: Option<String>,
     pub(crate) from: Option<String>,
     pub(crate) to: Option<String>,

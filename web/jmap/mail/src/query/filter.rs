@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_jmap::{Filter, FilterOperator, MethodError, MethodErrorType};
-use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher};
+use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextMatcher};
 use mailrook_types::{MailboxId, ThreadId, Timestamp};
 
 use super::{EmailCondition, parse_words};
@@ -58,6 +58,7 @@ enum RowTest {
 #[derive(Clone, Debug)]
 pub(crate) enum MessageTest {
     HasAttachment(bool),
+    FileName(Box<TextMatcher>),
     Text(Box<MessageMatcher>),
 }
 
@@ -191,6 +192,7 @@ impl FilterCompiler<'_> {
             has_keyword,
             not_keyword,
             has_attachment,
+            attachment_name,
             text,
             from,
             to,
@@ -245,6 +247,10 @@ impl FilterCompiler<'_> {
         }
         if let Some(has_attachment) = has_attachment {
             nodes.push(self.message(MessageTest::HasAttachment(*has_attachment)));
+        }
+        if let Some(text) = attachment_name {
+            let test = |word: &str| MessageTest::FileName(Box::new(TextMatcher::new(word)));
+            nodes.push(self.each_word(text, test)?);
         }
         let fields = [
             (from, EnvelopeField::From),
@@ -318,15 +324,21 @@ impl FilterCompiler<'_> {
         text: &str,
         test: impl Fn(&str) -> MessageMatcher,
     ) -> Result<FilterNode, MethodError> {
+        self.each_word(text, |word| MessageTest::Text(Box::new(test(word))))
+    }
+
+    fn each_word(
+        &mut self,
+        text: &str,
+        test: impl Fn(&str) -> MessageTest,
+    ) -> Result<FilterNode, MethodError> {
         let words = parse_words(text);
         self.words += words.len();
         if self.words > WORDS_MAX {
             let text = format!("more than {WORDS_MAX} words to search for");
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
         }
-        let nodes = words
-            .iter()
-            .map(|word| self.message(MessageTest::Text(Box::new(test(word)))));
+        let nodes = words.iter().map(|word| self.message(test(word)));
         Ok(FilterNode::All(nodes.collect()))
     }
 }

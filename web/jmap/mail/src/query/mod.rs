@@ -18,5 +18,5 @@ pub(crate) use self::{
     run::query,
     scan::SEARCH_MEMORY_KIB,
     sort::{SORT_PROPERTIES, SortKeyCache},
-    words::parse_words,
 };
+pub use words::parse_words;

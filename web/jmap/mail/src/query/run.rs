@@ -4,7 +4,7 @@ use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
     QueryResponse,
 };
-use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId};
+use mailrook_types::{MailboxId, MessageId, ModSeq, ThreadId};
 use rustc_hash::FxHashSet;
 
 use super::{
@@ -14,7 +14,8 @@ use super::{
 };
 use crate::{
     MailMethods,
-    error::{store_error, unknown_account},
+    account::MailAccount,
+    error::store_error,
     ids::email_id,
     index::{AccountIndex, EmailRow},
 };
@@ -37,7 +38,7 @@ pub(crate) async fn query(
     let query = QueryArguments::<EmailCondition>::take(&mut arguments)?;
     let collapse_threads = arguments.take_or("collapseThreads", false)?;
     arguments.finish()?;
-    let account = context.account(&query.account_id)?;
+    let account = methods.open(context, &query.account_id).await?;
     let limit = query.limit.unwrap_or(u64::MAX).min(RESULTS_MAX);
     // Only a prefix of the result is needed, unless the query uses an anchor, a negative position
     // or the total.
@@ -54,7 +55,7 @@ pub(crate) async fn query(
             false => usize::MAX,
         },
     };
-    let found = search.run(methods, account).await?;
+    let found = search.run(&account).await?;
     let anchor = |id: &mailrook_jmap::Id| {
         let message = MessageId::parse(id.as_str())?;
         found.emails.iter().position(|email| *email == message)
@@ -67,7 +68,7 @@ pub(crate) async fn query(
     let is_cut = ids.len() as u64 == limit;
     let response = QueryResponse {
         account_id: query.account_id.clone(),
-        query_state: found.modseq.to_string(),
+        query_state: found.state,
         can_calculate_changes: found.can_calculate_changes,
         position: start as u64,
         ids: ids.collect(),
@@ -90,8 +91,10 @@ pub(super) struct EmailSearch<'a> {
 pub(super) struct FoundEmails {
     /// Emails in order.
     pub(super) emails: Vec<MessageId>,
-    /// State at which the result was computed.
+    /// MODSEQ at which the result was computed.
     pub(super) modseq: ModSeq,
+    /// State string of the result.
+    pub(super) state: String,
     /// True if changes to the result can be derived from email changes.
     pub(super) can_calculate_changes: bool,
     /// False if a change of one email can add, remove or move another one.
@@ -99,18 +102,10 @@ pub(super) struct FoundEmails {
 }
 
 impl EmailSearch<'_> {
-    pub(super) async fn run(
-        &self,
-        methods: &MailMethods,
-        account: AccountId,
-    ) -> Result<FoundEmails, MethodError> {
+    pub(super) async fn run(&self, account: &MailAccount<'_>) -> Result<FoundEmails, MethodError> {
+        let methods = account.methods;
         let store = &*methods.store;
-        let index = methods
-            .indexes
-            .read(store, account)
-            .await
-            .map_err(store_error)?;
-        let index = index.ok_or_else(unknown_account)?;
+        let index = account.index().await?;
         let (filter, order, mut found, mut candidates) = {
             let index = index.get();
             let filter = EmailFilter::compile(self.filter, &index)?;
@@ -118,6 +113,10 @@ impl EmailSearch<'_> {
             let mut found = FoundEmails {
                 emails: Vec::new(),
                 modseq: index.modseq,
+                state: match account.partial_view() {
+                    Some(view) => view.email_state(),
+                    None => index.modseq.to_string(),
+                },
                 can_calculate_changes: filter.message_tests.is_empty(),
                 is_by_email: filter.is_by_email && order.is_by_email && !self.collapse_threads,
             };
@@ -137,7 +136,7 @@ impl EmailSearch<'_> {
         if !filter.message_tests.is_empty() {
             let scan = MessageScan {
                 store,
-                account,
+                account: account.id,
                 filter: &filter,
                 memory: &methods.search_memory,
             };
@@ -150,7 +149,7 @@ impl EmailSearch<'_> {
         }
         if !is_in_order {
             let sorted = order
-                .sort(store, account, &methods.sort_keys, candidates)
+                .sort(store, account.id, &methods.sort_keys, candidates)
                 .await;
             candidates = sorted.map_err(store_error)?;
         }

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 
 use super::filter::{EmailFilter, MessageResults, MessageTest};
 use crate::{
-    email::{decode_detail, has_attachment},
+    email::{decode_detail, file_names, has_attachment},
     index::EmailRow,
     stored_body::read_range,
 };
@@ -192,6 +192,10 @@ impl MessageScan<'_> {
             match test {
                 MessageTest::HasAttachment(wanted) => {
                     *result = (has_attachment(&detail.structure) == *wanted).into();
+                }
+                MessageTest::FileName(word) => {
+                    let mut names = file_names(&detail.structure);
+                    *result = names.any(|name| word.matches_str(&name)).into();
                 }
                 MessageTest::Text(test) => {
                     *result = test.test_prefix(*result, &stored.prefix);

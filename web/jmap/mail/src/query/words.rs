@@ -4,7 +4,7 @@
 ///
 /// A quote starts a phrase only at the start of a word, and only if it is closed: `don't` is a
 /// word.
-pub(crate) fn parse_words(text: &str) -> Vec<String> {
+pub fn parse_words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {

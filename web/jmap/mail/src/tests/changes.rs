@@ -267,7 +267,7 @@ proptest! {
 }
 
 /// Result of a query after its changes.
-fn splice(mut ids: Vec<String>, changes: &Value) -> Vec<String> {
+pub(super) fn splice(mut ids: Vec<String>, changes: &Value) -> Vec<String> {
     let removed = strings(&changes["removed"]);
     ids.retain(|id| !removed.contains(id));
     for added in changes["added"].as_array().unwrap() {
@@ -511,7 +511,11 @@ async fn email_that_is_newer_than_the_index_leaves_it_when_destroyed() {
     let before = state(&rig).await;
     rig.append("INBOX", "Subject: x\r\n\r\n", 0, SystemFlags::NONE)
         .await;
-    let index = rig.methods.indexes.read(&rig.store, AccountId(1)).await;
+    let index = rig
+        .methods
+        .indexes
+        .read(&rig.store, AccountId(1), None)
+        .await;
     let modseq = ModSeq(before.as_str().unwrap().parse().unwrap());
     index.unwrap().unwrap().relabel(modseq);
     rig.call("Email/set", json!({"destroy": ["e1"]}))

@@ -8,6 +8,7 @@ mod mailboxes;
 mod queries;
 mod rfc_examples;
 mod rig;
+mod sharing;
 mod snippets;
 
 pub(crate) use rig::{MESSAGE_BYTES_MAX, Rig};

@@ -47,7 +47,7 @@ async fn filled() -> Rig {
     ];
     for (day, (mailbox, subject, from, text, flags)) in (1..).zip(mails) {
         let attachment = match subject {
-            "c" => "--b\r\nContent-Type: application/pdf\r\n\r\nx\r\n",
+            "c" => "--b\r\nContent-Type: application/pdf; name*=utf-8''Pl%C3%A4ne.pdf\r\n\r\nx\r\n",
             _ => "",
         };
         let raw = format!(
@@ -101,6 +101,8 @@ async fn each_condition() {
         (json!({"noneInThreadHaveKeyword": "$seen"}), "edb"),
         (json!({"hasAttachment": true}), "c"),
         (json!({"hasAttachment": false}), "edba"),
+        (json!({"attachmentName": "PLÄNE .pdf"}), "c"),
+        (json!({"attachmentName": "towels"}), ""),
         (json!({"from": "zoe"}), "ea"),
         (json!({"from": "JÜRGEN"}), "d"),
         (json!({"to": "team"}), "edcba"),

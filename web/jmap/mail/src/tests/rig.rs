@@ -92,10 +92,11 @@ impl Rig {
         Rig::over(self.store.connect_process())
     }
 
-    fn over(store: MemoryCluster) -> Rig {
+    pub(super) fn over(store: MemoryCluster) -> Rig {
         let uploads = Arc::new(Uploads::default());
         let files = Arc::clone(&uploads) as Arc<dyn UploadSource>;
         let methods = MailMethods::new(Arc::new(store.clone()), files, MESSAGE_BYTES_MAX);
+        let methods = methods.with_sharing(Arc::new(store.clone()), Arc::new(store.clone()));
         let bayes = JunkClassifier::new(Arc::new(store.clone()));
         let trainer = JunkTrainer::start(Arc::clone(&bayes), Arc::new(store.clone()));
         let methods = Arc::new(methods.with_trainer(trainer));
@@ -117,21 +118,36 @@ impl Rig {
 
     /// Sends calls, and returns the name and the arguments of each response.
     pub(crate) async fn send(&self, calls: Value) -> Vec<(String, Value)> {
-        let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        self.send_as(calls, number).await
+        self.send_as(calls, self.next_request()).await
+    }
+
+    pub(super) fn next_request(&self) -> u64 {
+        self.requests.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Sends calls under a number: the same one again is a retry.
     pub(crate) async fn send_as(&self, calls: Value, number: u64) -> Vec<(String, Value)> {
-        let limits = Arc::new(Limits::default());
         let using = ["urn:ietf:params:jmap:core", MAIL_CAPABILITY];
+        self.send_by(&[AccountId(1), AccountId(2)], &using, calls, number)
+            .await
+    }
+
+    /// Sends calls as the user who owns these accounts.
+    pub(super) async fn send_by(
+        &self,
+        accounts: &[AccountId],
+        using: &[&str],
+        calls: Value,
+        number: u64,
+    ) -> Vec<(String, Value)> {
+        let limits = Arc::new(Limits::default());
         let body = json!({"using": using, "methodCalls": calls}).to_string();
-        let request = Request::parse(body.as_bytes(), &limits, &using).unwrap();
-        let account = |number: u64| AccessibleAccount {
-            id: Id::parse(&format!("a{number}")).unwrap(),
-            account: AccountId(number),
+        let request = Request::parse(body.as_bytes(), &limits, using).unwrap();
+        let account = |account: &AccountId| AccessibleAccount {
+            id: Id::parse(&account.to_string()).unwrap(),
+            account: *account,
         };
-        let mut context = CallContext::new(limits, vec![account(1), account(2)]);
+        let mut context = CallContext::new(limits, accounts.iter().map(account).collect());
         context.request_key[..8].copy_from_slice(&number.to_be_bytes());
         let response = execute(request, &AllMethods(self), context).await;
         let responses = response.method_responses.into_iter();

@@ -1,0 +1,137 @@
+//! Creation of mailboxes in `Mailbox/set`.
+
+use mailrook_jmap::{CallContext, Id, MethodError, SetError, SetErrorType};
+use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, MailboxRef, NewMailbox};
+use mailrook_types::MailboxName;
+use serde_json::{Map, Value, json};
+
+use super::{MailboxSetter, Outcome, special_use};
+use crate::{
+    MAIL_SHARE_CAPABILITY,
+    error::store_error,
+    ids::mailbox_id,
+    mailbox::{
+        get::my_rights, input::MailboxInput, share_with::take_share_patch,
+        sort_order::default_sort_order, tree::role_of,
+    },
+};
+
+impl MailboxSetter<'_> {
+    /// Creates a mailbox. Returns its id, and the properties that the client did not send.
+    pub(super) async fn create(
+        &mut self,
+        mut properties: Map<String, Value>,
+        context: &CallContext,
+    ) -> Outcome<(Id, Map<String, Value>)> {
+        // Clients that send entire objects include server-set properties.
+        let mut told = server_set_properties();
+        properties.retain(|name, value| !value.is_null() && !told.contains_key(name));
+        let share_patch = take_share_patch(&mut properties);
+        if self.account.guest.is_some() {
+            // The sort order is the owner's. The guest is told the default.
+            properties.remove("sortOrder");
+        }
+        let sent = properties.clone();
+        let (input, mut new) = match self.new_mailbox(properties, context) {
+            Ok(new) => new,
+            Err(error) => return Ok(Err(error)),
+        };
+        let rights = self.rights(input.parent.flatten());
+        let shares = match self.plan_shares(None, rights, share_patch, context).await {
+            Ok(shares) => shares,
+            Err(error) => return Ok(Err(error)),
+        };
+        let guest_subscribes = self.account.guest.is_some() && std::mem::take(&mut new.subscribed);
+        let create = AccountOperation::CreateMailbox(new.clone());
+        let id = match self.execute(create).await? {
+            Ok(AccountOperationReply::Created(id)) => id,
+            Ok(other) => return Err(store_error(mailrook_store_api::unexpected_reply(&other))),
+            Err(error) => return self.explain_refusal(new.name, error).await.map(Err),
+        };
+        self.created.insert(id, (new.name.clone(), rights));
+        if guest_subscribes {
+            new.subscribed = self.subscribe(new.name, true).await?.is_ok();
+        }
+        if let Err(error) = self.share(id, shares).await? {
+            return Ok(Err(error));
+        }
+        if let Some(order) = input.sort_order
+            && let Err(error) = self.set_sort_order(id, order).await?
+        {
+            return Ok(Err(error));
+        }
+        told.insert("id".to_owned(), json!(mailbox_id(id)));
+        let rights = my_rights(rights, (true, true), context.uses(MAIL_SHARE_CAPABILITY));
+        told.insert("myRights".to_owned(), rights);
+        // RFC 8620 §5.3: also return the defaults of omitted properties.
+        let role = new.special_use.map(role_of);
+        for (name, default) in [
+            ("parentId", Value::Null),
+            ("role", Value::Null),
+            ("sortOrder", json!(default_sort_order(role.as_deref()))),
+            ("isSubscribed", json!(new.subscribed)),
+        ] {
+            if !sent.contains_key(name) {
+                told.insert(name.to_owned(), default);
+            }
+        }
+        Ok(Ok((mailbox_id(id), told)))
+    }
+
+    fn new_mailbox(
+        &self,
+        properties: Map<String, Value>,
+        context: &CallContext,
+    ) -> Result<(MailboxInput, NewMailbox), SetError> {
+        let input = MailboxInput::parse(properties, context)?;
+        let missing = || SetError::invalid_properties(["name"], "a mailbox name is required");
+        let name = input.name.as_deref().ok_or_else(missing)?;
+        let new = NewMailbox {
+            name: self.full_name(input.parent.flatten(), name)?,
+            special_use: special_use(input.role.as_ref().and_then(Option::as_deref))?,
+            subscribed: input.is_subscribed.unwrap_or(true),
+        };
+        self.check_may_create(&input)?;
+        Ok((input, new))
+    }
+
+    /// Maps the store's refusal to create a mailbox to `alreadyExists` if a mailbox with that name
+    /// exists, and the user sees it.
+    async fn explain_refusal(
+        &self,
+        name: MailboxName,
+        error: SetError,
+    ) -> Result<SetError, MethodError> {
+        let existing = self
+            .methods
+            .store
+            .status(self.account.id, MailboxRef::Name(name));
+        let existing = existing.await.map_err(store_error)?;
+        let existing = existing.filter(|existing| {
+            self.account.guest.is_none()
+                || self.tree.find(existing.id).is_some()
+                || self.created.contains_key(&existing.id)
+        });
+        Ok(existing.map_or(error, |existing| {
+            // The webmail shows the description.
+            SetError::new(
+                SetErrorType::AlreadyExists,
+                "a mailbox with this name already exists",
+            )
+            .with("existingId", json!(mailbox_id(existing.id)))
+        }))
+    }
+}
+
+/// Properties of a new mailbox that only the server sets. The caller fills in the id and the rights.
+fn server_set_properties() -> Map<String, Value> {
+    let properties = [
+        ("id", Value::Null),
+        ("totalEmails", json!(0)),
+        ("unreadEmails", json!(0)),
+        ("totalThreads", json!(0)),
+        ("unreadThreads", json!(0)),
+        ("myRights", Value::Null),
+    ];
+    Map::from_iter(properties.map(|(name, value)| (name.to_owned(), value)))
+}

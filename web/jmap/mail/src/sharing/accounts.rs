@@ -1,0 +1,219 @@
+//! The shared accounts in a user's session object.
+//!
+//! Every response carries the state of the session object, which depends on these accounts. So that
+//! no request waits for them, each process caches the list and renews it in the background. Access
+//! never depends on this cache.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::BoxFuture};
+use mailrook_jmap::{MethodError, SharedAccount, SharedAccountSource, TypeStates};
+use mailrook_store_api::{
+    StoreError, delegation::DelegatedAccess, guest_access::SharedByOwner, meta::PolicySubject,
+};
+use mailrook_types::{AccountId, Rights};
+use moka::sync::Cache;
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{GuestView, MAIL_SHARE_CAPABILITY, Sharing};
+use crate::{
+    BLOB_CAPABILITY, BlobMethods, MAIL_CAPABILITY, MailMethods, error::store_error, ids::account_id,
+};
+
+/// Interval at which the user's grants in the directory are compared, which is a local read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Age at which the list of a user with shares is read again.
+const SHARES_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Age at which an empty list is read again.
+const NO_SHARES_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Maximum number of users whose lists are cached.
+const USERS_MAX: u64 = 200_000;
+
+/// Time for which an unused list is kept.
+const CACHE_IDLE: Duration = Duration::from_secs(60 * 60);
+
+/// Source of the accounts that share mailboxes with users.
+#[derive(Clone)]
+pub struct SharedMailAccounts(pub Arc<MailMethods>);
+
+/// Cache of the shared accounts, by user.
+pub(crate) struct AccountLists(Cache<AccountId, Arc<Mutex<AccountList>>>);
+
+#[derive(Default)]
+struct AccountList {
+    accounts: Arc<[SharedAccount]>,
+    /// Grants in the directory from which the accounts were found.
+    delegated: BTreeMap<AccountId, DelegatedAccess>,
+    /// Time from which the accounts are to be read again; `None` for now.
+    read_at: Option<Instant>,
+    /// Time from which the next check may start; `None` for now.
+    check_at: Option<Instant>,
+    is_checking: bool,
+}
+
+impl Default for AccountLists {
+    fn default() -> AccountLists {
+        let cache = Cache::builder().max_capacity(USERS_MAX);
+        AccountLists(cache.time_to_idle(CACHE_IDLE).build())
+    }
+}
+
+impl AccountLists {
+    fn of(&self, user: AccountId) -> Arc<Mutex<AccountList>> {
+        self.0.get_with(user, Arc::default)
+    }
+
+    /// Has a user's list read again at its next check.
+    pub(crate) fn expire(&self, user: AccountId) {
+        if let Some(list) = self.0.get(&user) {
+            list.lock().read_at = None;
+        }
+    }
+
+    /// Corrects a user's list by the result of an access check.
+    pub(super) fn note_access(&self, user: AccountId, owner: AccountId, has_access: bool) {
+        let Some(list) = self.0.get(&user) else {
+            return;
+        };
+        let mut list = list.lock();
+        if has_access != list.accounts.iter().any(|shared| shared.account == owner) {
+            let others = list.accounts.iter().filter(|other| other.account != owner);
+            list.accounts = others.cloned().collect();
+            list.read_at = None;
+        }
+    }
+}
+
+fn is_due(time: Option<Instant>) -> bool {
+    time.is_none_or(|time| time <= Instant::now())
+}
+
+impl SharedMailAccounts {
+    /// Reads a user's accounts into the cache, if `is_forced` or if they may have changed.
+    async fn renew(&self, sharing: &Sharing, user: AccountId, is_forced: bool) {
+        let list = sharing.lists.of(user);
+        let renewed = async {
+            let directory = &*sharing.directory;
+            let delegated = DelegatedAccess::of(directory, PolicySubject::Account(user)).await?;
+            let is_current = {
+                let list = list.lock();
+                !is_due(list.read_at) && list.delegated == delegated
+            };
+            if is_forced || !is_current {
+                let accounts = self.read_accounts(sharing, user).await?;
+                let age_max = match accounts.is_empty() {
+                    true => NO_SHARES_AGE_MAX,
+                    false => SHARES_AGE_MAX,
+                };
+                let mut list = list.lock();
+                list.read_at = Some(Instant::now() + age_max);
+                list.accounts = accounts.into();
+                list.delegated = delegated;
+            }
+            Ok::<(), StoreError>(())
+        };
+        if let Err(error) = renewed.await {
+            tracing::debug!(%error, %user, "cannot list the shared accounts of a user");
+        }
+    }
+
+    async fn read_accounts(
+        &self,
+        sharing: &Sharing,
+        user: AccountId,
+    ) -> Result<Vec<SharedAccount>, StoreError> {
+        let directory = &*sharing.directory;
+        let Some(record) = directory.account_by_id(user).await? else {
+            return Ok(Vec::new());
+        };
+        let owners = SharedByOwner::list(directory, &*self.0.store, &*sharing.tables, &record);
+        let account = |shared: SharedByOwner| {
+            let (owner, rights) = (shared.owner, shared.grants.account_rights);
+            let view = GuestView::new(user, owner.address, rights, shared.mailboxes)?;
+            Some(self.describe(owner.id, view))
+        };
+        Ok(owners.await?.into_iter().filter_map(account).collect())
+    }
+
+    fn describe(&self, owner: AccountId, view: GuestView) -> SharedAccount {
+        let mut mail = self.0.account_properties();
+        mail["mayCreateTopLevelMailbox"] = json!(view.account_rights.contains(Rights::CREATE));
+        let blob = BlobMethods(Arc::clone(&self.0)).account_properties();
+        SharedAccount {
+            id: account_id(owner),
+            account: owner,
+            is_read_only: view.is_read_only(),
+            address: view.owner,
+            capabilities: vec![
+                (MAIL_CAPABILITY, mail),
+                (MAIL_SHARE_CAPABILITY, json!({})),
+                (BLOB_CAPABILITY, blob),
+            ],
+        }
+    }
+
+    async fn read_states(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+    ) -> Result<Option<TypeStates>, MethodError> {
+        let account = self.0.open_shared(user, owner).await;
+        let Some(account) = account.map_err(store_error)? else {
+            return Ok(None);
+        };
+        let (emails, (mailboxes, _)) = futures::try_join!(account.state(), account.mailboxes())?;
+        let delivery = account.guest.as_ref().map(GuestView::delivery_state);
+        Ok(Some(TypeStates::from([
+            ("Email", emails.clone()),
+            ("EmailDelivery", delivery.unwrap_or_default()),
+            ("Mailbox", mailboxes),
+            ("Thread", emails),
+        ])))
+    }
+}
+
+impl SharedAccountSource for SharedMailAccounts {
+    fn cached(&self, user: AccountId) -> Arc<[SharedAccount]> {
+        let Some(sharing) = &self.0.sharing else {
+            return Arc::default();
+        };
+        let entry = sharing.lists.of(user);
+        let mut list = entry.lock();
+        if !list.is_checking && is_due(list.check_at) {
+            list.is_checking = true;
+            let (source, entry) = (self.clone(), Arc::clone(&entry));
+            tokio::spawn(async move {
+                if let Some(sharing) = &source.0.sharing {
+                    source.renew(sharing, user, false).await;
+                }
+                let mut list = entry.lock();
+                list.is_checking = false;
+                list.check_at = Some(Instant::now() + CHECK_INTERVAL);
+            });
+        }
+        Arc::clone(&list.accounts)
+    }
+
+    fn read(&self, user: AccountId) -> BoxFuture<'_, Arc<[SharedAccount]>> {
+        async move {
+            if let Some(sharing) = &self.0.sharing {
+                self.renew(sharing, user, true).await;
+            }
+            self.cached(user)
+        }
+        .boxed()
+    }
+
+    fn states(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+    ) -> BoxFuture<'_, Result<Option<TypeStates>, MethodError>> {
+        self.read_states(user, owner).boxed()
+    }
+}

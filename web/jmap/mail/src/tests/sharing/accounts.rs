@@ -1,0 +1,88 @@
+//! The list of shared accounts, and their states.
+
+use std::time::Duration;
+
+use mailrook_jmap::SharedAccountSource;
+
+use super::*;
+
+#[tokio::test]
+async fn an_account_is_listed_and_open_only_while_it_shares_a_mailbox() {
+    let rig = Rig::with_users().await;
+    let source = rig.shared_accounts();
+    let is_open = async |user| {
+        let response = rig.ask(user, "Mailbox/get", json!({})).await;
+        let is_open = response["type"] != "accountNotFound";
+        assert_eq!(source.read(user).await.len(), usize::from(is_open));
+        assert_eq!(source.states(user, ALICE).await.unwrap().is_some(), is_open);
+        is_open
+    };
+    assert!(!is_open(BOB).await);
+    rig.grant("INBOX", AclGrantee::Anyone, "lr").await;
+    assert!(is_open(BOB).await);
+    assert!(!is_open(CAROL).await);
+    let listed = source.read(BOB).await;
+    assert_eq!(listed[0].address.to_string(), "alice@a.test");
+    assert!(listed[0].is_read_only);
+    rig.grant("INBOX", AclGrantee::Anyone, "").await;
+    assert!(!is_open(BOB).await);
+
+    rig.delegate_to_bob("lrswipkxte").await;
+    assert!(is_open(BOB).await);
+    let listed = source.read(BOB).await;
+    assert!(!listed[0].is_read_only);
+    assert_eq!(
+        listed[0].capabilities[0].1["mayCreateTopLevelMailbox"],
+        true
+    );
+    rig.delegate_to_bob("").await;
+    assert!(!is_open(BOB).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cached_list_follows_grants_without_waiting_for_the_store() {
+    let rig = Rig::with_users().await;
+    let source = rig.shared_accounts();
+    let seconds_until = async |count: usize| {
+        let mut seconds = 0;
+        while source.cached(BOB).len() != count {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            seconds += 1;
+            assert!(seconds < 100, "the list never has {count} accounts");
+        }
+        seconds
+    };
+    assert!(source.read(BOB).await.is_empty());
+    rig.delegate_to_bob("lr").await;
+    assert!(seconds_until(1).await <= 3);
+    rig.delegate_to_bob("").await;
+    assert!(seconds_until(0).await <= 3);
+    // The index of shares is not read for each request.
+    rig.grant_bob("INBOX", "lr").await;
+    assert!((20..=33).contains(&seconds_until(1).await));
+
+    rig.store.set_reachable(false);
+    assert_eq!(source.read(BOB).await.len(), 1);
+    assert!(source.states(BOB, ALICE).await.is_err());
+}
+
+#[tokio::test]
+async fn pushed_states_are_those_of_the_methods() {
+    let rig = Rig::with_users().await;
+    rig.grant_bob("INBOX", "lr").await;
+    for is_whole in [false, true] {
+        if is_whole {
+            rig.delegate_to_bob("lr").await;
+        }
+        let source = rig.shared_accounts();
+        let before = source.states(BOB, ALICE).await.unwrap().unwrap();
+        rig.add("INBOX", "new").await;
+        let after = source.states(BOB, ALICE).await.unwrap().unwrap();
+        assert!(after.iter().all(|(name, state)| before[name] != *state));
+        for name in ["Email", "Mailbox", "Thread"] {
+            let method = format!("{name}/get");
+            let response = rig.ask(BOB, &method, json!({"ids": []})).await;
+            assert_eq!(response["state"], after[name]);
+        }
+    }
+}
