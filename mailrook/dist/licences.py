@@ -26,6 +26,20 @@ BROUGHT = [
     ("ring", "fiat-crypto", "MIT", "third_party/fiat/LICENSE"),
 ]
 
+# The same for the webmail's packages.
+BROUGHT_BY_NPM = [
+    ("pdfjs-dist", "PDFium's JBIG2 decoder", "BSD-3-Clause", "wasm/LICENSE_JBIG2"),
+    ("pdfjs-dist", "OpenJPEG", "BSD-2-Clause", "wasm/LICENSE_OPENJPEG"),
+    ("pdfjs-dist", "pdf.js's OpenJPEG bindings", "BSD-2-Clause", "wasm/LICENSE_PDFJS_OPENJPEG"),
+    ("pdfjs-dist", "Foxit's symbol fonts", "BSD-3-Clause", "standard_fonts/LICENSE_FOXIT"),
+]
+
+# Code under the MIT licence that a webmail package bundles without a licence file: package, name, copyright holder.
+MIT_IN_NPM = [
+    ("pdfjs-dist", "core-js", "Denis Pushkarev and CoreJS Company"),
+    ("pdfjs-dist", "Brotli's JavaScript decoder", "the Brotli Authors"),
+]
+
 TEXT_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 
 
@@ -100,6 +114,11 @@ def read(path):
     return text.strip()
 
 
+def mit_text(holder):
+    """Returns the MIT licence with a copyright holder."""
+    return re.sub(r"Copyright .*", f"Copyright (c) {holder}", read(os.path.join(ROOT, "LICENSE-MIT")), count=1)
+
+
 def main():
     good = allowed()
     texts = {}  # keyed by words only, because crates wrap lines differently
@@ -123,8 +142,7 @@ def main():
         if not files:
             authors = ", ".join(crate["authors"]) or f"The authors of {crate['name']}"
             if permits(licence, {"MIT"}):
-                own = read(os.path.join(ROOT, "LICENSE-MIT"))
-                add(re.sub(r"Copyright .*", f"Copyright (c) {authors}", own, count=1), name)
+                add(mit_text(authors), name)
             else:
                 add(read(os.path.join(ROOT, "LICENSE-APACHE")), f"{name} (by {authors})")
     folders = {crate["name"]: os.path.dirname(crate["manifest_path"]) for crate in crates}
@@ -141,6 +159,14 @@ def main():
         table.append((name, licence, where))
         for file in sorted(filter(TEXT_FILE.match, os.listdir(folder))):
             add(read(os.path.join(folder, file)), name)
+        for package, part, part_licence, file in BROUGHT_BY_NPM:
+            if name.startswith(f"{package} "):
+                table.append((part, part_licence, f"in {package}"))
+                add(read(os.path.join(folder, file)), part)
+        for package, part, holder in MIT_IN_NPM:
+            if name.startswith(f"{package} "):
+                table.append((part, "MIT", f"in {package}"))
+                add(mit_text(holder), part)
 
     table.append(("list of public suffixes", "MPL-2.0", "in psl"))
     add("Its source is https://publicsuffix.org/list/public_suffix_list.dat, and its licence https://mozilla.org/MPL/2.0/.", "list of public suffixes")

@@ -30,7 +30,7 @@ pub struct BrowserLogins {
     pub(crate) logins: LoginServices,
     pub(crate) directory: Arc<dyn AccountDirectory>,
     pub(crate) tables: Arc<dyn SharedTables>,
-    revocations: Arc<RevocationWatcher>,
+    pub(crate) revocations: Arc<RevocationWatcher>,
     pub(crate) sessions: BrowserSessions,
 }
 

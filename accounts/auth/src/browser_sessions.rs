@@ -81,7 +81,7 @@ pub struct BrowserSessionList {
 }
 
 /// Browser session id. Not secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BrowserSessionId([u8; ID_LEN]);
 
 /// Authenticated user of an HTTP request.
@@ -427,6 +427,18 @@ pub(crate) async fn scan(
     let mut sessions: Vec<_> = rows.into_iter().filter_map(session).collect();
     sessions.sort_by_key(|session| std::cmp::Reverse((session.last_used, session.created)));
     Ok(sessions)
+}
+
+/// Returns the origin of a valid session, without recording a use.
+pub(crate) async fn peek(
+    tables: &dyn SharedTables,
+    record: &AccountRecord,
+    id: BrowserSessionId,
+) -> Result<Option<SessionLogin>, StoreError> {
+    let key = row_key((record.id, id));
+    let stored = tables.get(BROWSER_SESSIONS, key).await?;
+    let login = stored.as_deref().and_then(decode).map(|row| row.login);
+    Ok(login.filter(|login| allows(record, login)))
 }
 
 async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreError> {

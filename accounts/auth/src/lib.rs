@@ -44,6 +44,7 @@ mod oidc_grant;
 mod refused_login_log;
 mod revocation;
 mod second_factor;
+mod stored_login;
 mod stored_passwords;
 mod throttle_delay;
 mod throttle_sync;
@@ -95,5 +96,6 @@ pub use revocation::{
     LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,
 };
 pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
+pub use stored_login::StoredLogin;
 pub use stored_passwords::{hash_password, import_hash, import_password};
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};

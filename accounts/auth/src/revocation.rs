@@ -30,6 +30,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
@@ -56,12 +57,13 @@ pub struct RevocationWatcher {
     streams: Mutex<HashMap<AccountId, watch::Sender<()>>>,
 }
 
-/// Credentials that a password or token login used, kept to detect their revocation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Credentials that a password or token login used, kept to detect their revocation. Stored, as
+/// part of a [`StoredLogin`](crate::StoredLogin).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginGrant {
     credentials_version: u64,
     /// Name of the password; `None` for a token.
-    password: Option<String>,
+    pub(crate) password: Option<String>,
 }
 
 /// Position of the revocation watcher in the log, and the accounts that it still has to check.

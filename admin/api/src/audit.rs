@@ -37,6 +37,7 @@ impl AdminRequest {
                 RestoreStep::List { .. }
                     | RestoreStep::FindRestored { .. }
                     | RestoreStep::Policy { add: false, .. }
+                    | RestoreStep::Cards { add: false, .. }
             ),
             AdminRequest::AccountImport { dry_run, .. }
             | AdminRequest::MailboxMove { dry_run, .. }

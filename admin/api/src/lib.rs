@@ -125,8 +125,8 @@ pub use report::{
 pub use request::AdminRequest;
 pub use restore::{
     PolicyState, RESTORE_BYTES_MAX, RESTORE_STAGING_PREFIX, RestoreBatch, RestoreReply,
-    RestoreStep, RestoredPassword, RestoredPolicy, RestoredSecondFactor, RestoredSubject,
-    RestoredUidl, StoredMessageInfo,
+    RestoreStep, RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor,
+    RestoredSubject, RestoredUidl, StoredMessageInfo,
 };
 pub use rule::{
     NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo, RuleOrigin, RuleReply, RuleRequest,

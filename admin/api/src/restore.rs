@@ -76,6 +76,12 @@ pub enum RestoreStep {
         /// True to add the record if it is missing. An existing one is never replaced.
         add: bool,
     },
+    /// Compares contact cards with the account's.
+    Cards {
+        cards: Vec<RestoredCard>,
+        /// True to add those that are missing. An existing one is never replaced.
+        add: bool,
+    },
 }
 
 /// Policy record of a backup, such as a rule or a grant, in the store's format.
@@ -117,6 +123,13 @@ pub struct RestoredUidl {
     pub uidl: String,
 }
 
+/// Contact card of a backup, in the store's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredCard {
+    pub key: u64,
+    pub content: String,
+}
+
 /// Password of a restored account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredPassword {
@@ -153,6 +166,13 @@ pub enum RestoreReply {
     RestoredAs { id: Option<String> },
     /// Result of comparing or adding a policy record.
     Policy(PolicyState),
+    /// Numbers of contact cards that the account lacked, that it has with other content, and that
+    /// were missing but did not fit into it.
+    Cards {
+        missing: u64,
+        changed: u64,
+        without_space: u64,
+    },
 }
 
 /// Identity of a stored message, used to detect duplicates.

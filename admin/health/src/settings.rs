@@ -75,7 +75,7 @@ const SHARED: &[(&str, Scope, &[&str])] = &[
         "client_messages_per_minute", "client_recipients_per_minute",
     ]),
     ("submission", Scope::Front, &["authors", "messages_per_hour", "recipients_per_hour"]),
-    ("web", Scope::Web, &["mail_host", "mta_sts"]),
+    ("web", Scope::Web, &["mail_host", "mta_sts", "directory_lookup"]),
 ];
 
 /// Arrays of tables. Each array is compared as one setting, and its order matters.

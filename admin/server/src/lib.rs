@@ -38,6 +38,7 @@ mod report_summary;
 mod reports;
 mod request_handler;
 mod restore;
+mod restore_contacts;
 mod restore_policy;
 mod rule;
 mod sending;

@@ -123,6 +123,9 @@ impl RequestHandler {
                     .await?;
                 restored(RestoreReply::Done)
             }
+            RestoreStep::Cards { cards, add } => {
+                restored(self.restore_cards(account.id, cards, add).await?)
+            }
             RestoreStep::Uidls { uidls } => self.restore_uidls(account.id, uidls).await,
             RestoreStep::List { mailbox, after } => {
                 let name = mailbox_name(&mailbox)?;

@@ -34,6 +34,7 @@ mod parsed_message;
 mod part_header;
 mod part_text;
 mod preview;
+mod raster;
 mod section;
 mod split;
 mod structure;
@@ -64,6 +65,7 @@ pub use parsed_message::{ParsedMessage, parse_message, parse_structure};
 pub use part_header::truncate_to_lines;
 pub use part_text::{PartText, read_part_text, render_html};
 pub use preview::{PREVIEW_BODY_BYTES_MAX, part_preview, preview_candidates};
+pub use raster::raster_media_type;
 pub use section::{PartRef, body_range, find_part, header_range, slice_range};
 pub use split::{depends_on_previous, find_split, is_invisible, is_trailing_jamo};
 pub use text::{

@@ -8,6 +8,7 @@ use mailrook_types::{BodyPart, PartContent};
 
 use crate::{
     html::{RenderedLine, rendered_lines},
+    part_header::find_parameter,
     section::{body_range, slice_range},
     text::decode_body_text,
 };
@@ -58,6 +59,7 @@ pub fn part_preview(body: &[u8], part: &BodyPart) -> String {
         let text = decode_body_text(slice_range(body, 0..tried), part, tried);
         let lines = match is_html {
             true => rendered_lines(&text),
+            false if deletes_space(part) => join_flowed(&text).lines().map(plain_line).collect(),
             false => text.lines().map(plain_line).collect(),
         };
         preview = preview_of_lines(&lines);
@@ -99,6 +101,32 @@ fn add_parts<'p>(
         }
         PartContent::Text(_) | PartContent::Basic => {}
     }
+}
+
+/// True for `format=flowed; delsp=yes`, whose lines may break inside a word (RFC 3676 §4.2).
+fn deletes_space(part: &BodyPart) -> bool {
+    let has = |name: &str, wanted: &[u8]| {
+        let value = find_parameter(&part.fields.parameters, name);
+        value.is_some_and(|value| value.eq_ignore_ascii_case(wanted))
+    };
+    has("format", b"flowed") && has("delsp", b"yes")
+}
+
+/// Joins the unquoted flowed lines, without the space that marks each break.
+fn join_flowed(text: &str) -> String {
+    let (mut joined, mut is_open) = (String::new(), false);
+    for line in text.lines() {
+        let is_own = !line.starts_with('>') && line != "-- ";
+        let content = line.strip_prefix(' ').unwrap_or(line);
+        if is_open && is_own {
+            joined.pop();
+        } else {
+            joined.push('\n');
+        }
+        joined.push_str(content);
+        is_open = is_own && content.ends_with(' ');
+    }
+    joined
 }
 
 fn plain_line(line: &str) -> RenderedLine {
@@ -406,6 +434,16 @@ mod tests {
         let markup = "<blockquote>a</blockquote><p>";
         html(&markup.repeat(super::PREVIEW_BODY_BYTES_MAX / markup.len()));
         assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
+    }
+
+    #[test]
+    fn delsp_joins_broken_words() {
+        let text = "Tele \ngram  \nsent \n  today \n> quoted \nBye \n-- \nAnn";
+        let with =
+            |parameters: &str| of(&format!("Content-Type: text/plain; {parameters}\n\n{text}"));
+        assert_eq!(with("format=flowed; DelSp=Yes"), "Telegram sent today Bye");
+        assert_eq!(with("format=flowed"), "Tele gram sent today Bye");
+        assert_eq!(with("delsp=yes"), "Tele gram sent today Bye");
     }
 
     #[test]

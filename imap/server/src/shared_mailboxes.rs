@@ -3,31 +3,24 @@
 
 mod guest;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
-use futures::{FutureExt, StreamExt, stream};
 use mailrook_imap_proto::response::ImapResponseCode;
+pub(crate) use mailrook_store_api::guest_access::OTHER_USERS;
 use mailrook_store_api::{
-    Mailstore, ShareAudience, SharingOwners, StoreError,
-    delegation::DelegatedAccess,
-    meta::{AccountRecord, PolicySubject},
+    Mailstore, StoreError,
+    guest_access::SharedByOwner,
+    meta::AccountRecord,
     shard::{MailboxRef, MailboxStatus, SharedMailbox},
 };
 use mailrook_types::{AccountId, Address, Flags, MailboxId, MailboxName, Rights, SystemFlags};
 
 pub(crate) use self::guest::GuestAccess;
 use crate::{
-    MailAccessContext,
     command_result::{CommandError, TaggedResponse},
     notify::all_system_flags,
     session::ImapSession,
 };
-
-/// Namespace prefix for other users' mailboxes, as in the examples of RFC 2342 and in Cyrus.
-pub(crate) const OTHER_USERS: &str = "Other Users/";
 
 /// Any of these rights allows a user to know that the mailbox exists (RFC 4314 §4, MYRIGHTS).
 pub(crate) const VISIBILITY_RIGHTS: Rights = Rights::LOOKUP
@@ -40,10 +33,6 @@ pub(crate) const VISIBILITY_RIGHTS: Rights = Rights::LOOKUP
 /// Rights that are needed to remove messages with one command, as MOVE (RFC 6851 §4.4) and REPLACE
 /// do.
 pub(crate) const REMOVAL_RIGHTS: Rights = Rights::DELETE_MESSAGES.union(Rights::EXPUNGE);
-
-/// Number of owners whose shared mailboxes are read in parallel. Each takes two calls, and LIST
-/// waits for all.
-const OWNERS_AT_ONCE: usize = 16;
 
 /// Mailbox that a command names, whether or not it exists.
 #[derive(Clone, Debug)]
@@ -120,7 +109,7 @@ impl MailboxTarget {
         store: &dyn Mailstore,
     ) -> Result<(), CommandError> {
         let may_create_anywhere =
-            |guest: &GuestAccess| guest.account_rights.contains(Rights::CREATE);
+            |guest: &GuestAccess| guest.grants.account_rights.contains(Rights::CREATE);
         if self.guest.as_ref().is_none_or(may_create_anywhere) {
             return Ok(());
         }
@@ -285,43 +274,10 @@ impl ImapSession {
             return Ok(found);
         };
         let user = self.own_record().await?;
-        let (own, of_domain) = (
-            ShareAudience::Account(user.id),
-            ShareAudience::Domain(user.address.domain.clone()),
-        );
-        let (own, of_domain, mut delegated) = futures::try_join!(
-            SharingOwners::read(tables, &own),
-            SharingOwners::read(tables, &of_domain),
-            DelegatedAccess::of(&*context.directory, PolicySubject::Account(user.id))
-        )?;
-        // An owner who shares with the user and with the whole domain is read once.
-        let owners: BTreeSet<AccountId> = own
-            .owners()
-            .chain(of_domain.owners())
-            .chain(delegated.keys().copied())
-            .filter(|owner| *owner != user.id)
-            .collect();
-        let requests = owners.into_iter().map(|owner| {
-            let delegated = delegated.remove(&owner).unwrap_or_default();
-            shared_by_id(Arc::clone(&context), Arc::clone(&user), owner, delegated).boxed()
-        });
-        let requests: Vec<_> = requests.collect();
-        let mut requests = stream::iter(requests).buffered(OWNERS_AT_ONCE);
-        while let Some(shared) = requests.next().await {
-            found.extend(shared?);
-        }
-        let sharing: BTreeSet<AccountId> = found
-            .iter()
-            .map(|known: &AccessibleMailbox| known.target.owner)
-            .collect();
-        for sharers in [own, of_domain] {
-            let is_idle = |owner: &AccountId| *owner != user.id && !sharing.contains(owner);
-            let idle: Vec<AccountId> = sharers.owners().filter(is_idle).collect();
-            if !idle.is_empty()
-                && let Err(error) = sharers.remove_idle_owners(tables, &idle).await
-            {
-                tracing::debug!(%error, "cannot remove stale owners from the shared mailbox index");
-            }
+        let owners = SharedByOwner::list(&*context.directory, &*context.store, tables, &user);
+        for shared in owners.await? {
+            let guest = GuestAccess::new(user.id, &shared.owner, shared.grants);
+            found.extend(accessible(&guest, shared.owner.id, shared.mailboxes));
         }
         Ok(found)
     }
@@ -333,7 +289,8 @@ impl ImapSession {
     ) -> Result<Vec<AccessibleMailbox>, CommandError> {
         let user = self.own_record().await?;
         let guest = GuestAccess::read(&*self.context.directory, &user, owner).await?;
-        Ok(shared_by(&*self.context.store, guest, owner.id).await?)
+        let shared = guest.grants.mailboxes(&*self.context.store, owner.id);
+        Ok(accessible(&guest, owner.id, shared.await?))
     }
 
     /// Reads the user's account again, as its address may have changed since the login.
@@ -353,38 +310,11 @@ impl ImapSession {
     }
 }
 
-/// Reads the mailboxes of an owner to which a user has any right; none if the owner was removed.
-async fn shared_by_id(
-    context: Arc<MailAccessContext>,
-    user: Arc<AccountRecord>,
+fn accessible(
+    guest: &GuestAccess,
     owner: AccountId,
-    delegated: DelegatedAccess,
-) -> Result<Vec<AccessibleMailbox>, StoreError> {
-    let Some(record) = context.directory.account_by_id(owner).await? else {
-        return Ok(Vec::new());
-    };
-    let guest = GuestAccess::new(&user, &record, delegated);
-    shared_by(&*context.store, guest, owner).await
-}
-
-async fn shared_by(
-    store: &dyn Mailstore,
-    guest: GuestAccess,
-    owner: AccountId,
-) -> Result<Vec<AccessibleMailbox>, StoreError> {
-    let shared = store.shared_mailboxes(owner, guest.subjects.clone());
-    let mut shared = shared.await?.unwrap_or_default();
-    if !guest.account_rights.is_empty() {
-        let by_acl: BTreeMap<MailboxId, Rights> = (shared.iter())
-            .map(|shared| (shared.info.status.id, shared.rights))
-            .collect();
-        let all = store.mailboxes(owner).await?.unwrap_or_default().mailboxes;
-        let with_rights = all.into_iter().map(|info| SharedMailbox {
-            rights: guest.account_rights | by_acl.get(&info.status.id).copied().unwrap_or_default(),
-            info,
-        });
-        shared = with_rights.collect();
-    }
+    shared: Vec<SharedMailbox>,
+) -> Vec<AccessibleMailbox> {
     let to_shared = |shared: SharedMailbox| AccessibleMailbox {
         target: MailboxTarget {
             owner,
@@ -394,7 +324,7 @@ async fn shared_by(
         rights: shared.rights,
         status: shared.info.status,
     };
-    Ok(shared.into_iter().map(to_shared).collect())
+    shared.into_iter().map(to_shared).collect()
 }
 
 #[cfg(test)]

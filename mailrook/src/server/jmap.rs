@@ -8,9 +8,12 @@ use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use mailrook_auth::BrowserLogins;
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_jmap::{Id, Limits, Methods};
+use mailrook_jmap_contacts::{CONTACTS_CAPABILITY, ContactMethods};
 use mailrook_jmap_mail::{
-    BLOB_CAPABILITY, BlobMethods, MAIL_CAPABILITY, MailMethods, UploadSource,
+    BLOB_CAPABILITY, Blob, BlobMethods, MAIL_CAPABILITY, MAIL_SHARE_CAPABILITY, MailMethods,
+    SharedMailAccounts, UploadSource,
 };
+use mailrook_jmap_principals::{PRINCIPALS_CAPABILITY, PrincipalMethods};
 use mailrook_jmap_sieve::{
     FILTERS_CAPABILITY, SIEVE_CAPABILITY, ScriptBlobs, SieveMethods, SieveServices,
     VACATION_CAPABILITY,
@@ -25,7 +28,8 @@ use mailrook_store_api::{StoreFuture, UploadError, UploadedFiles};
 use mailrook_store_client::StoreClient;
 use mailrook_types::AccountId;
 use mailrook_web::{
-    BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, jmap_router,
+    BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushServices,
+    jmap_router,
 };
 use serde_json::json;
 
@@ -38,6 +42,7 @@ pub(super) fn router(
     logins: Arc<BrowserLogins>,
     bayes: Arc<JunkClassifier>,
     sieve: SieveStore,
+    web_push: Option<WebPushServices>,
 ) -> Router {
     let message_bytes_max = running.config.read().smtp.message_size_max.0;
     let limits = Limits {
@@ -56,6 +61,7 @@ pub(super) fn router(
             }),
             usize::try_from(message_bytes_max).unwrap_or(usize::MAX),
         )
+        .with_sharing(Arc::new(client.cached_directory()), Arc::clone(&store) as _)
         .with_trainer(JunkTrainer::start(bayes, Arc::clone(&store) as _)),
     );
     let submission: Arc<dyn Methods> = Arc::new(SubmissionMethods {
@@ -109,16 +115,61 @@ pub(super) fn router(
             methods: submission,
         },
     ];
+    capabilities.push(mail_share_capability(Arc::clone(&emails)));
     capabilities.extend(sieve_capabilities(Arc::new(filters)));
+    let contacts = ContactMethods::new(Arc::clone(&store) as _, Arc::clone(&emails));
+    capabilities.push(contacts_capability(contacts));
+    capabilities.push(principals_capability(running, client));
     jmap_router(JmapServices {
         logins,
         mailstore: Arc::clone(&store) as _,
         tables: store,
         uploads,
+        shared_accounts: Arc::new(SharedMailAccounts(Arc::clone(&emails))),
         blobs: Arc::new(EmailBlobs(emails)),
         capabilities,
         limits,
+        web_push,
     })
+}
+
+fn principals_capability(running: &Arc<RunningServer>, client: &StoreClient) -> JmapCapability {
+    let running = Arc::clone(running);
+    JmapCapability {
+        uri: PRINCIPALS_CAPABILITY,
+        properties: json!({}),
+        account_properties: json!({}),
+        data_types: &["Principal", "ShareNotification"],
+        polled_types: &[],
+        methods: Arc::new(PrincipalMethods::new(
+            Arc::new(client.cached_directory()),
+            Arc::new(client.clone()),
+            move || running.config.read().web.directory_lookup,
+        )),
+    }
+}
+
+fn contacts_capability(methods: ContactMethods) -> JmapCapability {
+    JmapCapability {
+        uri: CONTACTS_CAPABILITY,
+        properties: json!({}),
+        account_properties: ContactMethods::account_properties(),
+        data_types: &["AddressBook", "ContactCard"],
+        polled_types: &["ContactCard"],
+        methods: Arc::new(methods),
+    }
+}
+
+/// Capability that only adds properties to mailboxes.
+fn mail_share_capability(methods: Arc<MailMethods>) -> JmapCapability {
+    JmapCapability {
+        uri: MAIL_SHARE_CAPABILITY,
+        properties: json!({}),
+        account_properties: json!({}),
+        data_types: &[],
+        polled_types: &[],
+        methods,
+    }
 }
 
 fn sieve_capabilities(methods: Arc<SieveMethods>) -> [JmapCapability; 3] {
@@ -188,13 +239,23 @@ struct EmailBlobs(Arc<MailMethods>);
 
 impl BlobSource for EmailBlobs {
     fn find<'a>(&'a self, account: AccountId, id: &'a Id) -> StoreFuture<'a, Option<BlobContent>> {
-        async move {
-            let blob = self.0.find_blob(account, id).await?;
-            Ok(blob.map(|blob| BlobContent {
-                size: blob.size(),
-                pieces: blob.into_stream(),
-            }))
-        }
-        .boxed()
+        async move { Ok(self.0.find_blob(account, id).await?.map(blob_content)) }.boxed()
+    }
+
+    fn find_shared<'a>(
+        &'a self,
+        user: AccountId,
+        owner: AccountId,
+        id: &'a Id,
+    ) -> StoreFuture<'a, Option<BlobContent>> {
+        let blob = self.0.find_shared_blob(user, owner, id);
+        async move { Ok(blob.await?.map(blob_content)) }.boxed()
+    }
+}
+
+fn blob_content(blob: Blob) -> BlobContent {
+    BlobContent {
+        size: blob.size(),
+        pieces: blob.into_stream(),
     }
 }

@@ -263,6 +263,7 @@ impl Server {
             tls,
             certificate_orders: OnceLock::new(),
             sign_on_client: OnceLock::new(),
+            web_push: Arc::default(),
             store: RwLock::new(Some(store)),
             acceptors,
             throttle: Arc::clone(&logins.throttle),
@@ -356,15 +357,20 @@ impl Server {
         let tables = Arc::clone(&admin.tables);
         let users =
             browser_logins::start(logins, directory, tables, registry, &shutdown, &mut tasks);
+        let outbound = web::guarded_client(&running, dns.as_ref())?;
+        let client_and_dns = outbound.as_ref().zip(dns.as_ref());
         let site = mailrook_web::router(site)
             .merge(mailrook_web::auth_router(Arc::clone(&users)))
-            .merge(web::image_router(&running, dns.as_ref(), &users)?)
+            .merge(web::outbound_router(client_and_dns, &store_client, &users))
             .merge(jmap::router(
                 &running,
                 &store_client,
                 Arc::clone(&users),
                 Arc::clone(&admin.bayes),
                 admin.sieve.clone(),
+                outbound
+                    .clone()
+                    .map(|client| web::web_push(&running, client, &shutdown)),
             ));
         let site = oauth::extend_site(site, &running, users, &shutdown, &mut tasks)?;
         let routers = accept::HttpRouters {

@@ -15,7 +15,7 @@ const MESSAGE_SIZE_MAX: &str = "smtp.message_size_max";
 
 /// Settings that can be reloaded without a restart. A test compares them with the "(restart)"
 /// remarks in the example configuration.
-const LIVE: [&str; 31] = [
+const LIVE: [&str; 32] = [
     "tls.certificate",
     MESSAGE_SIZE_MAX,
     "smtp.recipients_max",
@@ -29,6 +29,7 @@ const LIVE: [&str; 31] = [
     "relay",
     "web.mail_host",
     "web.mta_sts",
+    "web.directory_lookup",
     "log.level",
     "backup.to",
     "backup.recipients",
@@ -230,7 +231,7 @@ mod tests {
              messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nmemory_max = \"64MB\"\n[submission]\nauthors = \"any\"\n\
              messages_per_hour = 5\nrecipients_per_hour = 5\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
              [[relay]]\nnetworks = [\"192.0.2.1\"]\nsenders = [\"@a.test\"]\n\
-             [web]\nmail_host = \"mail.test\"\nmta_sts = \"off\"\n[login]\ntrusted = []\n[log]\nlevel = \"debug\"\n\
+             [web]\nmail_host = \"mail.test\"\nmta_sts = \"off\"\ndirectory_lookup = false\n[login]\ntrusted = []\n[log]\nlevel = \"debug\"\n\
              [backup]\nto = \"s3://b\"\nrecipients = [\"age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\"]\n\
              every = \"1h\"\nat = \"02:00\"\nkeep = \"1d\"\nkeep_daily = 2\nkeep_weekly = 3\nkeep_monthly = 4\nverify_every = \"1d\"\n\
              rate_max = \"1MB\"\ns3_endpoint = \"http://[::1]:1\"\ns3_region = \"r\"\ns3_access_key = \"a\"\ns3_secret_key_file = \"f\"\n\

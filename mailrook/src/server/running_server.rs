@@ -65,6 +65,8 @@ pub struct RunningServer {
     pub(super) tls: Option<TlsAcceptor>,
     /// ACME certificate manager; unset if `[acme]` is not configured.
     pub(super) certificate_orders: OnceLock<Arc<CertificateManager>>,
+    /// Numbers of this node's requests to push services.
+    pub(super) web_push: Arc<mailrook_web::WebPushCounters>,
     /// Client of the webmail's identity provider; unset without single sign-on.
     pub(super) sign_on_client: OnceLock<Arc<mailrook_oauth::OidcClient>>,
     /// Handles of the store; `None` once the server stops.

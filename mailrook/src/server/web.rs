@@ -11,11 +11,13 @@ use mailrook_admin_server::{PublicSite, ServerHost, mx_hosts};
 use mailrook_auth::BrowserLogins;
 use mailrook_config::{Config, ListenAddress, MtaStsConfig};
 use mailrook_dns::Resolve;
+use mailrook_net::ShutdownSignal;
 use mailrook_store_api::AccountDirectory;
+use mailrook_store_client::StoreClient;
 use mailrook_types::Domain;
 use mailrook_web::{
-    ConnectionSecurity, ImageFetcher, MailServer, MailServerProtocol, MtaStsMode, Site,
-    SiteUnavailable,
+    ConnectionSecurity, GuardedClient, ImageFetcher, MailServer, MailServerProtocol, MtaStsMode,
+    Site, SiteUnavailable, WebPushServices,
 };
 use tokio::sync::Mutex;
 
@@ -53,20 +55,48 @@ pub(super) fn public_site(config: &Config) -> Option<PublicSite> {
     })
 }
 
-/// Router of the webmail's remote image proxy. It uses the same DNS resolver and trust roots as
-/// outbound mail.
-pub(super) fn image_router(
+/// HTTP client for untrusted URLs, with the same DNS resolver and trust roots as outbound mail;
+/// `None` on a node without a resolver or an HTTPS port.
+pub(super) fn guarded_client(
     running: &RunningServer,
     dns: Option<&Arc<dyn Resolve>>,
-    logins: &Arc<BrowserLogins>,
-) -> Result<Router, String> {
+) -> Result<Option<GuardedClient>, String> {
     let config = running.config.read();
     let Some(dns) = dns.filter(|_| !config.listen.https.is_empty()) else {
-        return Ok(Router::new());
+        return Ok(None);
     };
     let roots = mailrook_net::trusted_roots(config.outgoing.ca_file.as_deref())?;
-    let fetcher = ImageFetcher::new(Arc::clone(dns), roots).map_err(|error| error.to_string())?;
-    Ok(mailrook_web::image_router(Arc::clone(logins), fetcher))
+    let client = GuardedClient::new(Arc::clone(dns), roots);
+    client.map(Some).map_err(|error| error.to_string())
+}
+
+/// Router of the requests that the server makes for the webmail: remote images and unsubscribing.
+pub(super) fn outbound_router(
+    outbound: Option<(&GuardedClient, &Arc<dyn Resolve>)>,
+    store: &StoreClient,
+    logins: &Arc<BrowserLogins>,
+) -> Router {
+    let Some((client, dns)) = outbound else {
+        return Router::new();
+    };
+    let images = mailrook_web::image_router(Arc::clone(logins), ImageFetcher::new(client.clone()));
+    images.merge(mailrook_web::unsubscribe_router(
+        Arc::clone(logins),
+        Arc::new(store.clone()),
+        Arc::clone(dns),
+        client.clone(),
+    ))
+}
+
+/// Dependencies of JMAP push subscriptions. Push services get the site as the operator's contact.
+pub(super) fn web_push(
+    running: &RunningServer,
+    client: GuardedClient,
+    shutdown: &ShutdownSignal,
+) -> WebPushServices {
+    let contact = format!("https://{}", mail_host(&running.config.read()));
+    let counters = Arc::clone(&running.web_push);
+    WebPushServices::new(client, contact, counters, shutdown.clone())
 }
 
 /// Host name that mail clients connect to.

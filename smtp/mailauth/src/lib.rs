@@ -2,6 +2,7 @@
 //!
 //! - [`MessageAuthenticator`] checks SPF (RFC 7208), DKIM (RFC 6376), DMARC (RFC 9989) and ARC (RFC 8617). Its
 //!   [`AuthenticationResults`] also write the header field of that name (RFC 8601).
+//! - [`one_click_unsubscribe_uri`] checks that a stored message allows one-click unsubscribing (RFC 8058).
 //! - [`DkimSigner`] signs outgoing messages, and seals forwarded ones.
 //! - [`DomainDkimKeys`] are a domain's keys with their selectors and states, as stored in the directory.
 //!
@@ -22,6 +23,7 @@ mod field_writer;
 mod keys;
 pub mod limits;
 mod message;
+mod one_click;
 mod possible_addresses;
 mod results_header;
 mod sign;
@@ -42,6 +44,7 @@ pub use dmarc::{
     organisational_domain, parse_report_uris, tree_walk_names,
 };
 pub use keys::{DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys};
+pub use one_click::{ONE_CLICK_BODY, OneClickError, one_click_unsubscribe_uri};
 pub use possible_addresses::{PossibleAddress, find_possible_addresses};
 pub use results_header::remove_fields;
 pub use sign::DkimSigner;

@@ -71,3 +71,7 @@ pub const LDAP_LOGIN_NAMES: SharedTableId = SharedTableId(34);
 pub const LDAP_PASSWORDS: SharedTableId = SharedTableId::LDAP_PASSWORDS;
 /// OpenID Connect sign-ins: `auth`.
 pub const OIDC_SIGN_INS: SharedTableId = SharedTableId::OIDC_SIGN_INS;
+/// JMAP push subscriptions, the VAPID key, and the lease of the node that sends: `web/server`.
+pub const PUSH: SharedTableId = SharedTableId(40);
+/// Tickets with which browsers open a JMAP WebSocket: `web/server`.
+pub const WEBSOCKET_TICKETS: SharedTableId = SharedTableId(41);

@@ -39,10 +39,26 @@ impl Jmap {
             using: &USING,
             key: None,
         };
-        let session = jmap.ask("GET /.well-known/jmap", "", b"")?;
+        let session = jmap.session()?;
         let account = session["primaryAccounts"][MAIL].as_str();
         account.unwrap_or_default().clone_into(&mut jmap.account);
         Ok(jmap)
+    }
+
+    /// Fetches the session object.
+    pub fn session(&mut self) -> io::Result<Value> {
+        self.ask("GET /.well-known/jmap", "", b"")
+    }
+
+    /// Sets the account of further calls, uploads and downloads.
+    pub fn set_account(&mut self, account: &str) {
+        account.clone_into(&mut self.account);
+    }
+
+    /// Downloads a blob whose size the server knows beforehand.
+    pub fn download(&mut self, blob: &str) -> io::Result<Vec<u8>> {
+        let line = format!("GET /jmap/download/{}/{blob}/file", self.account);
+        self.fetch(&line, "", b"")
     }
 
     /// Sets the capabilities that further requests name.
@@ -94,6 +110,10 @@ impl Jmap {
     }
 
     fn ask(&mut self, line: &str, media_type: &str, body: &[u8]) -> io::Result<Value> {
+        serde_json::from_slice(&self.fetch(line, media_type, body)?).map_err(io::Error::from)
+    }
+
+    fn fetch(&mut self, line: &str, media_type: &str, body: &[u8]) -> io::Result<Vec<u8>> {
         self.send(line, media_type, body)?;
         let (status, length) = self.read_header()?;
         let mut answer = Vec::new();
@@ -102,7 +122,7 @@ impl Jmap {
             let said = String::from_utf8_lossy(&answer);
             return Err(wire_error(format!("{line}: {status} {said}")));
         }
-        serde_json::from_slice(&answer).map_err(io::Error::from)
+        Ok(answer)
     }
 
     fn send(&mut self, line: &str, media_type: &str, body: &[u8]) -> io::Result<()> {

@@ -11,6 +11,7 @@
 //! | `/auth/…` | users who log in in a browser ([`auth_router`]) |
 //! | `/auth/oidc/…`, `/.well-known/oauth-protected-resource` | single sign-on, and JMAP clients that look for the identity provider ([`with_oauth`]) |
 //! | `/image?url=…` | the webmail: proxy for remote images in messages ([`image_router`]) |
+//! | `/unsubscribe/…` | the webmail: one-click unsubscribing ([`unsubscribe_router`]) |
 //!
 //! A second port, for plain HTTP, serves ACME challenges and redirects browsers to the site. A
 //! third serves load balancers and Prometheus ([`serve_probes`]).
@@ -24,6 +25,7 @@
 mod auth;
 mod client_settings;
 mod connection;
+mod guarded_client;
 mod hsts;
 mod images;
 mod jmap;
@@ -34,6 +36,7 @@ mod probes;
 mod request_connection;
 mod routes;
 mod site;
+mod unsubscribe;
 mod usage;
 
 pub use auth::{
@@ -42,11 +45,16 @@ pub use auth::{
 };
 pub use client_settings::{ConnectionSecurity, MailServer, MailServerProtocol};
 pub use connection::{connection_refusal_reply, serve_connection, serve_http};
+pub use guarded_client::{GuardedClient, OutboundError};
 pub use images::{ImageFetcher, image_router};
-pub use jmap::{BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, jmap_router};
+pub use jmap::{
+    BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushCounters,
+    WebPushServices, jmap_router,
+};
 pub use mta_sts::MtaStsMode;
 pub use oauth::{BearerTokenMetadata, with_oauth};
 pub use plain_http::{ChallengeAnswers, plain_http_router};
 pub use probes::{HealthSource, Readiness, serve_probes};
 pub use routes::router;
 pub use site::{Site, SiteUnavailable};
+pub use unsubscribe::unsubscribe_router;

@@ -13,13 +13,13 @@ use std::time::Duration;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, StoreError,
     delegation::DelegatedAccess,
+    guest_access::{GuestGrants, owner_prefix},
     meta::{AccountRecord, PolicySubject},
-    shard::{AclGrantee, MailboxRef, effective_rights},
+    shard::{MailboxRef, effective_rights},
 };
 use mailrook_types::{AccountId, MailboxName, Rights};
 use tokio::time::Instant;
 
-use super::OTHER_USERS;
 use crate::{command_result::CommandError, session::SelectedMailbox};
 
 /// Time for which rights to the selected mailbox are cached, and thus remain usable after being
@@ -32,38 +32,18 @@ pub(crate) struct GuestAccess {
     /// Namespace prefix under which the user sees the owner's mailboxes.
     pub(super) prefix: String,
     user: AccountId,
-    /// Grantees in the owner's ACLs that apply to the user.
-    pub(super) subjects: Vec<AclGrantee>,
-    /// Grants in the directory, as last read.
-    delegated: DelegatedAccess,
-    /// Rights to every mailbox of the owner.
-    pub(super) account_rights: Rights,
+    /// Grants that apply to the user, as last read.
+    pub(super) grants: GuestGrants,
     /// Time at which the user's rights were last read.
     checked_at: Instant,
 }
 
 impl GuestAccess {
-    pub(super) fn new(
-        user: &AccountRecord,
-        owner: &AccountRecord,
-        delegated: DelegatedAccess,
-    ) -> GuestAccess {
-        let mut subjects = vec![AclGrantee::Account(user.id)];
-        if owner.address.domain == user.address.domain {
-            subjects.push(AclGrantee::Anyone);
-        }
-        subjects.extend(&delegated.groups);
+    pub(super) fn new(user: AccountId, owner: &AccountRecord, grants: GuestGrants) -> GuestAccess {
         GuestAccess {
-            prefix: format!("{OTHER_USERS}{}/", owner.address),
-            user: user.id,
-            subjects,
-            // While the account lives elsewhere, its mail here is a migration's incomplete copy.
-            // The shard hides the ACLs for the same reason.
-            account_rights: match owner.home.is_here() {
-                true => delegated.rights,
-                false => Rights::NONE,
-            },
-            delegated,
+            prefix: owner_prefix(&owner.address),
+            user,
+            grants,
             checked_at: Instant::now(),
         }
     }
@@ -74,9 +54,8 @@ impl GuestAccess {
         user: &AccountRecord,
         owner: &AccountRecord,
     ) -> Result<GuestAccess, StoreError> {
-        let member = PolicySubject::Account(user.id);
-        let delegated = DelegatedAccess::to(directory, member, owner.id).await?;
-        Ok(GuestAccess::new(user, owner, delegated))
+        let grants = GuestGrants::read(directory, user, owner).await?;
+        Ok(GuestAccess::new(user.id, owner, grants))
     }
 
     /// Refreshes the ACL grantees that apply to the user, because either account may have moved to
@@ -90,14 +69,10 @@ impl GuestAccess {
             directory.account_by_id(self.user),
             directory.account_by_id(owner)
         )?;
-        let (Some(user), Some(owner)) = (user, owner) else {
-            (self.subjects, self.account_rights) = (Vec::new(), Rights::NONE);
-            return Ok(());
+        self.grants = match (user, owner) {
+            (Some(user), Some(owner)) => GuestGrants::read(directory, &user, &owner).await?,
+            _ => GuestGrants::default(),
         };
-        let current = GuestAccess::read(directory, &user, &owner).await?;
-        self.subjects = current.subjects;
-        self.delegated = current.delegated;
-        self.account_rights = current.account_rights;
         Ok(())
     }
 
@@ -108,14 +83,17 @@ impl GuestAccess {
         directory: &dyn AccountDirectory,
         owner: AccountId,
     ) {
-        if self.delegated == DelegatedAccess::default() {
+        if self.grants.delegated == DelegatedAccess::default() {
             return std::future::pending().await;
         }
         loop {
             tokio::time::sleep(RIGHTS_KEPT).await;
             // After an error, the rights are still read before anything is sent.
             let current = DelegatedAccess::to(directory, PolicySubject::Account(self.user), owner);
-            if current.await.is_ok_and(|current| current != self.delegated) {
+            if current
+                .await
+                .is_ok_and(|current| current != self.grants.delegated)
+            {
                 return;
             }
         }
@@ -134,7 +112,7 @@ impl GuestAccess {
     ) -> Result<Rights, CommandError> {
         let entries = store.access_list(owner, mailbox).await?;
         Ok(entries.map_or(Rights::NONE, |entries| {
-            self.account_rights | effective_rights(&entries, &self.subjects)
+            self.grants.account_rights | effective_rights(&entries, &self.grants.subjects)
         }))
     }
 }

@@ -58,6 +58,13 @@ impl HealthMetrics {
         let (_, status) = last.insert(entry);
         add_problems(page, &mailrook_doctor::problems(status));
         running.acceptors.backends.add_metrics(page);
+        let requests = running.web_push.by_result();
+        page.add(
+            MetricKind::Counter,
+            "web_push_requests_total",
+            "Requests of this node to the push services of browsers and apps.",
+            requests.map(|(result, count)| (vec![("result", result.to_owned())], count)),
+        );
         add_summary_metrics(page, status.migrations.as_ref());
         if let Some(sync) = &status.account_sync {
             add_status_metrics(page, sync);

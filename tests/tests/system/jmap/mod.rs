@@ -2,11 +2,14 @@
 //! between the calls of a client.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
+mod contacts;
 mod jmap_client;
 mod news;
 mod nodes;
 mod nodes_die;
+mod principals;
 mod replayed_clients;
+mod sharing;
 mod sieve;
 
 use nodes::Nodes;
@@ -16,8 +19,11 @@ use nodes::Nodes;
 fn clients_read_write_and_follow_mail_whichever_node_dies() {
     let mut nodes = Nodes::start();
     jmap_client::works(&nodes);
+    principals::colleagues_are_found_with_the_same_id_and_state_at_every_node(&nodes);
     replayed_clients::send_mail(&nodes);
     news::arrive_at_another_node(&nodes);
     sieve::script_is_shared_with_other_protocols_and_files_mail(&nodes);
+    contacts::cards_are_the_same_at_every_node_and_move_with_the_account(&nodes);
+    sharing::a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(&nodes);
     nodes_die::between_all_calls(&mut nodes);
 }

@@ -60,7 +60,7 @@ impl Nodes {
     }
 
     /// Answer of an admin command; null if there is none.
-    fn ask(&self, node: usize, command: &[&str]) -> Value {
+    pub fn ask(&self, node: usize, command: &[&str]) -> Value {
         let command = [command, &["--json"]].concat();
         let output = self.0.command_at(node, &command).unwrap();
         serde_json::from_slice(&output.stdout).unwrap_or_default()
