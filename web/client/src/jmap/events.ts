@@ -6,7 +6,7 @@ import { fetchOnce, isSignedOut, sleep } from "./http.ts";
 import type { StateChange } from "./types.ts";
 
 /** Data types whose changes are shown. */
-const TYPES = "Email,Mailbox,Thread,SieveScript,VacationResponse,Forwarding";
+const TYPES = "Email,Mailbox,Thread,SieveScript,VacationResponse,Forwarding,ContactCard";
 
 const PING_SECONDS = 30;
 const OPEN_TIMEOUT_MS = 20_000;

@@ -37,7 +37,7 @@ function isDisplayable(data: string): Promise<boolean> {
 export async function loadImage(connection: Connection, part: BodyPart): Promise<string | null> {
   // Senders mislabel images. Under any raster type, browsers detect the format by content, and never as SVG.
   const type = RASTER.test(part.type) ? part.type : "image/png";
-  const data = await dataUrl(await connection.download(part.blobId ?? "", "image", type), type);
+  const data = await dataUrl(part.content ?? (await connection.download(part.blobId ?? "", "image", type)), type);
   return (await isDisplayable(data)) ? data : null;
 }
 

@@ -2,11 +2,11 @@
 import type { Email, EmailHeader } from "../jmap/types.ts";
 
 /**
- * - `passed`: the domain in From is authenticated.
+ * - `passed`: the domain in From is authenticated, or a signed-in user has sent the message from that address.
  * - `failed`: that domain publishes a DMARC policy, and the message fails it.
  * - `unproven`: neither SPF nor DKIM passed for any domain, or the results are about another author.
  * - `inconclusive`: only another domain is authenticated, or DNS or the filter failed.
- * - `unchecked`: the message did not pass the server's checks: it was submitted, saved or imported.
+ * - `unchecked`: the message did not pass the server's checks: it came from a trusted network, or was saved or imported.
  */
 export type SenderVerdict = "passed" | "failed" | "unproven" | "inconclusive" | "unchecked";
 
@@ -15,6 +15,9 @@ const FIELD_CHARS_MAX = 20_000;
 
 /** `Received` as Mailrook writes it. The protocol of a signed-in client ends in `A`, and does not match. */
 const OWN_RECEIVED = /^ from [^\r\n]*\r?\n\tby (\S+) with (?:E|UTF8)?(?:SMTP|LMTP)S? id /;
+
+/** The same field for a signed-in client. */
+const OWN_SUBMISSION = /^ from [^\r\n]*\r?\n\tby \S+ with (?:E|UTF8)SMTPS?A id /;
 
 function isNamed(field: EmailHeader | undefined, name: string): field is EmailHeader {
   return field?.name.toLowerCase() === name;
@@ -28,6 +31,14 @@ function filterField(headers: EmailHeader[]): { host: string; field: EmailHeader
   const at = headers.findIndex((field) => isNamed(field, "received"));
   const host = OWN_RECEIVED.exec(headers[at]?.value ?? "")?.[1] ?? "";
   return { host, field: host ? headers[at + 1] : undefined };
+}
+
+/** True if a signed-in user submitted the message with `author` as its envelope sender, which must be the user's. */
+function isSubmittedBy(headers: EmailHeader[], author: string): boolean {
+  const at = headers.findIndex((field) => isNamed(field, "received"));
+  if (!OWN_SUBMISSION.test(headers[at]?.value ?? "")) return false;
+  const returnPath = headers.slice(0, at).find((field) => isNamed(field, "return-path"));
+  return author !== "" && returnPath?.value.trim().toLowerCase() === `<${author.toLowerCase()}>`;
 }
 
 /** Results in an `Authentication-Results` field (RFC 8601), each as its words. Null unless `host` wrote it. */
@@ -54,6 +65,7 @@ function asciiDomain(address: string): string | null {
 /** The verdict on the first address in From, which is the one that is displayed. */
 export function senderVerdict({ headers, from }: Pick<Email, "headers" | "from">): SenderVerdict {
   if (!headers) return "inconclusive";
+  if (isSubmittedBy(headers, from?.[0]?.email ?? "")) return "passed";
   const { host, field } = filterField(headers);
   const results = resultsOf(field, host);
   // A filter that has failed writes only its status.
@@ -91,4 +103,18 @@ export function unsubscribeLink(headers: EmailHeader[] | undefined): string | un
   const text = decodeWords(field?.value.slice(0, FIELD_CHARS_MAX) ?? "").replace(/\s/g, "");
   const links = [...text.matchAll(/<((?:https:\/\/|mailto:)[^<>]+)>/gi)].map(([, link = ""]) => link);
   return links.find((link) => URL.canParse(link));
+}
+
+/** True if the message asks for one-click unsubscribing (RFC 8058), and had a valid DKIM signature when it arrived. */
+export function offersOneClick(headers: EmailHeader[] = []): boolean {
+  const compactValue = (name: string) => {
+    const value = headers.find((header) => isNamed(header, name))?.value ?? "";
+    return decodeWords(value.slice(0, FIELD_CHARS_MAX)).replace(/\s/g, "").toLowerCase();
+  };
+  const { host, field } = filterField(headers);
+  return (
+    compactValue("list-unsubscribe-post") === "list-unsubscribe=one-click" &&
+    compactValue("list-unsubscribe").includes("<https://") &&
+    (resultsOf(field, host) ?? []).some(([outcome]) => outcome === "dkim=pass")
+  );
 }

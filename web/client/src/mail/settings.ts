@@ -8,6 +8,8 @@ export interface Settings {
   theme: "auto" | "light" | "dark";
   isByThread: boolean;
   hasNotifications: boolean;
+  /** True if notifications also come while no tab is open. */
+  hasWebPush: boolean;
   /** True if recent mail is cached in this browser for offline use. */
   keepsMail: boolean;
 }
@@ -18,6 +20,7 @@ const DEFAULTS: Settings = {
   theme: "auto",
   isByThread: true,
   hasNotifications: false,
+  hasWebPush: false,
   keepsMail: false,
 };
 

@@ -1,28 +1,18 @@
 /** The composer's sender, recipients and subject. */
 import { useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
-import type { EmailAddress, Id } from "../jmap/types.ts";
+import { useSuggestions } from "../contacts/entry-points.tsx";
+import type { Id } from "../jmap/types.ts";
 import { formatAddress } from "../mail/addresses.ts";
 import type { Composition } from "../mail/composition.ts";
-import { loadContacts } from "../mail/contacts.ts";
 import { withSignature } from "../mail/drafts.ts";
 import { t } from "../texts/index.ts";
-import { useApp } from "./context.ts";
 import { Recipients } from "./recipients.tsx";
 
 export function HeaderFields({ composition }: { composition: Composition }) {
-  const app = useApp();
   const draft = composition.draft.value;
-  const known = useSignal<EmailAddress[]>([]);
+  const known = useSuggestions();
   const hasBcc = useSignal(draft.bcc.length > 0);
   const startedWithCc = useSignal(draft.cc.length > 0);
-
-  useEffect(() => {
-    loadContacts(app.store).then(
-      (contacts) => (known.value = contacts),
-      () => {},
-    );
-  }, []);
 
   function changeSender(identityId: Id) {
     const before = composition.identity?.textSignature ?? "";
@@ -37,7 +27,7 @@ export function HeaderFields({ composition }: { composition: Composition }) {
       label={t(key)}
       name={key}
       addresses={draft[key]}
-      contacts={known.value}
+      contacts={known}
       hasFocus={key === "to" && draft.to.length === 0}
       onChange={(addresses) => composition.change({ [key]: addresses })}
     />

@@ -74,8 +74,9 @@ export function Composer({ composition }: { composition: Composition }) {
   const ownCids = useRef(new Set<string>());
   const isUploading = composition.uploads.value.length > 0;
   const size = composerSize.value;
-  const { view, threadId } = app.route.value;
-  const isInline = size === "normal" && view === "mail" && threadId !== null && threadId === draft.threadId;
+  const { view, account, threadId } = app.route.value;
+  const isAnswered = threadId !== null && threadId === draft.threadId && account === (draft.sharedAccountId ?? null);
+  const isInline = size === "normal" && view === "mail" && isAnswered;
 
   useLayoutEffect(() => {
     composerSize.value = "normal";

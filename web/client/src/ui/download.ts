@@ -4,7 +4,7 @@ import type { BodyPart, Id } from "../jmap/types.ts";
 import { downloadPart } from "../mail/encoded-messages.ts";
 
 /** The server accepts the cookie only with a custom header, which a plain link to it cannot send. */
-async function saveFile(content: Promise<Blob>, name: string): Promise<void> {
+export async function saveFile(content: Promise<Blob>, name: string): Promise<void> {
   const blob = await content;
   const link = document.createElement("a");
   link.href = URL.createObjectURL(new Blob([blob], { type: "application/octet-stream" }));
@@ -15,10 +15,10 @@ async function saveFile(content: Promise<Blob>, name: string): Promise<void> {
 
 /** Saves a blob, and tells the user if that fails. */
 export function startSaving(app: App, blobId: Id | null, name: string): void {
-  const content = app.connection.download(blobId ?? "", name, "application/octet-stream");
+  const content = app.shown.connection.download(blobId ?? "", name, "application/octet-stream");
   saveFile(content, name).catch((error) => app.reportFailure(error));
 }
 
 export function startSavingPart(app: App, part: BodyPart, name: string): void {
-  saveFile(downloadPart(app.connection, part, name), name).catch((error) => app.reportFailure(error));
+  saveFile(downloadPart(app.shown.connection, part, name), name).catch((error) => app.reportFailure(error));
 }

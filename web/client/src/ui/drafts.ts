@@ -10,12 +10,13 @@ export function startWriting(app: App) {
 }
 
 export function writeFrom(app: App, kind: AnswerKind, email: Email) {
+  const store = kind === "continue" ? app.store : app.shown;
   requireLazyChunk()
-    .then(({ answer }) => answer(app, kind, email))
+    .then(({ answer }) => answer(app, store, kind, email))
     .catch((error) => app.reportFailure(error));
 }
 
-/** Opens a draft for editing. */
+/** Opens one of the user's own drafts for editing. */
 export async function continueDraft(app: App, email: Pick<EmailSummary, "id">) {
   await app.store.loadFullEmails([email.id]);
   const full = app.store.fullEmail(email.id);

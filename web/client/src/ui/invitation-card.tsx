@@ -55,7 +55,7 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
   const app = useApp();
   const invitation = useSignal<Invitation | null>(null);
   useEffect(() => {
-    app.connection
+    app.shown.connection
       .download(part.blobId ?? "", "invitation.ics", part.type)
       .then((blob) => blob.text())
       .then(
@@ -70,7 +70,8 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
   const identities = app.identities.value;
   const identity =
     identities.find((own) => attendees.some((attendee) => isSameAddress(own, attendee))) ?? identities[0];
-  const mayAnswer = method === "REQUEST" && organizer && identity && !isSameAddress(organizer, identity);
+  const mayAnswer =
+    method === "REQUEST" && !app.shown.isShared && organizer && identity && !isSameAddress(organizer, identity);
   const given = ANSWERS.find(({ keyword }) => keyword in email.keywords);
 
   async function answer({ participation, keyword, label }: (typeof ANSWERS)[number]) {
@@ -78,13 +79,13 @@ export function InvitationCard({ email, part }: { email: Email; part: BodyPart }
     const mailbox = await app.store.roleMailbox("sent");
     const create = answerEmail(invitation.value, identity, participation, mailbox.id);
     const changes = Object.fromEntries(ANSWERS.map((other) => [other.keyword, other.keyword === keyword]));
-    app.changeEmails([email], { keywords: changes });
+    app.store.change(new Map([[email.id, { keywords: changes }]]));
     const submission = new Submission(app.store.outbox, { identity, recipients: [organizer], email: { create } });
     followSending(app, {
       accepted: submission.accepted,
       cancel: () => submission.cancel(),
       doneText: t(`${label}Done`),
-      onUnsent: () => app.changeEmails([email], { keywords: { [keyword]: false } }),
+      onUnsent: () => app.store.change(new Map([[email.id, { keywords: { [keyword]: false } }]])),
     });
   }
 

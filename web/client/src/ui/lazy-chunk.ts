@@ -1,8 +1,12 @@
 /** Code that the list does not need: reader, composer, settings. One chunk, because each request delays the others. */
+export { ContactsPage } from "../contacts/entry-points.tsx";
+export { startTransfer } from "../mail/transfer.ts";
+export { keepWebPush } from "../offline/web-push.ts";
 export { ApplyDialog } from "./apply-dialog.tsx";
 export { answer, resumeWriting, writeNew, writeTo } from "./compose.ts";
 export { Composer } from "./composer.tsx";
 export { Conversation } from "./conversation.tsx";
+export { saveFile } from "./download.ts";
 export { prepareFrame } from "./empty-frames.ts";
 export { FiltersView } from "./filters-view.tsx";
 export { createFolder, deleteFolder, renameFolder } from "./folder-commands.ts";
@@ -10,3 +14,4 @@ export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
 export { offerToCancel, ScheduledLine } from "./scheduled.tsx";
 export { SettingsView } from "./settings-view.tsx";
+export { ShareDialog } from "./share-dialog.tsx";

@@ -118,14 +118,14 @@ export function MessageListView({ list }: { list: MessageList }) {
   const total = list.total.value;
   const { mailbox, threadId, emailId } = app.route.value;
   const isOutgoing = ["sent", "drafts"].includes(app.mailbox.value?.role ?? "") && !app.route.value.search;
-  app.store.revision.value;
+  list.store.revision.value;
   const rows = [];
   const height = total ?? first.value + count.value + (first.value > 0 ? MARGIN_ROWS : 0);
   const from = Math.max(0, first.value - MARGIN_ROWS);
   const until = Math.min(height, first.value + count.value + MARGIN_ROWS);
   for (let row = from; row < until; row += 1) {
     const id = list.idAt(row);
-    const email = id && app.store.email(id);
+    const email = id && list.store.email(id);
     const top = row * rowPx;
     if (!email) {
       rows.push(<Placeholder key={`empty-${row}`} top={top} />);

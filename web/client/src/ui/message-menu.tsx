@@ -1,5 +1,6 @@
 /** The menu of one message, with what is needed less often than the toolbar. */
 import { type Signal, useSignal } from "@preact/signals";
+import { addToContacts } from "../contacts/entry-points.tsx";
 import type { Email } from "../jmap/types.ts";
 import { messageFileName } from "../mail/file-names.ts";
 import { formatSize, t } from "../texts/index.ts";
@@ -38,7 +39,11 @@ export function MessageMenu({ email, canReplyAll, isFixedWidth }: MessageMenuPro
       [t("forwardAsAttachment"), () => writeFrom(app, "forwardAttached", email)],
     );
   }
-  if (app.filters.isSupported) {
+  const sender = email.from?.[0];
+  if (sender && app.connection.supports("contacts")) {
+    commands.push([t("addSender"), () => addToContacts(app, sender)]);
+  }
+  if (app.filters.isSupported && !app.shown.isShared) {
     commands.push([t("filterLike"), () => void filterLike(app, email).catch((error) => app.reportFailure(error))]);
   }
   if (isFixedWidth) {

@@ -3,6 +3,7 @@
 import type { App } from "../app.ts";
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
+import { hashOf, START } from "../route.ts";
 import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { continueDraft } from "./drafts.ts";
@@ -60,7 +61,7 @@ interface RowProps {
 }
 
 function places(app: App, email: EmailSummary): string {
-  const mailboxes = Object.keys(email.mailboxIds).flatMap((id) => app.store.mailbox(id) ?? []);
+  const mailboxes = Object.keys(email.mailboxIds).flatMap((id) => app.shown.mailbox(id) ?? []);
   return mailboxes.map(mailboxName).join(", ");
 }
 
@@ -84,6 +85,9 @@ export const MessageRow = memo((props: RowProps) => {
   const { email, emails, conversation, snippet, isSelected, isOpen } = props;
   const isUnread = emails.some((member) => !member.keywords.$seen);
   const isFlagged = emails.some((member) => member.keywords.$flagged);
+  const { isShared, connection } = app.shown;
+  const account = isShared ? connection.accountId : null;
+  const mayStar = app.commands.may("maySetKeywords", emails);
   const subject = email.subject?.trim() || t("noSubject");
   const state = `${isUnread ? "unread" : ""} ${isOpen ? "open" : ""} ${isSelected ? "selected" : ""}`;
   return (
@@ -111,13 +115,13 @@ export const MessageRow = memo((props: RowProps) => {
         }}
       />
       <a
-        href={`#/${props.mailbox}/${email.threadId}`}
+        href={hashOf({ ...START, account, mailbox: props.mailbox, threadId: email.threadId })}
         aria-current={isOpen ? "true" : undefined}
         onClick={(event) => {
           if (event.ctrlKey || event.metaKey) return;
           event.preventDefault();
           if (!app.selection.isEmpty) app.selection.toggle(email.id);
-          else if (email.keywords.$draft && props.isOutgoing) void continueDraft(app, email);
+          else if (email.keywords.$draft && props.isOutgoing && !isShared) void continueDraft(app, email);
           else app.openEmail(email);
         }}
       >
@@ -145,15 +149,22 @@ export const MessageRow = memo((props: RowProps) => {
         </span>
       </a>
       <span class="row-actions">
-        <IconButton icon="archive" label={t("archiveAction")} class="on-hover" onClick={() => app.archive(emails)} />
-        <IconButton icon="trash" label={t("deleteAction")} class="on-hover" onClick={() => app.delete(emails)} />
-        <IconButton
-          icon="star"
-          label={isFlagged ? t("unstar") : t("star")}
-          isFilled={isFlagged}
-          class={isFlagged ? "starred" : "on-hover"}
-          onClick={() => app.toggleStar(emails)}
-        />
+        {app.commands.may("archive", emails) && (
+          <IconButton icon="archive" label={t("archiveAction")} class="on-hover" onClick={() => app.archive(emails)} />
+        )}
+        {app.commands.may("mayRemoveItems", emails) && (
+          <IconButton icon="trash" label={t("deleteAction")} class="on-hover" onClick={() => app.delete(emails)} />
+        )}
+        {(mayStar || isFlagged) && (
+          <IconButton
+            icon="star"
+            label={t(!mayStar ? "flagged" : isFlagged ? "unstar" : "star")}
+            isFilled={isFlagged}
+            disabled={!mayStar}
+            class={isFlagged ? "starred" : "on-hover"}
+            onClick={() => app.toggleStar(emails)}
+          />
+        )}
       </span>
     </li>
   );

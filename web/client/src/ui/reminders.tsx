@@ -38,6 +38,8 @@ export function useBlockedForwardingText(): string | null {
 
 export function Reminders() {
   const role = useApp().mailbox.value?.role;
+  // All of these are about the user's own account.
+  if (useApp().shown.isShared) return null;
   const ScheduledLine = (role === "sent" || role === "drafts") && lazyChunk.value?.ScheduledLine;
   return (
     <>

@@ -1,6 +1,7 @@
 /** Dragging rows to a folder. The move menu does the same by keyboard and touch. */
 import type { App } from "../app.ts";
 import type { EmailSummary, Mailbox } from "../jmap/types.ts";
+import type { MailStore } from "../mail/store.ts";
 import { formatCount, t } from "../texts/index.ts";
 
 const TYPE = "application/x-mailrook-rows";
@@ -26,13 +27,12 @@ export function startDrag(app: App, event: DragEvent, subject: string, emails: E
   setTimeout(() => label.remove());
 }
 
-export function mayDrop(app: App, event: DragEvent, { id, role }: Mailbox): boolean {
+export function mayDrop(app: App, event: DragEvent, store: MailStore, mailbox: Mailbox): boolean {
   const isRows = dragged !== null && event.dataTransfer?.types.includes(TYPE) === true;
-  return isRows && role !== "drafts" && id !== app.list.peek()?.query.mailboxId;
+  return isRows && app.commands.accepts(store, mailbox, dragged?.emails);
 }
 
-export function drop(app: App, mailbox: Mailbox, folder: string): void {
+export function drop(app: App, store: MailStore, mailbox: Mailbox, folder: string): void {
   // Without a selection, which may end during the drag, the command would move the open conversation.
-  if (dragged && (dragged.emails || !app.selection.isEmpty))
-    app.commands.move(mailbox, t("moved", { folder }), dragged.emails);
+  if (dragged && (dragged.emails || !app.selection.isEmpty)) app.commands.file(store, mailbox, folder, dragged.emails);
 }

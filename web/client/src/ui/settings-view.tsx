@@ -5,6 +5,7 @@ import { useEffect } from "preact/hooks";
 import type { GetResponse, Quota } from "../jmap/types.ts";
 import { changeSettings, type Settings, settings } from "../mail/settings.ts";
 import { canHandleMailto, offerToHandleMailto } from "../mailto-handler.ts";
+import { turnOffWebPush } from "../offline/web-push.ts";
 import { formatSize, t } from "../texts/index.ts";
 import { LANGUAGES, languageName } from "../texts/languages.ts";
 import { CompactSetting } from "./compact-setting.tsx";
@@ -14,6 +15,7 @@ import { IdentityForm } from "./identity-form.tsx";
 import { Logins } from "./logins.tsx";
 import { ImageSenders } from "./remote-images-line.tsx";
 import { Group } from "./settings-group.tsx";
+import { WebPushSetting } from "./web-push-setting.tsx";
 
 function Appearance() {
   const { language, theme, isByThread } = settings.value;
@@ -62,6 +64,7 @@ function Appearance() {
         />
       </label>
       <Notifications />
+      <WebPushSetting />
       {canHandleMailto && (
         <div class="setting">
           <span>{t("mailtoHint")}</span>
@@ -75,11 +78,13 @@ function Appearance() {
 }
 
 function Notifications() {
+  const app = useApp();
   const isBlocked = useSignal(false);
   async function change(isWanted: boolean) {
     const permission = isWanted ? await Notification.requestPermission() : "default";
     isBlocked.value = isWanted && permission !== "granted";
     changeSettings({ hasNotifications: permission === "granted" });
+    if (!isWanted && settings.value.hasWebPush) turnOffWebPush(app.connection).catch(() => {});
   }
   return (
     <>

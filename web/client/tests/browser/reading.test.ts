@@ -108,13 +108,13 @@ test("a digest names all its messages, and nesting ends", { skip }, async () => 
   assert.equal(await page.locator(".attached").count(), 4);
 });
 
-test("pictures have thumbnails and a preview; SVG and winmail.dat are files", { skip }, async () => {
+test("pictures have thumbnails and a preview; SVG and a damaged winmail.dat are files", { skip }, async () => {
   const picture = (name: string, content: Uint8Array | string, type = "image/png") =>
     `Content-Type: ${type}\nContent-Disposition: attachment; filename=${name}\nContent-Transfer-Encoding: base64\n\n${Buffer.from(content).toString("base64")}`;
   const svg = '<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"/>';
   const files = [picture("a.png", svg), picture("b.png", DOT), picture("c.svg", svg, "image/svg+xml")];
   await open("Pictures", multipart("mixed", ["\nSee", ...files, picture("winmail.dat", "x", "application/ms-tnef")]));
-  await page.getByText("Outlook packed").waitFor();
+  await page.getByText("of this message is damaged").waitFor();
   await button("Preview b.png").locator("img").click();
   await page.getByRole("dialog").getByRole("img", { name: "b.png" }).waitFor();
   assert.deepEqual([await page.locator(".thumbnail").count(), await page.locator(".thumbnail img").count()], [2, 1]);
@@ -125,7 +125,7 @@ test("pictures have thumbnails and a preview; SVG and winmail.dat are files", { 
   await page.locator(".thumbnail:focus").waitFor();
 });
 
-test("images load for an allowed sender, unless the message fails authentication", { skip }, async () => {
+test("images load for an allowed sender only if the message is authenticated", { skip }, async () => {
   const openChecked = (name: string, dmarc: string) =>
     open(
       name,
@@ -139,6 +139,9 @@ test("images load for an allowed sender, unless the message fails authentication
   await openChecked("forged", "fail");
   await page.getByText("may be forged").waitFor();
   await button("Show images").waitFor();
+  await open("unchecked", 'Content-Type: text/html\n\nHello <img src="https://a.example/unchecked">');
+  await button("Show images").waitFor();
+  assert.equal(await button("Always from this sender").count(), 0);
   await openChecked("second", "pass");
   await image.waitFor();
   assert.equal(await page.locator(".sender-warning").count(), 0);
@@ -164,7 +167,6 @@ test("the menu prints its own message alone", { skip }, async () => {
   await open("Thread", "Message-ID: <1@a.example>\n\nEarlier");
   await page.keyboard.press("u");
   const threadId = await add("Thread", "References: <1@a.example>\n\nLater");
-  // A message that arrives after the conversation was opened stays folded.
   await page.locator(`.row a[href$="/${threadId}"] [title="2 messages"]`).waitFor();
   await show("Thread", threadId);
   const later = page.locator(".message:not(.folded)", { hasText: "Later" });
@@ -179,6 +181,28 @@ test("the menu prints its own message alone", { skip }, async () => {
   await page.evaluate(() => dispatchEvent(new Event("afterprint")));
   assert.equal(await page.locator(".message:visible").count(), 2);
   await page.emulateMedia({ media: null });
+});
+
+test("one click unsubscribes, and the link takes over if the server refuses", { skip }, async () => {
+  const trace =
+    "Received: from a.example ([192.0.2.1])\n\tby mx.example.org with ESMTP id 1\nAuthentication-Results: mx.example.org; dkim=pass header.d=a.example\n";
+  const rest = "List-Unsubscribe: <https://a.example/u>\nList-Unsubscribe-Post: List-Unsubscribe=One-Click\n\nNews";
+  const route = /\/unsubscribe\/a\d+\/e\d+$/;
+  const unsubscribe = async (subject: string) => {
+    await open(subject, rest, trace);
+    await button("Unsubscribe").click();
+    const response = page.waitForResponse(route);
+    await page.getByRole("dialog").getByRole("button", { name: "Unsubscribe" }).click();
+    return (await response).status();
+  };
+  // The server finds the message, but no signature in it.
+  assert.equal(await unsubscribe("Unsigned news"), 422);
+  await page.locator('.unsubscribe a[href="https://a.example/u"]:focus').waitFor();
+
+  await page.route(route, (request) => request.fulfill({ status: 204 }), { times: 1 });
+  await unsubscribe("Signed news");
+  await button("Unsubscribed").waitFor();
+  await expectAccessible(page);
 });
 
 test("flowed text, Reply-To, the source, the font and unsubscribing", { skip }, async () => {

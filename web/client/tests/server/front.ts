@@ -27,7 +27,7 @@ function pass(server: URL, request: IncomingMessage, response: ServerResponse): 
 
 export function listenInFront(server: URL, port: number): Server {
   return createServer((request, response) => {
-    if (/^\/(jmap\/|auth\/|image\?)/.test(request.url ?? "")) pass(server, request, response);
+    if (/^\/(jmap\/|auth\/|unsubscribe\/|image\?)/.test(request.url ?? "")) pass(server, request, response);
     else serveFile(response, new URL(request.url ?? "/", server).pathname);
   }).listen(port, "127.0.0.1");
 }

@@ -428,6 +428,7 @@ export class JmapServer {
       from: () => text(email.from),
       to: () => text(email.to),
       subject: () => email.subject ?? "",
+      attachmentName: () => email.attachments.map((part) => part.name ?? "").join(" "),
       body: () => Object.values(email.bodyValues).reduce((all, { value }) => `${all} ${value}`, ""),
       text: () => ["from", "to", "subject", "body"].map((name) => fields[name]?.()).join(" "),
     };

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { BodyPart, EmailHeader } from "../../src/jmap/types.ts";
 import { fileName } from "../../src/mail/file-names.ts";
 import { unflow } from "../../src/mail/flowed-text.ts";
-import { senderVerdict, unsubscribeLink } from "../../src/mail/header-fields.ts";
+import { offersOneClick, senderVerdict, unsubscribeLink } from "../../src/mail/header-fields.ts";
 import { joinWrappedLines, needsFixedWidth, quoteRuns, textBlocks, textSpans } from "../../src/mail/plain-text.ts";
 import { normalizeEscapes } from "../../src/mail/style-escapes.ts";
 
@@ -111,6 +111,21 @@ test("results that the server did not write are ignored", () => {
   }
 });
 
+test("submitted mail vouches only for its envelope sender", () => {
+  const path = (address: string) => ({ name: "Return-Path", value: ` <${address}>` });
+  const own = path("Ben@a.example");
+  assert.equal(verdictOf([own, received("ESMTPSA")]), "passed");
+  assert.equal(verdictOf([path(""), received("ESMTPSA")], ""), "unchecked");
+  for (const headers of [
+    [own, received()],
+    [own, received(), own, received("ESMTPSA")],
+    [path("eve@a.example"), received("ESMTPSA"), own],
+    [received("ESMTPSA"), own],
+  ]) {
+    assert.equal(verdictOf(headers), "unchecked", JSON.stringify(headers));
+  }
+});
+
 test("results for another domain do not vouch for the displayed sender", () => {
   for (const dmarc of ["pass", "none", "temperror"]) {
     const headers = [received(), results(`spf=pass smtp.mailfrom=b.example; dmarc=${dmarc} header.from=b.example`)];
@@ -124,6 +139,22 @@ test("results for another domain do not vouch for the displayed sender", () => {
 test("mail that a failed filter let through is not taken for trusted mail", () => {
   const status = { name: "X-Spam-Status", value: " Unknown, not scored because the filter failed" };
   assert.equal(verdictOf([received(), status, results("dmarc=pass header.from=a.example")]), "inconclusive");
+});
+
+test("one-click unsubscribing is offered for signed mail with both fields", () => {
+  const list = { name: "List-Unsubscribe", value: " <mailto:u@a.example>,\r\n <https://a.example/u>" };
+  const post = { name: "List-Unsubscribe-Post", value: " List-Unsubscribe=One-Click" };
+  const signed = [received("ESMTPS"), results("dkim=pass header.d=a.example")];
+  assert.ok(offersOneClick([...signed, list, post]));
+  for (const headers of [
+    undefined,
+    [...signed, list],
+    [...signed, { ...list, value: " <mailto:u@a.example>" }, post],
+    [received("ESMTPS"), results("dkim=fail header.d=a.example"), list, post],
+    [results("dkim=pass header.d=a.example"), list, post],
+  ]) {
+    assert.ok(!offersOneClick(headers), JSON.stringify(headers));
+  }
 });
 
 test("only https and mailto links unsubscribe", () => {

@@ -21,7 +21,7 @@ test("search combines terms with OR, brackets and negation", () => {
     ["(a OR", A],
     ['() "" a', A],
     [`${"(".repeat(50_000)}a`, A],
-    ["filename:*.pdf", { hasAttachment: true, text: ".pdf" }],
+    ["filename:*.pdf", { attachmentName: ".pdf" }],
   ];
   for (const [query, filter] of cases) assert.deepEqual(parseSearch(query, []), filter, query.slice(0, 40));
 });
