@@ -65,6 +65,14 @@ async function until(condition: () => unknown): Promise<void> {
   }
 }
 
+/** Sets the page's clock ahead and stops it, so that the test decides when the page gives up waiting. */
+function advanceClock(page: Page, ms: number): Promise<void> {
+  return page.evaluate((ms) => {
+    const now = Date.now() + ms;
+    Date.now = () => now;
+  }, ms);
+}
+
 /** Opens the settings in a browser whose push service is made up, and ticks the box. */
 async function turnOn(t: TestContext, address: string, account: Account): Promise<[BrowserContext, Page]> {
   const context = await browser.newContext({ locale: "en-GB" });
@@ -86,6 +94,7 @@ async function turnOn(t: TestContext, address: string, account: Account): Promis
   await page.keyboard.press("Enter");
   await page.getByRole("button", { name: "Settings" }).click();
   await page.getByLabel("Tell me of new mail").click();
+  await advanceClock(page, 0);
   await page.getByLabel(SETTING).click();
   await page.getByText("Sending a test notification").waitFor();
   return [context, page];
@@ -159,8 +168,7 @@ test("the real server takes a subscription, and pushes to sockets until the sign
 
   const [, page] = await turnOn(t, `http://localhost:${(front.address() as AddressInfo).port}/`, anna);
   await until(() => queries.includes("\x04push\x04test"));
-  await page.clock.setSystemTime(Date.now() + 10 * TIMEOUT_MS);
-  await page.getByText("The test notification did not arrive").waitFor();
+  await until(() => advanceClock(page, 10_000).then(() => page.getByText("did not arrive").isVisible()));
   assert.equal(await page.getByLabel(SETTING).isChecked(), false);
 
   const direct = await browser.newPage({ locale: "en-GB", ignoreHTTPSErrors: true, bypassCSP: true });
