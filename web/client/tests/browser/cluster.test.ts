@@ -15,6 +15,7 @@ import { expectSoon, mailOf } from "./server-state.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
+const isLong = Boolean(process.env.MAILROOK_LONG);
 
 let cluster: Cluster;
 let browser: Browser;
@@ -22,7 +23,8 @@ let address: string;
 
 before(async () => {
   if (!program) return;
-  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, 10);
+  // The last two accounts of a long run are for Firefox.
+  cluster = await Cluster.start(program, { backs: 3, fronts: 2 }, isLong ? 10 : 8);
   address = cluster.address;
   // A program that was built before has an older client in it.
   if (process.env.MAILROOK_CLIENT_PORT) {
@@ -78,7 +80,8 @@ interface Day {
   firefox?: Firefox;
 }
 
-async function spendDay({ rounds, killNodes, firefox }: Day): Promise<void> {
+/** Carries out the ten tasks, and returns the check of the server's state. */
+async function spendDay({ rounds, killNodes, firefox }: Day): Promise<() => Promise<void>> {
   const [anna, ben] = cluster.accounts.slice(firefox ? 8 : 0) as [Account, Account];
   const { page, run } = await openPage(firefox?.browser ?? browser);
   let restarted: Promise<unknown> = Promise.resolve();
@@ -101,22 +104,22 @@ async function spendDay({ rounds, killNodes, firefox }: Day): Promise<void> {
     await restarted;
   }
   await page.goto("about:blank");
-  await expectMail(anna, rounds.flatMap(annasMail).sort());
-  await expectMail(ben, rounds.flatMap(bensMail).sort());
-  await page.context().close();
+  return async () => {
+    await expectMail(anna, rounds.flatMap(annasMail).sort());
+    await expectMail(ben, rounds.flatMap(bensMail).sort());
+    await page.context().close();
+  };
 }
 
 async function spendDayWithFailures(day: Omit<Day, "killNodes">): Promise<void> {
   const kills = cluster.kills;
-  await spendDay({ ...day, killNodes: () => Promise.all([cluster.killFront(), cluster.killBack()]) });
+  const check = await spendDay({ ...day, killNodes: () => Promise.all([cluster.killFront(), cluster.killBack()]) });
+  await check();
   assert.equal(cluster.kills - kills, 2 * Object.keys(TASKS).length);
 }
 
-test("ten everyday tasks, on three nodes", { skip }, async () => {
-  await spendDay({ rounds: ["1"], killNodes: async () => {} });
-});
-
-test("twenty more everyday tasks, on three nodes", { skip }, async () => {
+test("thirty everyday tasks, on three nodes", { skip }, async () => {
+  const checkDay = await spendDay({ rounds: ["1"], killNodes: async () => {} });
   const { page, run } = await openPage(browser);
   const desk = new Desk(page, cluster, cluster.accounts.slice(5));
   cluster.command("account", "team", "add", desk.team, desk.anna.user);
@@ -130,15 +133,16 @@ test("twenty more everyday tasks, on three nodes", { skip }, async () => {
     checks.set(name, await run(name, () => carryOut(desk)));
   }
   for (const [name, check] of checks) await run(name, check);
-  assert.equal(checks.size, 20);
+  await checkDay();
+  assert.equal(Object.keys(TASKS).length + checks.size, 30);
   await page.context().close();
 });
 
-test("the ten tasks while a front end and a back end die during each", { skip }, async () => {
+test("ten of them while a front end and a back end die during each", { skip }, async () => {
   await spendDayWithFailures({ rounds: ["1", "2"] });
 });
 
-test("the same in Firefox", { skip: skip || (!process.env.MAILROOK_LONG && "needs --long") }, async (t) => {
+test("the same in Firefox", { skip: skip || (!isLong && "needs --long") }, async (t) => {
   const firefox = await launchFirefox();
   t.after(firefox.close);
   await spendDayWithFailures({ rounds: ["1"], firefox });

@@ -77,7 +77,7 @@ export const TEAM_TASKS: Record<string, Task> = {
     await desk.openFolder("Customers");
     await desk.folderCommand("Share…");
     await page.getByRole("textbox", { name: "Share with" }).fill(ben.user);
-    await page.getByRole("button", { name: "Share with" }).click();
+    await page.getByRole("button", { name: "Share:" }).click();
     await page.getByRole("list", { name: "Who has access" }).getByText(ben.user).waitFor();
     await page.getByRole("dialog").getByRole("button", { name: "Close" }).click();
     const foldersSeenBy = async (user: Account) => {
