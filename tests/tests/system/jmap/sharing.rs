@@ -1,6 +1,11 @@
 //! A mailbox that is shared at one node, used at a second, and revoked by IMAP at a third.
 
-use mailrook_tests::client::{Imap, Jmap};
+use std::time::Duration;
+
+use mailrook_tests::{
+    client::{Imap, Jmap},
+    harness::wait_until,
+};
 use serde_json::{Value, json};
 
 use super::nodes::Nodes;
@@ -19,6 +24,17 @@ const MESSAGE: &str = "Subject: offer\r\n\r\nTen towels.\r\n";
 
 fn call(jmap: &mut Jmap, method: &str, arguments: Value) -> Value {
     jmap.call(&[(method, arguments)]).unwrap().remove(0)
+}
+
+/// Reads the session object until it has this many accounts. A slow node serves an earlier list.
+fn session_with(jmap: &mut Jmap, accounts: usize) -> Value {
+    let mut session = Value::Null;
+    let listed = wait_until(Duration::from_secs(60), "the list of accounts", || {
+        session = jmap.session().unwrap();
+        session["accounts"].as_object().unwrap().len() == accounts
+    });
+    listed.unwrap();
+    session
 }
 
 pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
@@ -45,7 +61,7 @@ pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
     };
     let private = import(&mut owner, "private");
 
-    let session = guest.session().unwrap();
+    let session = session_with(&mut guest, 2);
     assert_ne!(session["state"], unshared["state"]);
     let account = &session["accounts"][shared];
     assert_eq!(account["name"], alice.user);
@@ -76,7 +92,7 @@ pub fn a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(nodes: &Nodes) {
     assert_eq!(refusal["type"], "accountNotFound");
     let refusal = guest.download(&offer).unwrap_err().to_string();
     assert!(refusal.contains("404"), "{refusal}");
-    assert_eq!(guest.session().unwrap()["state"], unshared["state"]);
+    assert_eq!(session_with(&mut guest, 1)["state"], unshared["state"]);
 
     // The other tests find the account as it was.
     let destroy = ["offers", "private"].map(|mailbox| &mailboxes[mailbox]["id"]);

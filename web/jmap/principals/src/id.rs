@@ -32,15 +32,17 @@ pub async fn find_account(
     directory: &dyn AccountDirectory,
     id: &Id,
 ) -> Result<Option<Box<AccountRecord>>, StoreError> {
-    let Some(account) = account_number(id) else {
+    let Some(account) = account_number(id.as_str()) else {
         return Ok(None);
     };
     let record = directory.account_by_id(account).await?;
     Ok(record.filter(|record| account_principal_id(record.id, &record.address) == *id))
 }
 
-fn account_number(id: &Id) -> Option<AccountId> {
-    let (number, _) = id.as_str().strip_prefix('p')?.split_once('-')?;
+/// Returns the account that a principal id names, without checking the digest. The result must not
+/// reveal an account that the user does not know of.
+pub fn account_number(id: &str) -> Option<AccountId> {
+    let (number, _) = id.strip_prefix('p')?.split_once('-')?;
     number.parse().ok().map(AccountId)
 }
 

@@ -29,7 +29,9 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{AccountDirectory, Mailstore, StoreError};
 
-pub use id::{ANYONE_PRINCIPAL_ID, account_principal_id, find_account, group_principal_id};
+pub use id::{
+    ANYONE_PRINCIPAL_ID, account_number, account_principal_id, find_account, group_principal_id,
+};
 use listing_cache::ListingCache;
 
 /// Capability of `Principal` and `ShareNotification`.

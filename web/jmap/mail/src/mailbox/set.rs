@@ -386,12 +386,7 @@ impl MailboxSetter<'_> {
         }
         let mut subscribed = Vec::new();
         for node in &mut self.tree.nodes {
-            let old = &node.info.name;
-            if old != from && !old.is_below(from) {
-                continue;
-            }
-            let new = format!("{to}{}", &old.as_str()[from.as_str().len()..]);
-            if let Ok(new) = MailboxName::parse(&new) {
+            if let Some(new) = renamed(&node.info.name, from, to) {
                 let old = std::mem::replace(&mut node.info.name, new.clone());
                 subscribed.extend(node.is_subscribed.then_some((old, new)));
             }
@@ -400,6 +395,9 @@ impl MailboxSetter<'_> {
             // The mailbox is already renamed, so ignore a refused subscription.
             let _ = self.subscribe(new, true).await?;
             let _ = self.subscribe(old, false).await?;
+        }
+        if self.account.guest.is_some() {
+            self.rename_owner_subscriptions(from, to).await?;
         }
         Ok(Ok(()))
     }
@@ -449,6 +447,14 @@ impl MailboxSetter<'_> {
         }
         Ok(Ok(()))
     }
+}
+
+/// New name of a mailbox after `from` is renamed; `None` if that does not affect it.
+fn renamed(name: &MailboxName, from: &MailboxName, to: &MailboxName) -> Option<MailboxName> {
+    if name != from && !name.is_below(from) {
+        return None;
+    }
+    MailboxName::parse(&format!("{to}{}", &name.as_str()[from.as_str().len()..])).ok()
 }
 
 fn special_use(role: Option<&str>) -> Result<Option<SpecialUse>, SetError> {

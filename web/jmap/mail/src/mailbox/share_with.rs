@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_jmap::{Id, PatchObject, SetError, SetErrorType};
 use mailrook_jmap_principals::{
-    ANYONE_PRINCIPAL_ID, account_principal_id, find_account, group_principal_id,
+    ANYONE_PRINCIPAL_ID, account_number, account_principal_id, find_account, group_principal_id,
 };
 use mailrook_store_api::{
     AccountDirectory, ShareAudience, SharingOwners, StoreError,
@@ -180,9 +180,21 @@ impl ShareList {
         Value::Object(self.0.iter().map(entry).collect())
     }
 
+    /// Replaces the former id of a renamed user in the path of a patch. Otherwise a client that has
+    /// not read the list since would remove nothing, and be told that it has.
+    fn current_path(&self, path: &str) -> Option<String> {
+        let id = path.split('/').nth(1)?;
+        let grantee = Some(AclGrantee::Account(account_number(id)?));
+        let (current, _) = self.0.iter().find(|(_, share)| share.grantee == grantee)?;
+        Some(path.replacen(id, current, 1))
+    }
+
     /// Applies patches to the property, and returns its entries.
     fn patched(&self, patch: Map<String, Value>) -> Result<Map<String, Value>, SetError> {
         let mut object = Map::from_iter([(SHARE_WITH.to_owned(), self.to_object())]);
+        let current =
+            |(path, value): (String, Value)| (self.current_path(&path).unwrap_or(path), value);
+        let patch: Map<String, Value> = patch.into_iter().map(current).collect();
         PatchObject::parse(patch)?.apply(&mut object)?;
         let mut wanted = match object.remove(SHARE_WITH) {
             None | Some(Value::Null) => Map::new(),

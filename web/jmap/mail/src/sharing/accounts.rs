@@ -15,7 +15,7 @@ use mailrook_types::{AccountId, Rights};
 use moka::sync::Cache;
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{GuestView, MAIL_SHARE_CAPABILITY, Sharing};
 use crate::{
@@ -30,6 +30,10 @@ const SHARES_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Age at which an empty list is read again.
 const NO_SHARES_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Time for which a session object or an event source waits for the list. The user's own account
+/// must stay usable while another user's shard is down.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of users whose lists are cached.
 const USERS_MAX: u64 = 200_000;
@@ -54,6 +58,23 @@ struct AccountList {
     /// Time from which the next check may start; `None` for now.
     check_at: Option<Instant>,
     is_checking: bool,
+    /// Number of reads that have started. They may finish in any order.
+    reads: u64,
+    /// Number of the read that found the accounts.
+    stored_read: u64,
+    /// Number of the first read that reflects all known changes.
+    needed_read: u64,
+}
+
+impl AccountList {
+    /// Has the accounts read again, even if a read is under way.
+    fn expire(&mut self) {
+        self.needed_read = self.reads + 1;
+    }
+
+    fn is_expired(&self) -> bool {
+        self.stored_read < self.needed_read || is_due(self.read_at)
+    }
 }
 
 impl Default for AccountLists {
@@ -71,7 +92,7 @@ impl AccountLists {
     /// Has a user's list read again at its next check.
     pub(crate) fn expire(&self, user: AccountId) {
         if let Some(list) = self.0.get(&user) {
-            list.lock().read_at = None;
+            list.lock().expire();
         }
     }
 
@@ -84,7 +105,7 @@ impl AccountLists {
         if has_access != list.accounts.iter().any(|shared| shared.account == owner) {
             let others = list.accounts.iter().filter(|other| other.account != owner);
             list.accounts = others.cloned().collect();
-            list.read_at = None;
+            list.expire();
         }
     }
 }
@@ -95,31 +116,36 @@ fn is_due(time: Option<Instant>) -> bool {
 
 impl SharedMailAccounts {
     /// Reads a user's accounts into the cache, if `is_forced` or if they may have changed.
-    async fn renew(&self, sharing: &Sharing, user: AccountId, is_forced: bool) {
+    async fn renew(
+        &self,
+        sharing: &Sharing,
+        user: AccountId,
+        is_forced: bool,
+    ) -> Result<(), StoreError> {
         let list = sharing.lists.of(user);
-        let renewed = async {
-            let directory = &*sharing.directory;
-            let delegated = DelegatedAccess::of(directory, PolicySubject::Account(user)).await?;
-            let is_current = {
-                let list = list.lock();
-                !is_due(list.read_at) && list.delegated == delegated
-            };
-            if is_forced || !is_current {
-                let accounts = self.read_accounts(sharing, user).await?;
-                let age_max = match accounts.is_empty() {
-                    true => NO_SHARES_AGE_MAX,
-                    false => SHARES_AGE_MAX,
-                };
-                let mut list = list.lock();
-                list.read_at = Some(Instant::now() + age_max);
-                list.accounts = accounts.into();
-                list.delegated = delegated;
+        let directory = &*sharing.directory;
+        let delegated = DelegatedAccess::of(directory, PolicySubject::Account(user)).await?;
+        let number = {
+            let mut list = list.lock();
+            if !is_forced && !list.is_expired() && list.delegated == delegated {
+                return Ok(());
             }
-            Ok::<(), StoreError>(())
+            list.reads += 1;
+            list.reads
         };
-        if let Err(error) = renewed.await {
-            tracing::debug!(%error, %user, "cannot list the shared accounts of a user");
+        let accounts = self.read_accounts(sharing, user).await?;
+        let age_max = match accounts.is_empty() {
+            true => NO_SHARES_AGE_MAX,
+            false => SHARES_AGE_MAX,
+        };
+        let mut list = list.lock();
+        if number > list.stored_read {
+            list.stored_read = number;
+            list.read_at = Some(Instant::now() + age_max);
+            list.accounts = accounts.into();
+            list.delegated = delegated;
         }
+        Ok(())
     }
 
     async fn read_accounts(
@@ -188,8 +214,10 @@ impl SharedAccountSource for SharedMailAccounts {
             list.is_checking = true;
             let (source, entry) = (self.clone(), Arc::clone(&entry));
             tokio::spawn(async move {
-                if let Some(sharing) = &source.0.sharing {
-                    source.renew(sharing, user, false).await;
+                if let Some(sharing) = &source.0.sharing
+                    && let Err(error) = source.renew(sharing, user, false).await
+                {
+                    tracing::debug!(%error, %user, "cannot list the shared accounts of a user");
                 }
                 let mut list = entry.lock();
                 list.is_checking = false;
@@ -202,7 +230,11 @@ impl SharedAccountSource for SharedMailAccounts {
     fn read(&self, user: AccountId) -> BoxFuture<'_, Arc<[SharedAccount]>> {
         async move {
             if let Some(sharing) = &self.0.sharing {
-                self.renew(sharing, user, true).await;
+                let renewed = timeout(READ_TIMEOUT, self.renew(sharing, user, true)).await;
+                if !matches!(renewed, Ok(Ok(()))) {
+                    // The background check tries again, and logs its error.
+                    sharing.lists.expire(user);
+                }
             }
             self.cached(user)
         }

@@ -82,7 +82,8 @@ impl GuestView {
     /// State string that changes when a message enters a readable mailbox (RFC 8621 §1.5).
     pub(super) fn delivery_state(&self) -> String {
         let statuses = self.readable_statuses();
-        let uids = statuses.map(|status| u64::from(status.uid_next.get()));
+        // A mailbox that has never had a message adds nothing.
+        let uids = statuses.map(|status| u64::from(status.uid_next.get() - 1));
         uids.sum::<u64>().to_string()
     }
 

@@ -11,8 +11,11 @@ use crate::{
     error::store_error,
     ids::mailbox_id,
     mailbox::{
-        get::my_rights, input::MailboxInput, share_with::take_share_patch,
-        sort_order::default_sort_order, tree::role_of,
+        get::my_rights,
+        input::MailboxInput,
+        share_with::{SHARE_WITH, take_share_patch},
+        sort_order::default_sort_order,
+        tree::role_of,
     },
 };
 
@@ -63,6 +66,9 @@ impl MailboxSetter<'_> {
         told.insert("id".to_owned(), json!(mailbox_id(id)));
         let rights = my_rights(rights, (true, true), context.uses(MAIL_SHARE_CAPABILITY));
         told.insert("myRights".to_owned(), rights);
+        if context.uses(MAIL_SHARE_CAPABILITY) {
+            told.insert(SHARE_WITH.to_owned(), self.read_share_with(id).await?);
+        }
         // RFC 8620 §5.3: also return the defaults of omitted properties.
         let role = new.special_use.map(role_of);
         for (name, default) in [

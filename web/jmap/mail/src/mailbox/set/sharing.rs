@@ -1,14 +1,14 @@
 //! The parts of `Mailbox/set` that concern sharing: a guest's rights, and changes of `shareWith`.
 
-use mailrook_jmap::{CallContext, SetError, SetErrorType};
+use mailrook_jmap::{CallContext, MethodError, SetError, SetErrorType};
 use mailrook_store_api::shard::{AccountOperation, AclGrantee, MailboxRef};
-use mailrook_types::{MailboxId, Rights};
+use mailrook_types::{MailboxId, MailboxName, Rights};
 use serde_json::{Map, Value};
 
-use super::{MailboxSetter, Outcome};
+use super::{MailboxSetter, Outcome, renamed};
 use crate::{
     MAIL_SHARE_CAPABILITY,
-    error::store_set_error,
+    error::{store_error, store_set_error},
     mailbox::{
         input::MailboxInput,
         share_with::{AclChange, SHARE_WITH},
@@ -65,6 +65,39 @@ impl MailboxSetter<'_> {
             true => Ok(()),
             false => Err(forbidden()),
         }
+    }
+
+    /// Moves the owner's subscriptions after a guest's rename. Clients that show only subscribed
+    /// mailboxes would otherwise hide them from the owner.
+    pub(super) async fn rename_owner_subscriptions(
+        &mut self,
+        from: &MailboxName,
+        to: &MailboxName,
+    ) -> Result<(), MethodError> {
+        let store = &*self.methods.store;
+        let list = store.mailboxes_by_prefix(self.account.id, from.as_str());
+        let list = list.await.map_err(store_error)?.unwrap_or_default();
+        for old in list.subscriptions {
+            let Some(new) = renamed(&old, from, to) else {
+                continue;
+            };
+            for (name, subscribed) in [(new, true), (old, false)] {
+                // The mailbox is already renamed, so ignore a refusal.
+                let subscribe = AccountOperation::Subscribe { name, subscribed };
+                let _ = self.execute(subscribe).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Value of `shareWith` for a new mailbox, including the shares that it has inherited.
+    pub(super) async fn read_share_with(&self, mailbox: MailboxId) -> Result<Value, MethodError> {
+        if !self.rights(Some(mailbox)).contains(Rights::ADMINISTER) {
+            return Ok(Value::Null);
+        }
+        let lists = self.account.share_lists(&[mailbox]).await;
+        let list = lists.map_err(store_error)?.remove(&mailbox);
+        Ok(list.unwrap_or_default().to_value())
     }
 
     /// Validates patches of `shareWith` for a mailbox to which the user has `rights`. `mailbox` is

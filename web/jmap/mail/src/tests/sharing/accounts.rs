@@ -2,9 +2,92 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use mailrook_jmap::SharedAccountSource;
+use mailrook_store_api::{
+    SharedTables, StoreFuture,
+    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::{
+    MailMethods,
+    tests::rig::{MESSAGE_BYTES_MAX, Uploads},
+};
+
+/// Tables whose answers to reads arrive late.
+struct SlowTables {
+    store: MemoryCluster,
+    delay: Mutex<Duration>,
+}
+
+impl SharedTables for SlowTables {
+    fn update(
+        &self,
+        changes: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,
+    ) -> StoreFuture<'_, Vec<SharedTableReply>> {
+        SharedTables::update(&self.store, changes)
+    }
+
+    fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
+        let delay = *self.delay.lock();
+        async move {
+            let value = SharedTables::get(&self.store, table, key).await;
+            sleep(delay).await;
+            value
+        }
+        .boxed()
+    }
+
+    fn scan(
+        &self,
+        table: SharedTableId,
+        prefix: Vec<u8>,
+        limit: u32,
+    ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
+        SharedTables::scan(&self.store, table, prefix, limit)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_read_neither_replaces_a_newer_list_nor_blocks_the_session() {
+    let rig = Rig::with_users().await;
+    let store = Arc::new(rig.store.clone());
+    let tables = Arc::new(SlowTables {
+        store: rig.store.clone(),
+        delay: Mutex::new(Duration::from_secs(2)),
+    });
+    let uploads = Arc::new(Uploads::default());
+    let methods = MailMethods::new(Arc::clone(&store) as _, uploads, MESSAGE_BYTES_MAX);
+    let methods = methods.with_sharing(store, Arc::clone(&tables) as _);
+    let source = SharedMailAccounts(Arc::new(methods));
+
+    assert!(source.cached(BOB).is_empty());
+    sleep(Duration::from_secs(1)).await;
+    rig.grant_bob("INBOX", "lr").await;
+    *tables.delay.lock() = Duration::ZERO;
+    assert_eq!(source.read(BOB).await.len(), 1);
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(source.cached(BOB).len(), 1);
+
+    *tables.delay.lock() = Duration::from_secs(60);
+    let listed = timeout(Duration::from_secs(5), source.read(BOB)).await;
+    assert_eq!(listed.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_new_mailbox_is_no_delivery() {
+    let rig = Rig::with_users().await;
+    rig.delegate_to_bob("lr").await;
+    let source = rig.shared_accounts();
+    let before = source.states(BOB, ALICE).await.unwrap().unwrap();
+    rig.folder("Done").await;
+    let after = source.states(BOB, ALICE).await.unwrap().unwrap();
+    assert_ne!(after["Mailbox"], before["Mailbox"]);
+    assert_eq!(after["EmailDelivery"], before["EmailDelivery"]);
+}
 
 #[tokio::test]
 async fn an_account_is_listed_and_open_only_while_it_shares_a_mailbox() {
@@ -46,7 +129,7 @@ async fn the_cached_list_follows_grants_without_waiting_for_the_store() {
     let seconds_until = async |count: usize| {
         let mut seconds = 0;
         while source.cached(BOB).len() != count {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(1)).await;
             seconds += 1;
             assert!(seconds < 100, "the list never has {count} accounts");
         }

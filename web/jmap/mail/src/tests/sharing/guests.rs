@@ -243,3 +243,45 @@ async fn changes_are_refused_if_they_cannot_be_complete() {
     let changes = rig.beside().ask(BOB, "Email/changes", since).await;
     assert_eq!(changes["type"], "cannotCalculateChanges");
 }
+
+#[tokio::test]
+async fn the_owner_stays_subscribed_to_mailboxes_that_a_guest_renames() {
+    let rig = Rig::with_users().await;
+    let mut subscribed = Vec::new();
+    for path in ["Work/Old/Hidden", "Work/Old", "Work/Older"] {
+        let id = rig.folder(path).await.to_string();
+        let patch = json!({"isSubscribed": true});
+        assert_eq!(rig.patch(ALICE, "Mailbox/set", &id, patch).await, "ok");
+        subscribed.push(id);
+    }
+    rig.grant_bob("Work", "lrk").await;
+    let old = rig.grant_bob("Work/Old", "lrx").await;
+    let patch = json!({"name": "New"});
+    assert_eq!(rig.patch(BOB, "Mailbox/set", &old, patch).await, "ok");
+    for id in subscribed {
+        let mailbox = rig.seen_by(ALICE, &id).await;
+        assert_eq!(mailbox["isSubscribed"], true, "{mailbox}");
+    }
+}
+
+#[tokio::test]
+async fn a_guests_emails_count_against_the_owners_quota() {
+    let rig = Rig::with_users().await;
+    let inbox = rig.grant_bob("INBOX", "lrswite").await;
+    let archive = rig.grant_bob("Archive", "lrswite").await;
+    let quota = MetaCommand::SetQuota {
+        address: Address::parse(ADDRESSES[0]).unwrap(),
+        storage_bytes: None,
+        messages: Some(1),
+    };
+    rig.store.command(quota).await.unwrap();
+    let create = json!({"create": {"k": {"mailboxIds": [inbox], "subject": "new"}}});
+    let first = rig.ask(BOB, "Email/set", create.clone()).await;
+    assert_eq!(first["created"]["k"]["id"], "e1", "{first}");
+    let second = rig.ask(BOB, "Email/set", create).await;
+    assert_eq!(second["notCreated"]["k"]["type"], "overQuota", "{second}");
+    let copy = json!({"mailboxIds": [inbox, archive]});
+    assert_eq!(rig.patch(BOB, "Email/set", "e1", copy).await, "overQuota");
+    let moved = json!({"mailboxIds": [archive]});
+    assert_eq!(rig.patch(BOB, "Email/set", "e1", moved).await, "ok");
+}

@@ -1,6 +1,8 @@
 //! The property `shareWith`.
 
 use mailrook_jmap::SharedAccountSource;
+use mailrook_jmap_principals::group_principal_id;
+use mailrook_store_api::delegation::acl_group_key;
 
 use super::*;
 
@@ -96,4 +98,72 @@ async fn sharing_is_absent_without_its_capability() {
     let set = rig.call("Mailbox/set", update).await.unwrap();
     assert_eq!(set["notUpdated"][&inbox]["type"], "invalidProperties");
     assert_eq!(acl(&rig).await, ["lr"]);
+}
+
+#[tokio::test]
+async fn the_former_id_of_a_renamed_user_still_revokes() {
+    let rig = Rig::with_users().await;
+    rig.grant_bob("INBOX", "lr").await;
+    let [from, to] = ["bob@a.test", "robert@a.test"].map(|text| Address::parse(text).unwrap());
+    let rename = MetaCommand::RenameAccount { from, to };
+    rig.store.command(rename).await.unwrap();
+    let inbox = rig.folder("INBOX").await.to_string();
+    let shares = rig.seen_by(ALICE, &inbox).await["shareWith"].take();
+    assert_eq!(shares.get(principal(BOB)), None);
+    assert_eq!(share(&rig, ALICE, &principal(BOB), Value::Null).await, "ok");
+    assert!(acl(&rig).await.is_empty());
+    let read = json!({"mayReadItems": true});
+    let again = share(&rig, ALICE, &principal(BOB), read).await;
+    assert_eq!(again, "invalidProperties");
+}
+
+#[tokio::test]
+async fn a_new_mailbox_reports_the_shares_that_it_inherits() {
+    let rig = Rig::with_users().await;
+    let work = rig.grant_bob("Work", "lrk").await;
+    let create = async |user, name: &str| {
+        let new = json!({"name": name, "parentId": work, "shareWith": null});
+        let response = rig.ask(user, "Mailbox/set", json!({"create": {"k": new}}));
+        response.await["created"]["k"].take()
+    };
+    let shares = create(ALICE, "Private").await["shareWith"].take();
+    assert_eq!(granted(&shares[principal(BOB)]), "CreateChild ReadItems");
+    let by_guest = create(BOB, "Other").await;
+    assert_eq!(by_guest.get("shareWith"), Some(&Value::Null));
+}
+
+#[tokio::test]
+async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
+    let rig = Rig::with_users().await;
+    let [address, bob, carol] =
+        ["sales@a.test", ADDRESSES[1], ADDRESSES[2]].map(|text| Address::parse(text).unwrap());
+    let add = MetaCommand::AddAlias {
+        address: address.clone(),
+        targets: vec![bob.clone(), carol],
+    };
+    rig.store.command(add).await.unwrap();
+    let key = acl_group_key(ALICE, &PolicySubject::Alias(address.clone()));
+    let put = vec![policies::put(key, &Share::AclGroup(7))];
+    policies::change(&rig.store, put).await.unwrap().unwrap();
+    let inbox = rig.grant("INBOX", AclGrantee::Group(7), "lrs").await;
+    let rights = async |user| granted(&rig.seen_by(user, &inbox).await["myRights"]);
+    assert_eq!(rights(BOB).await, "ReadItems SetSeen");
+    assert_eq!(rig.shared_accounts().read(CAROL).await.len(), 1);
+
+    let group: String = group_principal_id(&address).into();
+    let more = format!("{group}/mayAddItems");
+    assert_eq!(share(&rig, ALICE, &more, json!(true)).await, "forbidden");
+    let less = format!("{group}/maySetSeen");
+    assert_eq!(share(&rig, ALICE, &less, json!(false)).await, "ok");
+
+    let remove = MetaCommand::RemoveAlias {
+        address,
+        targets: vec![bob],
+    };
+    rig.store.command(remove).await.unwrap();
+    let refusal = rig.ask(BOB, "Mailbox/get", json!({})).await;
+    assert_eq!(refusal["type"], "accountNotFound");
+    assert_eq!(rights(CAROL).await, "ReadItems");
+    assert_eq!(share(&rig, ALICE, &group, Value::Null).await, "ok");
+    assert!(rig.shared_accounts().read(CAROL).await.is_empty());
 }
