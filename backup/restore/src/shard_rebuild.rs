@@ -12,9 +12,10 @@ use mailrook_store_api::{
     meta::AccountRecord,
     quota::finite,
     shard::{
-        AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch,
-        ContactsOperation, MailboxInfo, MailboxRef, NewMailbox, NewMessage, QuotaLimit,
-        ReplacementMessage, RestoredNumbers, ShardReply,
+        AccountAdminOperation, AccountOperation, AccountOperationReply, AccountSieve,
+        AdoptionChange, AdoptionOperation, AppendBatch, ContactsOperation, MailboxInfo, MailboxRef,
+        NewMailbox, NewMessage, QuotaLimit, ReplacementMessage, RestoredNumbers, ScriptRef,
+        ScriptText, ShardReply, SieveChange, SieveOperation, limits::SCRIPTS_MAX,
     },
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
@@ -107,6 +108,17 @@ impl AccountWriter<'_> {
         for mailbox in contents {
             self.write_mailbox(state, mailbox)?;
         }
+        self.write_contacts(state)?;
+        self.write_sieve(state)?;
+        // The quota sweep adds the defaults once the server runs.
+        let quota = AccountAdminOperation::SetQuota(QuotaLimit {
+            storage_bytes: finite(self.record.quota_storage_bytes),
+            messages: finite(self.record.quota_messages),
+        });
+        self.operate("quota", AccountOperation::Account(quota))
+    }
+
+    fn write_contacts(&mut self, state: &AccountState<'_>) -> Result<(), CliError> {
         let (batches, loss) = past_cards(state);
         if let Some(loss) = loss {
             self.losses.add(&self.record.address, loss);
@@ -118,12 +130,42 @@ impl AccountWriter<'_> {
             };
             self.operate("contacts", AccountOperation::Contacts(operation))?;
         }
-        // The quota sweep adds the defaults once the server runs.
-        let quota = AccountAdminOperation::SetQuota(QuotaLimit {
-            storage_bytes: finite(self.record.quota_storage_bytes),
-            messages: finite(self.record.quota_messages),
+        Ok(())
+    }
+
+    fn write_sieve(&mut self, state: &AccountState<'_>) -> Result<(), CliError> {
+        const SUBJECT: &str = "Sieve scripts, vacation and forwarding";
+        let past = match state.sieve() {
+            Ok(past) if past.sieve == AccountSieve::default() => return Ok(()),
+            Ok(past) => past,
+            Err(error) => {
+                let loss = format!("{SUBJECT}: {error}");
+                self.losses.add(&self.record.address, loss);
+                return Ok(());
+            }
+        };
+        let scripts = past.sieve.scripts.iter().filter_map(|info| {
+            Some(SieveChange::Put {
+                name: info.name.clone(),
+                text: ScriptText::Inline(past.text(info.id)?.to_vec()),
+                may_replace: false,
+                scripts_max: SCRIPTS_MAX,
+            })
         });
-        self.operate("quota", AccountOperation::Account(quota))
+        let active = past.sieve.active_script();
+        let settings = [
+            SieveChange::Activate(active.map(|info| ScriptRef::Name(info.name.clone()))),
+            SieveChange::SetVacation(past.sieve.vacation.clone()),
+            SieveChange::SetForwarding(past.sieve.forwarding.clone()),
+        ];
+        for change in scripts.chain(settings) {
+            let operation = SieveOperation {
+                if_in_state: None,
+                change,
+            };
+            self.operate(SUBJECT, AccountOperation::Sieve(operation))?;
+        }
+        Ok(())
     }
 
     fn write_mailbox(
@@ -214,7 +256,14 @@ impl AccountWriter<'_> {
             .group
             .read(|view| execute(view, self.time_ms, &command));
         let (reply, writes) = executed.map_err(write_error)?.map_err(refused)?;
-        if let ShardReply::Account(Err(refusal)) = reply {
+        let refusal = match reply {
+            ShardReply::Account(Err(refusal)) => Some(refusal.to_string()),
+            ShardReply::Account(Ok(AccountOperationReply::Sieve(Err(refusal)))) => {
+                Some(format!("{refusal:?}"))
+            }
+            _ => None,
+        };
+        if let Some(refusal) = refusal {
             self.losses
                 .add(&self.record.address, format!("{subject}: {refusal}"));
         }

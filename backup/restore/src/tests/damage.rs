@@ -11,7 +11,8 @@ use mailrook_store_api::{
     meta::{AccountRecord, MetaCommand},
     shard::{
         AccountOperation, AdoptionChange, AdoptionOperation, BodySource, CardWrite,
-        ContactsOperation, StoredUidl, Uidl, account_keys, check_invariants, single_chunk_key,
+        ContactsOperation, Forwarding, ScriptRef, ScriptText, SieveChange, SieveOperation,
+        StoredUidl, Uidl, Vacation, account_keys, check_invariants, single_chunk_key,
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp, Uid};
@@ -183,7 +184,7 @@ fn body_key(text: &str) -> Vec<u8> {
 }
 
 /// Subjects of an account's messages, with `!` after those whose body is lost, their stored
-/// UIDLs, and the sizes of its contact cards.
+/// UIDLs, the sizes of its contact cards, its active script, vacation subject and forwarding.
 fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
     let mut subjects = Vec::new();
     for mailbox in state.contents()? {
@@ -200,6 +201,12 @@ fn listing(state: &AccountState<'_>) -> Result<String, CliError> {
     }
     let cards = past_cards(state).0.into_iter().flatten();
     subjects.extend(cards.map(|card| format!("card:{}", card.content_len())));
+    let past = state.sieve()?;
+    let active = past.sieve.active.and_then(|id| past.text(id));
+    subjects.extend(active.map(|text| String::from_utf8_lossy(text).into_owned()));
+    subjects.extend(past.sieve.vacation.subject);
+    let targets = past.sieve.forwarding.targets;
+    subjects.extend(targets.iter().map(ToString::to_string));
     Ok(subjects.join(" "))
 }
 
@@ -276,7 +283,7 @@ fn damaged_records_cost_only_their_account() {
 }
 
 #[test]
-fn a_rebuilt_shard_keeps_stored_uidls_and_contacts() {
+fn a_rebuilt_shard_keeps_stored_uidls_contacts_and_sieve() {
     let (mut cluster, accounts) = two_accounts();
     let b = &accounts[1];
     let uidl = StoredUidl {
@@ -299,10 +306,33 @@ fn a_rebuilt_shard_keeps_stored_uidls_and_contacts() {
         }],
     };
     cluster.operate(b.shard, b.id, AccountOperation::Contacts(operation));
+    for change in [
+        SieveChange::Put {
+            name: "rules".to_owned(),
+            text: ScriptText::Inline(b"keep;".to_vec()),
+            may_replace: false,
+            scripts_max: 1,
+        },
+        SieveChange::Activate(Some(ScriptRef::Name("rules".to_owned()))),
+        SieveChange::SetVacation(Vacation {
+            subject: Some("Away".to_owned()),
+            ..Vacation::default()
+        }),
+        SieveChange::SetForwarding(Forwarding {
+            targets: vec![accounts[0].address.clone()],
+            keep_copy: true,
+        }),
+    ] {
+        let operation = SieveOperation {
+            if_in_state: None,
+            change,
+        };
+        cluster.operate(b.shard, b.id, AccountOperation::Sieve(operation));
+    }
     let source = with_damage(cluster, Damage::Records(accounts[0].id));
     assert_eq!(
         restore_cluster(&source, &accounts).0[1],
-        "b1 b2 b3 b4 1=old card:2"
+        "b1 b2 b3 b4 1=old card:2 keep; Away a@example.test"
     );
 }
 
