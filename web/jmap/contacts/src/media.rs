@@ -42,14 +42,17 @@ pub(crate) async fn embed_media(
             let kind = raster_media_type(&file).unwrap_or("application/octet-stream");
             let uri = format!("data:{kind};base64,{}", STANDARD.encode(file));
             media.insert("uri".to_owned(), json!(uri));
+            media.entry("mediaType").or_insert(json!(kind));
         }
         let uri = media.get("uri").and_then(Value::as_str).unwrap_or_default();
         let scheme = uri.trim_start().get(..5).unwrap_or_default();
         let is_photo = media.get("kind").and_then(Value::as_str) == Some("photo");
         if is_photo && scheme.eq_ignore_ascii_case("data:") {
-            let uri = image_uri(uri);
-            let uri = uri.ok_or_else(|| invalid("a photo must be PNG, JPEG, GIF, WebP or AVIF"))?;
+            let (kind, uri) = image_uri(uri)
+                .ok_or_else(|| invalid("a photo must be PNG, JPEG, GIF, WebP or AVIF"))?;
             media.insert("uri".to_owned(), json!(uri));
+            // RFC 9610 §3.
+            media.insert("mediaType".to_owned(), json!(kind));
         }
     }
     Ok(())
@@ -77,14 +80,14 @@ async fn read_blob(editor: &CardEditor<'_>, id: &Value) -> Result<Option<Vec<u8>
     Ok(Some(file))
 }
 
-/// Returns a `data:` URI with the media type that its content has, since exports often mislabel
-/// photos. `None` unless it holds a raster image.
-fn image_uri(uri: &str) -> Option<String> {
+/// Returns the media type of a `data:` URI's content, and the URI with that type, since exports often
+/// mislabel photos. `None` unless it holds a raster image.
+fn image_uri(uri: &str) -> Option<(&'static str, String)> {
     let (header, data) = uri.split_once(',')?;
     if !header.to_ascii_lowercase().ends_with(";base64") {
         return None;
     }
     let signature = data.get(..SIGNATURE_CHARS).unwrap_or(data);
     let kind = raster_media_type(&STANDARD.decode(signature).ok()?)?;
-    Some(format!("data:{kind};base64,{data}"))
+    Some((kind, format!("data:{kind};base64,{data}")))
 }

@@ -149,8 +149,12 @@ async fn photos_are_embedded_and_must_be_raster_images() {
         ("uri", "DATA:text/html;base64,R0lGODlh", GIF),
         ("uri", remote, remote),
     ] {
-        let id = rig.create(card(name, value)).await;
-        assert_eq!(rig.get(&id).await["media"], card("uri", stored)["media"]);
+        let mut given = card(name, value);
+        given["media"]["p"]["mediaType"] = json!("image/png");
+        let id = rig.create(given).await;
+        let kind = if stored == GIF { "gif" } else { "png" };
+        let photo = json!({"kind": "photo", "uri": stored, "mediaType": format!("image/{kind}")});
+        assert_eq!(rig.get(&id).await["media"], json!({"p": photo}));
     }
     for (name, value, error) in [
         ("blobId", "Usvg", "invalidProperties"),
