@@ -73,6 +73,11 @@ export const isGroup = (card: Card): boolean => card.kind === "group";
 
 export const newUid = (): string => `urn:uuid:${crypto.randomUUID()}`;
 
+/** A group starts with its set of members, because patches that each create the set would overwrite each other. */
+export function newCard(kind: "individual" | "group"): Card {
+  return { uid: newUid(), kind, ...(kind === "group" && { members: {} }) };
+}
+
 /** Adds an object to one of a card's maps, under an unused id. */
 export function addTo<K extends MapName>(card: Card, name: K, value: NonNullable<Card[K]>[string]): void {
   card[name] ??= {};

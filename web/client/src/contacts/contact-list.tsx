@@ -14,6 +14,7 @@ import {
   emailsOf,
   isGroup,
   numberOf,
+  partOf,
   type StoredCard,
   titleOf,
   valuesOf,
@@ -30,8 +31,9 @@ export const shownName = (card: Card): string => titleOf(card) || t("unnamed");
 export function Avatar({ card }: { card: Card }) {
   const photo = photoOf(card);
   if (photo) return <img class="initials" src={photo} alt="" />;
+  const name = partOf(card.name, "given") && partOf(card.name, "given", "surname");
   if (!isGroup(card))
-    return <Initials address={{ name: bareTitleOf(card), email: emailsOf(card)[0] ?? titleOf(card) }} />;
+    return <Initials address={{ name: name || bareTitleOf(card), email: emailsOf(card)[0] ?? titleOf(card) }} />;
   return (
     <span class="initials group">
       <Icon name="people" />

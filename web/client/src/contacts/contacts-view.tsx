@@ -9,7 +9,7 @@ import { CommandMenu, type MenuCommand } from "../ui/command-menu.tsx";
 import { useApp } from "../ui/context.ts";
 import { Icon, IconButton } from "../ui/icons.tsx";
 import { AddressBook, searchCards } from "./address-book.ts";
-import { isGroup, newUid, type StoredCard } from "./card.ts";
+import { isGroup, newCard, type StoredCard } from "./card.ts";
 import type { EditorProps } from "./card-form.tsx";
 import { deleteCards, exportCards } from "./commands.ts";
 import { ContactDetails } from "./contact-details.tsx";
@@ -43,7 +43,7 @@ function usePane(app: App, book: AddressBook) {
     edited,
     job,
     open: (contactId: Id | undefined) => void leave(() => app.go({ contactId })),
-    create: (kind: string) => void leave(() => (edited.value = { uid: newUid(), kind })),
+    create: (kind: "individual" | "group") => void leave(() => (edited.value = newCard(kind))),
     edit: async (id: Id) => {
       const found = await book.fetchWhole([id]).catch(() => null);
       if (found?.[0]) edited.value ??= found[0];

@@ -56,6 +56,12 @@ function factsOf(card: Card): string[] {
   return [...emailsOf(card).map((email) => email.toLowerCase()), ...others.map(essence)].filter(Boolean);
 }
 
+/** The details of which one is enough to take two cards with one uid for the same person. */
+function marksOf(card: Card): string[] {
+  const numbers = valuesOf(card.phones).map((phone) => essence(numberOf(phone)));
+  return [...nameKeys(card), ...emailsOf(card).map((email) => email.toLowerCase()), ...numbers];
+}
+
 /** A uid that follows from the content, so that a second import finds the card even after it has been edited. */
 async function derivedUid(content: unknown): Promise<string> {
   const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(JSON.stringify(content)));
@@ -66,25 +72,34 @@ async function derivedUid(content: unknown): Promise<string> {
 
 /** The contacts in the address book and those about to be added. */
 class KnownContacts {
-  readonly byUid = new Map<string, string>();
+  private readonly byUid = new Map<string, { uid: string; card: Card }>();
   /** By name, and by name with each fact, so that thousands of one name are not compared with each other. */
   private readonly byKey = new Map<string, { uid: string; facts: string[] }[]>();
 
   add(uid: string, card: Card): void {
-    this.byUid.set(bareUid(uid), uid);
+    this.byUid.set(bareUid(uid), { uid, card });
     const facts = factsOf(card);
     for (const key of nameKeys(card).flatMap((name) => ["", ...facts].map((fact) => `${name} ${fact}`))) {
       if (!this.byKey.get(key)?.push({ uid, facts })) this.byKey.set(key, [{ uid, facts }]);
     }
   }
 
+  /** A uid as the contact that has it spells it. */
+  spelling(uid: string): string | undefined {
+    return this.byUid.get(bareUid(uid))?.uid;
+  }
+
+  /** True if a contact has the uid, but none of the card's marks. */
+  isAnothers(uid: string, card: Card): boolean {
+    const [holder, marks] = [this.byUid.get(bareUid(uid)), marksOf(card)];
+    return holder !== undefined && !marksOf(holder.card).some((mark) => marks.includes(mark));
+  }
+
   /** The uid of a contact that has this uid, or the card's name and all its facts. */
   find(uid: string, card: Card): string | undefined {
     const facts = factsOf(card);
     const candidates = nameKeys(card).flatMap((name) => this.byKey.get(`${name} ${facts[0] ?? ""}`) ?? []);
-    return (
-      this.byUid.get(bareUid(uid)) ?? candidates.find((known) => facts.every((fact) => known.facts.includes(fact)))?.uid
-    );
+    return this.spelling(uid) ?? candidates.find((known) => facts.every((fact) => known.facts.includes(fact)))?.uid;
   }
 }
 
@@ -96,18 +111,18 @@ export async function planImport(entries: FileEntry[], stored: StoredCard[]): Pr
   const categorised: { line: number; name: string; uid: string }[] = [];
   const people = entries.filter(({ card }) => !isGroup(card));
   const derived = await Promise.all(people.map(({ card: { keywords: _, ...card } }) => derivedUid(card)));
-  const uidsInFile = new Set<string>();
+  /** The uid in the address book, by the one that the file uses. */
+  const fromFile = new Map<string, string>();
   for (const [index, entry] of people.entries()) {
     const { keywords, uid: own, ...card } = entry.card;
-    // Some programs give all their cards one uid.
-    const isUsable = own && own.length <= UID_CHARS_MAX && !uidsInFile.has(bareUid(own));
+    // Some programs give all their cards one uid, or number them from 1.
+    const isFirst = own && !fromFile.has(bareUid(own));
+    const isUsable = isFirst && own.length <= UID_CHARS_MAX && !known.isAnothers(own, card);
     const uid = isUsable ? own : (derived[index] as string);
-    uidsInFile.add(bareUid(uid));
     const found = known.find(uid, card);
-    if (found) {
-      plan.existing.push(entry);
-      known.byUid.set(bareUid(uid), found);
-    } else {
+    if (isFirst) fromFile.set(bareUid(own), found ?? uid);
+    if (found) plan.existing.push(entry);
+    else {
       plan.added.push({ ...entry, card: { ...card, uid } });
       known.add(uid, card);
     }
@@ -116,10 +131,10 @@ export async function planImport(entries: FileEntry[], stored: StoredCard[]): Pr
   }
   const groups = new PlannedGroups(stored.filter(isGroup));
   const listed = entries.flatMap(({ line, card }) => (isGroup(card) ? { card, group: groups.of(line, card) } : []));
-  for (const { card, group } of listed)
-    if (card.uid) known.byUid.set(bareUid(card.uid), group.existing?.uid ?? card.uid);
+  for (const { card, group } of listed) if (card.uid) fromFile.set(bareUid(card.uid), group.existing?.uid ?? card.uid);
   for (const { card, group } of listed) {
-    for (const uid of Object.keys(card.members ?? {})) addMember(group, known.byUid.get(bareUid(uid)) ?? uid);
+    for (const uid of Object.keys(card.members ?? {}))
+      addMember(group, fromFile.get(bareUid(uid)) ?? known.spelling(uid) ?? uid);
   }
   for (const { line, name, uid } of categorised)
     addMember(groups.of(line, { kind: "group", name: { full: name } }), uid);

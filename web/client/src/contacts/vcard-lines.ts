@@ -18,22 +18,10 @@ export interface VCard {
   isComplete: boolean;
 }
 
-/** A call takes only so many arguments. */
-const CHUNK_BYTES = 8_192;
-
 /** The name and parameters of a property. */
 const HEAD_CHARS_MAX = 10_000;
 
 const HEAD = /^\s*(?:([\w-]+)\.)?([\w-]+)[ \t]*((?:;(?:"[^"]*"|[^":;])*)*):/;
-
-/** One character for each byte. Lines are unfolded in this form, because a fold may split a character. */
-export function toBinary(bytes: Uint8Array): string {
-  let text = "";
-  for (let start = 0; start < bytes.length; start += CHUNK_BYTES) {
-    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(start, start + CHUNK_BYTES));
-  }
-  return text;
-}
 
 function fromBinary(binary: string, charset?: string): string {
   if (!/[\x80-\xff]/.test(binary) && !charset) return binary;
@@ -84,7 +72,8 @@ function parseParameters(text: string): Map<string, string[]> {
     const [, given = implied, value = parameter] = /^\s*([\w-]+)\s*=(.*)$/s.exec(parameter) ?? [];
     const name = given.toLowerCase();
     const bare = withoutCarets(value.replaceAll('"', "")).trim();
-    const values = name === "type" ? bare.toLowerCase().split(",") : [bare];
+    // Nextcloud escapes the commas between types.
+    const values = name === "type" ? bare.toLowerCase().split(/\\?,/) : [bare];
     parameters.set(name, [...(parameters.get(name) ?? []), ...values]);
   }
   return parameters;
@@ -104,6 +93,7 @@ function parseProperty(binary: string): Property | null {
   return { name: name.toLowerCase(), group: group.toLowerCase(), parameters, value };
 }
 
+/** `binary` has one character for each byte, because a fold may split a character. */
 export function parseVCards(binary: string): VCard[] {
   const cards: VCard[] = [];
   const open: VCard[] = [];

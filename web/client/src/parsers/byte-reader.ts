@@ -33,9 +33,11 @@ export class ByteReader {
 }
 
 /** One character for each byte. `TextDecoder` has no such encoding. */
-export function binaryString(bytes: Bytes): string {
+export function binaryString(bytes: Uint8Array): string {
   const CHUNK = 0x2000;
   let text = "";
-  for (let at = 0; at < bytes.length; at += CHUNK) text += String.fromCharCode(...bytes.subarray(at, at + CHUNK));
+  for (let at = 0; at < bytes.length; at += CHUNK) {
+    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(at, at + CHUNK));
+  }
   return text;
 }

@@ -241,6 +241,7 @@ test("a PDF that cannot be drawn in full says so", { skip }, async () => {
 test("filename: finds file names, and not the text", { skip }, async () => {
   await open("Named file", mixed("\r\nSee", file("text/csv", "quarterly.csv", DOT)));
   await open("Named text", mixed("\r\nThe quarterly list", file("text/csv", "other.csv", DOT)));
+  await page.locator(".row", { hasText: "Named text" }).waitFor();
   await page.locator("input[type=search]").fill("filename:quarterly");
   await page.keyboard.press("Enter");
   await page.locator(".row", { hasText: "Named text" }).waitFor({ state: "detached" });

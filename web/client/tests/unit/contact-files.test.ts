@@ -130,6 +130,11 @@ test("vCard 4.0 is read with lists of types, preferences, and a fold inside a ch
   assert.equal(card.media?.k1?.mediaType, "image/png");
 });
 
+test("escaped commas between types are read as separators", () => {
+  const card = firstOf(vCard("FN:Ada", "TEL;TYPE=VOICE\\,CELL:1"));
+  assert.deepEqual(valuesOf(card.phones), [{ features: { voice: true, mobile: true }, number: "1" }]);
+});
+
 test("a broken vCard is named with its line, and the others are read", () => {
   const cut = "BEGIN:VCARD\r\nFN:Cut\r\n";
   const odd = vCard("FN:Odd", "EMAIL:/o=Exchange/cn=odd", "BDAY:1990-02-30", "no property");

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { searchCards } from "../../src/contacts/address-book.ts";
-import { type Card, type StoredCard, titleOf } from "../../src/contacts/card.ts";
+import { type Card, newCard, type StoredCard, titleOf } from "../../src/contacts/card.ts";
 import { writeCsv } from "../../src/contacts/csv-writer.ts";
 import { type FormValues, formValuesOf, patchBetween, withFormValues } from "../../src/contacts/form-values.ts";
 import { planImport } from "../../src/contacts/import-plan.ts";
@@ -31,6 +31,27 @@ test("different people with one uid are all added", async () => {
   const { added } = await plan(file);
   assert.deepEqual(names(added), ["Ada", "Bea"]);
   assert.deepEqual(names((await plan(file, storedOf(added))).added), []);
+});
+
+test("a stored contact's uid does not hide another person, but still finds the same one", async () => {
+  const stored = storedOf((await plan(vCard("UID:1", "FN:Ada", "ORG:Acme", "EMAIL:a@example.org"))).added);
+  const bea = vCard("UID:1", "FN:Bea", "ORG:Acme");
+  const { added } = await plan(bea, stored);
+  assert.deepEqual(names(added), ["Bea"]);
+  assert.notEqual(added[0]?.card.uid, "1");
+  assert.deepEqual(names((await plan(bea, [...stored, ...storedOf(added)])).added), []);
+  assert.deepEqual(names((await plan(vCard("UID:1", "FN:Ada Lund", "EMAIL:a@example.org"), stored)).added), []);
+});
+
+test("a member whose uid is replaced stays in its group", async () => {
+  const uid = "A".repeat(300);
+  const { added, groups } = await plan(vCard(`UID:${uid}`, "FN:Ada") + vCard("FN:Team", `MEMBER:${uid}`));
+  assert.deepEqual([...(groups[0]?.members ?? [])], [added[0]?.card.uid]);
+});
+
+test("the first member of a new group is patched by itself", () => {
+  const group = newCard("group");
+  assert.deepEqual(patchBetween(group, { ...group, members: { a: true } }), { "members/a": true });
 });
 
 test("categories and Apple's groups become groups, whose members may exist already", async () => {
