@@ -106,7 +106,12 @@ export function Shell() {
         </button>
         <Folders onPick={() => (isMenuOpen.value = false)} />
         {app.connection.supports("contacts") && (
-          <button type="button" class="quiet to-settings" onClick={() => open("contacts")}>
+          <button
+            type="button"
+            class="quiet to-settings"
+            aria-current={view === "contacts" ? "page" : undefined}
+            onClick={() => open("contacts")}
+          >
             <Icon name="people" />
             {t("contacts")}
           </button>
