@@ -85,9 +85,10 @@ export class BulkJobs {
     if (app.isStopped) return;
     app.sync().catch(() => {});
     const undo = job.undoLoaded && (() => this.undo(job, outcome));
+    const isAllRefused = job.step && outcome.refused === total;
     if (request === "undo") undo?.();
     else if (request && total === 0) app.notify(t("applyStopped"), undo);
-    else app.notify(summary(job, outcome, total), undo);
+    else app.notify(summary(job, outcome, total), isAllRefused ? null : undo);
   }
 
   private undo(job: Job, { inverse }: Outcome): void {

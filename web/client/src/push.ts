@@ -46,8 +46,9 @@ export function followPush(app: App, stop: AbortSignal): void {
     const states = change ? change.changed[connection.accountId] : await readStates(connection);
     // A change in another shared account affects only the side bar.
     if (!states && !change?.changed[app.shown.connection.accountId]) return;
-    // Already up to date from the response to the client's own change.
-    if (states?.Email === app.list.peek()?.state && states?.Mailbox === store.mailboxState) return;
+    // Already up to date from the response to the client's own change. States repeat between accounts.
+    const isCurrent = states?.Email === app.list.peek()?.state && states?.Mailbox === store.mailboxState;
+    if (isCurrent && !app.shown.isShared) return;
     await Promise.all([app.sync(), announce()]);
   }
 

@@ -185,7 +185,9 @@ export class Connection {
   }
 
   async download(blobId: Id, name: string, type: string): Promise<Blob> {
-    return (await fetchAnswer(this.downloadUrl(blobId, name, type), {}, { timeoutMs: 300_000 })).blob();
+    // A file in the browser's cache would outlive the share.
+    const cache = this.accountId === ownAccountId(this.session) ? "default" : "no-store";
+    return (await fetchAnswer(this.downloadUrl(blobId, name, type), { cache }, { timeoutMs: 300_000 })).blob();
   }
 
   /** Uploads a file, restarting if the server fails midway. This is idempotent: equal bytes give the same blob. */

@@ -29,24 +29,16 @@ export interface Transfer {
 
 type Response = Partial<SetResponse<{ id: Id }>>;
 
-async function send({ outbox, connection }: MailStore, name: string, args: object): Promise<Response> {
-  const [response] = await outbox.send((batch) => batch.call(name, { accountId: connection.accountId, ...args }));
-  return response?.[1] ?? {};
-}
-
 /** Returns the ids of the confirmed copies by the ids of their originals, and the server's refusals. */
 async function copyEmails({ from, to, mailboxId }: Transfer, ids: Id[]): Promise<[Map<Id, Id>, SetError[]]> {
   const originals = ids.map((id) => [newId(), id] as const);
   const create = Object.fromEntries(originals.map(([key, id]) => [key, { id, mailboxIds: { [mailboxId]: true } }]));
-  const { created, notCreated } = await send(to, "Email/copy", { fromAccountId: from.connection.accountId, create });
-  // The account has these messages already, perhaps in another folder.
-  const existing = Object.values(notCreated ?? {}).flatMap(({ existingId }) => existingId ?? []);
-  const update = Object.fromEntries(existing.map((id) => [id, { [`mailboxIds/${mailboxId}`]: true }]));
-  const filed = (existing.length > 0 && (await send(to, "Email/set", { update })).updated) || {};
+  const args = { fromAccountId: from.connection.accountId, accountId: to.connection.accountId, create };
+  const [response] = await to.outbox.send((batch) => batch.call("Email/copy", args));
+  const { created, notCreated }: Response = response?.[1] ?? {};
   const copies = new Map<Id, Id>();
   for (const [key, id] of originals) {
-    const { existingId = "" } = notCreated?.[key] ?? {};
-    const copyId = created?.[key]?.id ?? (existingId in filed && existingId);
+    const copyId = created?.[key]?.id;
     if (copyId) copies.set(id, copyId);
   }
   return [copies, Object.values(notCreated ?? {})];

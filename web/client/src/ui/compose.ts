@@ -2,7 +2,7 @@
 import { signal } from "@preact/signals";
 import type { App } from "../app.ts";
 import type { Email, EmailAddress } from "../jmap/types.ts";
-import { displayName, formatAddress, parseMailto } from "../mail/addresses.ts";
+import { displayName, formatAddress, isSameAddress, parseMailto } from "../mail/addresses.ts";
 import { Composition } from "../mail/composition.ts";
 import { unpackContainers, uploadUnpacked } from "../mail/containers.ts";
 import {
@@ -43,10 +43,12 @@ export function writeNew(app: App, to: EmailAddress[] = []): void {
   write(app, { ...emptyDraft(app.identities.value[0]), to });
 }
 
-/** Follows a `mailto:` link (RFC 6068). */
+/** Follows a `mailto:` link (RFC 6068). In a shared account it writes as the owner, whom a mailing list knows. */
 export function writeTo(app: App, link: string): void {
   const { to, cc, bcc, subject, body } = parseMailto(link);
-  const draft = emptyDraft(app.identities.value[0]);
+  const identities = app.identities.value;
+  const owner = { name: null, email: app.shown.isShared ? app.shown.connection.accountName : "" };
+  const draft = emptyDraft(identities.find((identity) => isSameAddress(identity, owner)) ?? identities[0]);
   write(app, { ...draft, to, cc, bcc: [...draft.bcc, ...bcc], subject, html: textToHtml(body) + draft.html });
 }
 

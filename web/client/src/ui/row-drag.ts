@@ -7,12 +7,12 @@ import { formatCount, t } from "../texts/index.ts";
 const TYPE = "application/x-mailrook-rows";
 
 /** Set during a drag that began in this page. Without `emails`, the selection is dragged. */
-let dragged: { emails: EmailSummary[] | undefined } | null = null;
+let dragged: { from: MailStore; emails: EmailSummary[] | undefined } | null = null;
 
 export function startDrag(app: App, event: DragEvent, subject: string, emails: EmailSummary[] | undefined): void {
   const transfer = event.dataTransfer;
   if (!transfer) return;
-  dragged = { emails };
+  dragged = { from: app.shown, emails };
   // The row may leave the DOM during the drag, and the event then does not bubble.
   event.target?.addEventListener("dragend", () => (dragged = null), { once: true });
   transfer.clearData();
@@ -28,11 +28,13 @@ export function startDrag(app: App, event: DragEvent, subject: string, emails: E
 }
 
 export function mayDrop(app: App, event: DragEvent, store: MailStore, mailbox: Mailbox): boolean {
-  const isRows = dragged !== null && event.dataTransfer?.types.includes(TYPE) === true;
+  // Another account opens if the share ends during the drag, and the same ids name other mail there.
+  const isRows = dragged?.from === app.shown && event.dataTransfer?.types.includes(TYPE) === true;
   return isRows && app.commands.accepts(store, mailbox, dragged?.emails);
 }
 
 export function drop(app: App, store: MailStore, mailbox: Mailbox, folder: string): void {
+  if (dragged?.from !== app.shown) return;
   // Without a selection, which may end during the drag, the command would move the open conversation.
-  if (dragged && (dragged.emails || !app.selection.isEmpty)) app.commands.file(store, mailbox, folder, dragged.emails);
+  if (dragged.emails || !app.selection.isEmpty) app.commands.file(store, mailbox, folder, dragged.emails);
 }

@@ -40,7 +40,9 @@ export function sendFailure(error: unknown): string {
   if (error.type === "tooManyRecipients" || status === "5.3") return t("tooManyRecipients");
   if (error.type === "overQuota") return t("storageFull");
   if (error.type === "rateLimit") return explained(t("sendDeferred"));
-  if (error.type === "forbiddenMailFrom") return explained(t("senderRefused"));
+  // An identity ends with the right to send from its address.
+  const hasLostIdentity = error instanceof CreationRefused && error.refusal.properties?.includes("identityId");
+  if (error.type === "forbiddenMailFrom" || hasLostIdentity) return explained(t("senderRefused"));
   return codes ? explained(t("messageRefused")) : failureReason(error);
 }
 

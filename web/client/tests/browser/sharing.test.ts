@@ -4,19 +4,20 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { after, before, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
-import { sleep } from "../../src/jmap/http.ts";
+import type { Browser, Page, Route } from "playwright-core";
 import type { Email, Identity, Mailbox, SetResponse } from "../../src/jmap/types.ts";
 import { launchChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
 import { expectAccessible } from "./accessibility.ts";
 import { fillSignIn } from "./everyday-tasks.ts";
+import { expectSoon, type MailView, mailOf } from "./server-state.ts";
 
 const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
 
 const TIMEOUT_MS = 60_000;
+const NOTICE_MS = 10_000;
 
 let cluster: Cluster;
 let anna: Account;
@@ -28,8 +29,17 @@ let annas: Page;
 let bens: Page;
 
 async function signIn(account: Account): Promise<Page> {
-  const page = await browser.newPage({ locale: "en-GB", viewport: { width: 1300, height: 900 } });
+  const page = await browser.newPage({
+    locale: "en-GB",
+    viewport: { width: 1300, height: 900 },
+    serviceWorkers: "block",
+  });
   page.setDefaultTimeout(TIMEOUT_MS);
+  // A notice stays until the next one, so that the time to read it or to undo cannot run out.
+  await page.addInitScript((noticeMs) => {
+    const original = window.setTimeout;
+    Object.assign(window, { setTimeout: (run: () => void, ms = 0) => (ms === noticeMs ? 0 : original(run, ms)) });
+  }, NOTICE_MS);
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, account);
   await page.keyboard.press("Enter");
   await page.getByRole("heading", { name: "Inbox" }).waitFor();
@@ -72,22 +82,24 @@ async function pick(page: Page, command: string, target: string): Promise<void> 
   await page.getByRole("option", { name: target }).click();
 }
 
-/** Waits until the account's messages with `word` in the subject are exactly those described. */
-async function expectMail(account: Account, word: string, expected: string[], more = (_: Email) => ""): Promise<void> {
-  let found: string[] = [];
-  for (const deadline = Date.now() + TIMEOUT_MS; Date.now() < deadline; await sleep(100)) {
-    const mailboxes = await cluster.call<{ list: Mailbox[] }>(account, "Mailbox/get", { ids: null });
-    const { ids } = await cluster.call<{ ids: string[] }>(account, "Email/query", {});
-    const { list } = await cluster.call<{ list: Email[] }>(account, "Email/get", { ids });
-    const describe = (email: Email) =>
-      mailboxes.list.flatMap(({ id, name }) => (id in email.mailboxIds ? name + more(email) : []));
-    found = list
-      .filter(({ subject }) => subject?.includes(word))
-      .flatMap(describe)
-      .sort();
-    if (`${found}` === `${expected}`) break;
-  }
-  assert.deepEqual(found, expected);
+/** Waits until the messages with `subject` in their subject are exactly those described. */
+function expectMail(account: Account, subject: string, expected: string[], view: MailView = {}): Promise<void> {
+  return expectSoon(() => mailOf(cluster, account, { subject, details: () => [], ...view }), expected);
+}
+
+const WITH_KEYWORDS = { details: ({ keywords }: Email) => Object.keys(keywords).sort() };
+
+async function folderCommand(page: Page, name: string): Promise<void> {
+  await button(page, "More").click();
+  await button(page, name).click();
+}
+
+/** Anna joins the team again. Returns the arguments that name its account. */
+async function joinTeam(): Promise<{ accountId: string }> {
+  cluster.command("account", "team", "add", team, anna.user);
+  const { accounts } = await cluster.session(anna);
+  await annas.reload();
+  return { accountId: Object.keys(accounts).find((id) => accounts[id]?.name === team) ?? "" };
 }
 
 /** Ben writes to the team, with a file, and keeps no copy. */
@@ -132,7 +144,7 @@ test("sharing: a team mailbox appears without a reload, and links into it work",
   await annas.getByRole("searchbox").fill("deliver");
   await annas.keyboard.press("Enter");
   await annas.locator(".row mark", { hasText: "deliver" }).waitFor();
-  await expectMail(anna, "Private", ["Inbox unread"], ({ keywords }) => (keywords.$seen ? "" : " unread"));
+  await expectMail(anna, "Private", ["Inbox: Private"], WITH_KEYWORDS);
 });
 
 test("sharing: a reply is from the team, and marks the team's message", { skip }, async () => {
@@ -141,13 +153,16 @@ test("sharing: a reply is from the team, and marks the team's message", { skip }
   await toolbar(annas).getByRole("button", { name: "Reply", exact: true }).click();
   await button(annas, "Send").click();
   await annas.getByRole("img", { name: "Answered" }).waitFor();
-  await expectMail(anna, "Re: Order", [`Sent ${team}`], ({ from }) => ` ${from?.[0]?.email}`);
+  await expectMail(anna, "Re: Order", [`Sent: Re: Order ${team}`], { details: ({ from }) => [`${from?.[0]?.email}`] });
   await toolbar(annas).getByRole("button", { name: "Archive" }).click();
   await folder(annas, team, "Archive").click();
   await open(annas, "Order");
 });
 
 test("sharing: a revocation removes the mail, and leaves the draft with its file", { skip }, async () => {
+  const downloading = annas.waitForResponse("**/jmap/download/**/order.txt*");
+  await Promise.all([annas.waitForEvent("download"), annas.getByTitle("Download order.txt").click()]);
+  const fileUrl = (await downloading).url();
   await toolbar(annas).getByRole("button", { name: "Forward" }).click();
   await annas.locator(".composer").getByText("order.txt").waitFor();
   const link = annas.url();
@@ -156,10 +171,16 @@ test("sharing: a revocation removes the mail, and leaves the draft with its file
   await row(annas, "Private").waitFor();
   assert.equal(await annas.locator(".shared, .conversation").count(), 0);
   await annas.getByLabel("Subject").fill("Fwd: Order of chairs");
-  await expectMail(anna, "of chairs", ["Drafts order.txt"], ({ attachments }) => ` ${attachments[0]?.name}`);
+  const details = ({ attachments }: Email) => [`${attachments[0]?.name}`];
+  await expectMail(anna, "of chairs", ["Drafts: Fwd: Order of chairs order.txt"], { details });
   await annas.locator(".composer").getByRole("button", { name: "Close" }).click();
   const cached = await annas.evaluate(() => Object.keys(localStorage).filter((key) => key.includes("mailboxes")));
   assert.equal(cached.length, 1);
+  const status = await annas.evaluate(
+    async (url) => (await fetch(url, { headers: { "X-Mailrook": "1" } })).status,
+    fileUrl,
+  );
+  assert.equal(status, 404, "the file is still in the browser's cache");
 
   await annas.goto(link);
   await notice(annas, "You no longer have access to that folder.");
@@ -169,8 +190,7 @@ test("sharing: a revocation removes the mail, and leaves the draft with its file
 test("sharing: a folder that is shared for reading offers only to copy", { skip }, async () => {
   await cluster.addMessage(anna, "archive", { subject: "Budget" });
   await annas.getByRole("link", { name: "Archive" }).click();
-  await button(annas, "More").click();
-  await button(annas, "Share…").click();
+  await folderCommand(annas, "Share…");
   await annas.getByRole("textbox", { name: "Share with" }).fill("nobody-at-all");
   await annas.getByText("Nobody found.").waitFor();
   await annas.getByRole("textbox", { name: "Share with" }).fill(ben.user.split("@")[0] ?? "");
@@ -191,8 +211,8 @@ test("sharing: a folder that is shared for reading offers only to copy", { skip 
   await notice(bens, "You cannot do that in this shared folder.");
   await pick(bens, "Copy to…", "Inbox");
   await notice(bens, "Copied to Inbox");
-  await expectMail(ben, "Budget", ["Inbox"]);
-  await expectMail(anna, "Budget", ["Archive"]);
+  await expectMail(ben, "Budget", ["Inbox: Budget"]);
+  await expectMail(anna, "Budget", ["Archive: Budget"]);
 });
 
 test("sharing: mail moves between accounts, and stays if its copy is refused", { skip }, async () => {
@@ -206,14 +226,14 @@ test("sharing: mail moves between accounts, and stays if its copy is refused", {
   await button(bens, "Undo").click();
   await notice(bens, "Undone");
   await expectMail(ben, "Contract", []);
-  await expectMail(anna, "Contract", ["Archive"]);
+  await expectMail(anna, "Contract", ["Archive: Contract"]);
 
   // The message has a new id now, which the list may not show yet.
   await bens.reload();
   await open(bens, "Contract");
   await toolbar(bens).getByRole("button", { name: "Delete" }).click();
   await notice(bens, "Moved to your own trash");
-  await expectMail(ben, "Contract", ["Trash"]);
+  await expectMail(ben, "Contract", ["Trash: Contract"]);
   await expectMail(anna, "Contract", []);
 
   await cluster.addMessage(anna, "archive", { subject: "Lease" });
@@ -221,7 +241,8 @@ test("sharing: mail moves between accounts, and stays if its copy is refused", {
   await open(bens, "Lease");
   await pick(bens, "Move to…", "Inbox");
   await notice(bens, "That account is full. Messages that stay where they are: 1");
-  await expectMail(anna, "Lease", ["Archive"]);
+  assert.equal(await button(bens, "Undo").count(), 0);
+  await expectMail(anna, "Lease", ["Archive: Lease"]);
 });
 
 test("sharing: the owner ends a share", { skip }, async () => {
@@ -231,4 +252,167 @@ test("sharing: the owner ends a share", { skip }, async () => {
   assert.equal(await annas.locator(".shared-mark").count(), 0);
   await told;
   assert.equal((await bens.locator(".shared").count()) + (await row(bens, "Lease").count()), 0);
+});
+
+test("sharing: one folder is revoked, and another stays", { skip }, async () => {
+  for (const name of ["Archive", "INBOX"]) cluster.command("mailbox", "share", anna.user, name, ben.user, "read");
+  await bens.reload();
+  await folder(bens, anna.user, "Archive").click();
+  await open(bens, "Lease");
+  cluster.command("mailbox", "unshare", anna.user, "Archive", ben.user);
+  await notice(bens, "You no longer have access to that folder.");
+  await folder(bens, anna.user, "Archive").waitFor({ state: "detached" });
+  assert.equal(await bens.getByText("Lease").count(), 0);
+  await folder(bens, anna.user, "Inbox").click();
+  await open(bens, "Private");
+  await bens.close();
+});
+
+test("sharing: a team member creates, renames and deletes the team's folders", { skip }, async () => {
+  const shared = await joinTeam();
+  const names = async (args: object) =>
+    (await cluster.call<{ list: Mailbox[] }>(anna, "Mailbox/get", { ids: null, ...args })).list.map(({ name }) => name);
+  const [own, teams] = [await names({}), await names(shared)];
+  await folder(annas, team, "Inbox").click();
+  for (const [command, name] of [
+    ["New folder in this one", "Quotes"],
+    ["Rename", "Offers"],
+  ] as const) {
+    await folderCommand(annas, command);
+    await annas.getByLabel("Name of the folder").fill(name);
+    await annas.keyboard.press("Enter");
+    await folder(annas, team, name).click();
+    assert.deepEqual([await names({}), (await names(shared)).sort()], [own, [...teams, name].sort()]);
+  }
+  await folderCommand(annas, "Delete folder");
+  await notice(annas, "Deleted for good");
+  assert.deepEqual([await names({}), await names(shared)], [own, teams]);
+});
+
+test("sharing: a whole folder is dragged to another account once, although the server dies", { skip }, async () => {
+  const shared = await joinTeam();
+  // More than the list loads at once, and three batches.
+  const subjects = Array.from({ length: 45 }, (_, number) => `Ticket ${number + 10}`);
+  const { list } = await cluster.call<{ list: Mailbox[] }>(anna, "Mailbox/get", { ids: null, ...shared });
+  const mailboxIds = { [list.find(({ role }) => role === "inbox")?.id ?? ""]: true };
+  const emails = subjects.map((subject, at) => [`e${at}`, { subject, mailboxIds, keywords: { $flagged: true } }]);
+  await cluster.call(anna, "Email/set", { create: Object.fromEntries(emails), ...shared });
+  let copies = 0;
+  // The server executes the second batch, and dies before the browser has the response.
+  await annas.route("**/jmap/api", async (route: Route) => {
+    if (!route.request().postData()?.includes("Email/copy") || ++copies !== 2) return route.continue();
+    assert.match(await (await route.fetch({ timeout: TIMEOUT_MS })).text(), /"created":\{/);
+    await route.abort();
+    await cluster.killBack();
+  });
+  await folder(annas, team, "Inbox").click();
+  await annas.getByText("45 conversations").waitFor();
+  await annas.getByRole("checkbox", { name: "Select all" }).check();
+  await row(annas, "Ticket")
+    .first()
+    .dragTo(annas.getByRole("link", { name: "Archive" }).first());
+  await notice(annas, `Moved to Archive (${anna.user})`);
+  await annas.unrouteAll({ behavior: "wait" });
+  assert.equal(cluster.kills, 1);
+  await expectMail(
+    anna,
+    "Ticket",
+    subjects.map((subject) => `Archive: ${subject} $flagged`),
+    WITH_KEYWORDS,
+  );
+  await expectMail(anna, "Ticket", [], shared);
+});
+
+test("sharing: mail is copied to another account, and a drag ends with its account", { skip }, async () => {
+  const shared = await joinTeam();
+  await annas.getByRole("link", { name: "Inbox" }).first().click();
+  await open(annas, "Private");
+  await toolbar(annas).getByRole("button", { name: "Move to…" }).click();
+  await annas.getByLabel("Copy to another account").check();
+  await annas.getByRole("option", { name: "Inbox" }).click();
+  await notice(annas, `Copied to Inbox (${team})`);
+  await expectMail(anna, "Private", ["Inbox: Private"], shared);
+  await expectMail(anna, "Private", ["Inbox: Private"]);
+
+  await folder(annas, team, "Inbox").click();
+  const dataTransfer = await annas.evaluateHandle(() => new DataTransfer());
+  await row(annas, "Private").dispatchEvent("dragstart", { dataTransfer });
+  const isAccepted = () =>
+    annas
+      .getByRole("link", { name: "Trash" })
+      .first()
+      .evaluate(
+        (link, dataTransfer) => !link.dispatchEvent(new DragEvent("dragover", { dataTransfer, cancelable: true })),
+        dataTransfer,
+      );
+  assert.equal(await isAccepted(), true);
+  await annas.goBack();
+  await annas.locator(".list-account").waitFor({ state: "detached" });
+  assert.equal(await isAccepted(), false);
+});
+
+test("sharing: missed changes are loaded, even if both accounts have the same state", { skip }, async () => {
+  await annas.route(/\/jmap\/events/, () => {});
+  await annas.route("**/jmap/api", async (route) => {
+    const body = await (await route.fetch({ timeout: TIMEOUT_MS })).text();
+    await route.fulfill({ body: body.replace(/"state":"[^"]*"/g, '"state":"1"') });
+  });
+  const shared = await joinTeam();
+  await folder(annas, team, "Inbox").click();
+  await row(annas, "Private").waitFor();
+  await cluster.importMessage(anna, "Subject: Missed\n\n", shared);
+  const goOnline = () => annas.evaluate(() => dispatchEvent(new Event("online")));
+  await expectSoon(() => goOnline().then(() => row(annas, "Missed").count()), 1);
+  await annas.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+test("sharing: the offline cache holds no shared mail", { skip }, async () => {
+  const header = `From: ${ben.user}\nTo: ${team}\nList-Unsubscribe: <mailto:leave@example.net>`;
+  await cluster.importMessage(anna, `${header}\nSubject: Catalogue\n\nNew catalogue`, await joinTeam());
+  await folder(annas, team, "Inbox").click();
+  await open(annas, "Catalogue");
+  await annas.evaluate(() => localStorage.setItem("mailrook.settings", '{"keepsMail":true}'));
+  await annas.reload();
+  await annas.locator(".message-body").getByText("New catalogue").waitFor();
+  const stored = () =>
+    annas.evaluate(async () => {
+      const resultOf = <T>(request: IDBRequest<T>) =>
+        new Promise<T>((resolve) => (request.onsuccess = () => resolve(request.result)));
+      const database = await resultOf(indexedDB.open("mailrook"));
+      const snapshots = await resultOf(database.transaction("snapshots").objectStore("snapshots").getAll());
+      database.close();
+      return JSON.stringify([snapshots, { ...localStorage }, { ...sessionStorage }]);
+    });
+  await expectSoon(async () => (await stored()).includes("Private"), true);
+  assert.doesNotMatch(await stored(), /catalogue/i);
+});
+
+test("sharing: mail goes out as the team until the user leaves it, and undo removes the mark", { skip }, async () => {
+  const shared = { ...(await joinTeam()), ...WITH_KEYWORDS };
+  await annas.getByRole("link", { name: "Unsubscribe" }).click();
+  assert.ok((await annas.locator(".composer .field option:checked").innerText()).includes(team));
+  await button(annas, "Discard").click();
+
+  // The server holds the reply for an hour, so that undo is never too late.
+  await annas.route("**/jmap/api", (route) =>
+    route.continue({
+      postData:
+        route
+          .request()
+          .postData()
+          ?.replace(/"HOLDFOR":"\d+"/, '"HOLDFOR":"3600"') ?? "",
+    }),
+  );
+  await toolbar(annas).getByRole("button", { name: "Reply", exact: true }).click();
+  await button(annas, "Send").click();
+  await expectMail(anna, "Catalogue", ["Inbox: Catalogue $answered $seen"], shared);
+  await button(annas, "Undo").click();
+  await expectMail(anna, "Catalogue", ["Inbox: Catalogue $seen"], shared);
+  await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
+
+  cluster.command("account", "team", "remove", team, anna.user);
+  await notice(annas, `You no longer have access to ${team}.`);
+  await button(annas, "Send").click();
+  await notice(annas, "Not sent: You may not send from this address.");
+  await expectMail(anna, "Catalogue", ["Drafts: Re: Catalogue"]);
 });
