@@ -1,7 +1,7 @@
 //! The changes that are pushed to a user (RFC 8620 §7.1): the one source of the event stream, the
 //! WebSocket and push subscriptions.
 //!
-//! Each change comes with a *push state*, `MODSEQ[-POLLED][~SHARED]`: the state of the user's own
+//! Each change comes with a *push state*, `MODSEQ[-[POLLED][~SHARED]]`: the state of the user's own
 //! mail up to which the client has been notified, and digests of the polled states and of the
 //! states of shared accounts. A client that returns to any node with its last push state learns
 //! immediately whether it missed anything.
@@ -252,10 +252,13 @@ impl StateChanges {
     }
 
     fn push_state(&self) -> String {
-        let polled = self.polled.digest().map(|digest| format!("-{digest}"));
         let shared = self.shared.digest().map(|digest| format!("~{digest}"));
-        let (polled, shared) = (polled.unwrap_or_default(), shared.unwrap_or_default());
-        format!("{}{polled}{shared}", self.reported)
+        let digests: String = self.polled.digest().into_iter().chain(shared).collect();
+        // Nodes of the previous release read the MODSEQ up to a hyphen.
+        match digests.is_empty() {
+            true => self.reported.to_string(),
+            false => format!("{}-{digests}", self.reported),
+        }
     }
 }
 

@@ -112,6 +112,9 @@ async fn shared_account_is_followed_from_its_grant_to_its_revocation() {
     change(&site, &share, "Visible", Some(2)).await;
     let (latest, changed) = next_change(&mut events).await.unwrap();
     assert_eq!(changed, json!({"a77": {"Email": "2"}}));
+    // A node of the previous release needs this to report missed mail.
+    let modseq = latest.split('-').next().unwrap();
+    assert!(modseq.parse::<u64>().is_ok(), "{latest}");
 
     for (id, has_missed) in [(granted, true), (latest, false)] {
         let mut again = open_events(&site, "Email,Mailbox", "no", &[("last-event-id", &*id)]).await;

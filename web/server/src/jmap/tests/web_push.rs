@@ -369,6 +369,33 @@ async fn one_node_sends_and_another_continues_where_it_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lease_is_renewed_only_while_there_are_subscriptions() {
+    let (rig, _node) = Rig::new().await;
+    let is_renewed = async || {
+        let lease = async || rig.site.cluster.get(PUSH, b"l".to_vec()).await.unwrap();
+        sleep(SETTLED).await;
+        let before = lease().await;
+        sleep(SETTLED).await;
+        lease().await != before
+    };
+    let unverified = rig.create(json!({})).await["id"].take();
+    assert_eq!(rig.pushed().await.len(), 1);
+    rig.call("set", json!({"destroy": [unverified]})).await;
+    assert!(!is_renewed().await, "after a failed verification");
+
+    let id = rig.subscribe(json!(["Email"])).await;
+    assert!(is_renewed().await);
+    rig.call("set", json!({"destroy": [id]})).await;
+    assert!(!is_renewed().await, "after the last is destroyed");
+
+    rig.subscribe(json!(["Email"])).await;
+    *rig.service.statuses.lock() = vec![410];
+    rig.site.append().await;
+    assert_eq!(rig.pushed().await.len(), 1);
+    assert!(!is_renewed().await, "after the last is gone");
+}
+
+#[tokio::test(start_paused = true)]
 async fn push_service_can_delay_messages_and_end_the_subscription() {
     let (rig, _node) = Rig::new().await;
     for gone in [404, 410] {

@@ -1,8 +1,8 @@
 //! The lease that lets one node at a time send changes.
 //!
 //! The holder regularly replaces the entry with new random bytes. Another node takes over when it
-//! has seen the same value for [`LEASE`] on its own clock, so clocks are never compared. In a
-//! cluster without subscriptions, nobody holds the lease, and nothing is written.
+//! has seen the same value for [`LEASE`] on its own clock, so clocks are never compared. The lease
+//! is held only while a [`SenderRequest`] exists, so a cluster without subscriptions writes nothing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,12 +11,13 @@ use mailrook_store_api::{
     shard::{SharedTableOp, SharedTableReply},
     table_ids::PUSH,
 };
+use mailrook_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::jmap::account_row::random_bytes;
 
 /// Key of the entry that exists while the cluster may have subscriptions.
-pub(super) const WANTED_KEY: &[u8] = b"w";
+const WANTED_KEY: &[u8] = b"w";
 
 const LEASE_KEY: &[u8] = b"l";
 
@@ -36,6 +37,47 @@ pub(super) struct SenderLease {
     value: Option<Vec<u8>>,
     /// Time at which that value was first read, or at which writing it began.
     since: Instant,
+}
+
+/// Request for a sender, as read at one time. Each request replaces the last with random bytes.
+pub(super) struct SenderRequest(Vec<u8>);
+
+impl SenderRequest {
+    /// Asks for a sender until `expires`.
+    pub(super) async fn renew(
+        tables: &dyn SharedTables,
+        expires: Timestamp,
+    ) -> Result<(), StoreError> {
+        let put = SharedTableOp::Put {
+            value: random_bytes::<16>()?.to_vec(),
+            expires: Some(expires),
+        };
+        tables
+            .update(vec![(PUSH, WANTED_KEY.to_vec(), put)])
+            .await?;
+        Ok(())
+    }
+
+    pub(super) async fn read(
+        tables: &dyn SharedTables,
+    ) -> Result<Option<SenderRequest>, StoreError> {
+        let value = tables.get(PUSH, WANTED_KEY.to_vec()).await?;
+        Ok(value.map(SenderRequest))
+    }
+
+    /// Deletes the request, unless it has been renewed since it was read.
+    pub(super) async fn withdraw(self, tables: &dyn SharedTables) -> Result<(), StoreError> {
+        // An entry that has already expired is not written.
+        let delete = SharedTableOp::CompareAndPut {
+            expected: Some(self.0),
+            value: Vec::new(),
+            expires: Some(Timestamp(0)),
+        };
+        tables
+            .update(vec![(PUSH, WANTED_KEY.to_vec(), delete)])
+            .await?;
+        Ok(())
+    }
 }
 
 impl SenderLease {
@@ -86,7 +128,7 @@ impl SenderLease {
     }
 
     async fn is_wanted(&self) -> Result<bool, StoreError> {
-        Ok(self.tables.get(PUSH, WANTED_KEY.to_vec()).await?.is_some())
+        Ok(SenderRequest::read(&*self.tables).await?.is_some())
     }
 
     /// Replaces the value if it is still as last seen.

@@ -11,7 +11,7 @@
 //! | `s`, account | the account's subscriptions |
 //! | `p`, account, subscription id | push state up to which changes have been sent |
 //! | `i`, account | none: the account may have verified subscriptions |
-//! | `w` | none: some account may have |
+//! | `w` | request for a sender: some account may have |
 //! | `l` | lease of the sender |
 //! | `k` | VAPID key |
 //! | `h`, `r…` | broadcast of the accounts whose subscriptions have changed |

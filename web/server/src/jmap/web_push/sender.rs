@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     WebPush,
-    lease::{SenderLease, WANTED_KEY},
+    lease::{SenderLease, SenderRequest},
     subscription::{LIFETIME_MAX, Subscription, Subscriptions},
     subscription_task::SubscriptionTask,
 };
@@ -53,16 +53,15 @@ pub(super) async fn announce(
     tables: &Arc<dyn SharedTables>,
     account: AccountId,
 ) -> Result<(), StoreError> {
+    let expires = Timestamp::now().saturating_add(LIFETIME_MAX);
     let mark = SharedTableOp::Put {
         value: Vec::new(),
-        expires: Some(Timestamp::now().saturating_add(LIFETIME_MAX)),
+        expires: Some(expires),
     };
     let key = account_key(INDEX_PREFIX, account);
-    let marks = vec![
-        (PUSH, key.clone(), mark.clone()),
-        (PUSH, WANTED_KEY.to_vec(), mark),
-    ];
-    tables.update(marks).await?;
+    // In this order, a scan that follows a read of the request finds the account.
+    tables.update(vec![(PUSH, key.clone(), mark)]).await?;
+    SenderRequest::renew(&**tables, expires).await?;
     announcements(tables).publish(key).await
 }
 
@@ -75,6 +74,7 @@ pub(super) async fn run(server: Arc<JmapServer>, push: Arc<WebPush>) {
         let sender = Sender {
             server: Arc::clone(&server),
             push: Arc::clone(&push),
+            request: None,
             due: VecDeque::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
@@ -100,6 +100,8 @@ fn account_of(index_key: &[u8]) -> Option<AccountId> {
 struct Sender {
     server: Arc<JmapServer>,
     push: Arc<WebPush>,
+    /// Request as it was before the last scan; `None` if an account could not be read since.
+    request: Option<SenderRequest>,
     /// Accounts whose subscriptions are to be read.
     due: VecDeque<AccountId>,
     running: HashMap<AccountId, Vec<RunningTask>>,
@@ -125,8 +127,11 @@ impl Sender {
         let mut announcements = announcements(&self.push.tables);
         let mut next_scan = Instant::now();
         loop {
-            if self.due.is_empty() && next_scan <= Instant::now() && self.scan().await.is_ok() {
-                next_scan = Instant::now() + SCAN_INTERVAL;
+            if self.due.is_empty() && next_scan <= Instant::now() {
+                match self.scan().await {
+                    Ok(()) => next_scan = Instant::now() + SCAN_INTERVAL,
+                    Err(error) => tracing::debug!(%error, "cannot list push subscriptions"),
+                }
             }
             for key in announcements.receive().await.unwrap_or_default() {
                 if let Some(account) = account_of(&key) {
@@ -137,11 +142,18 @@ impl Sender {
                 self.due.extend(ended.ok());
             }
             self.read_due().await;
+            let is_idle = self.due.is_empty() && self.running.is_empty();
+            if let Some(request) = self.request.take_if(|_| is_idle) {
+                // This ends the lease. If the request remains, the next scan reads it again.
+                let _ = request.withdraw(&*self.push.tables).await;
+                next_scan = Instant::now();
+            }
             sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn scan(&mut self) -> Result<(), StoreError> {
+        let request = SenderRequest::read(&*self.push.tables).await?;
         let index = self
             .push
             .tables
@@ -154,6 +166,7 @@ impl Sender {
         }
         self.due
             .extend(index.iter().filter_map(|(key, _)| account_of(key)));
+        self.request = request;
         Ok(())
     }
 
@@ -173,7 +186,10 @@ impl Sender {
             match row {
                 Ok(row) => self.adjust(account, row.list),
                 Err(StoreError::Unavailable(_)) => self.due.push_back(account),
-                Err(error) => tracing::warn!(%account, %error, "cannot read push subscriptions"),
+                Err(error) => {
+                    tracing::warn!(%account, %error, "cannot read push subscriptions");
+                    self.request = None;
+                }
             }
         }
     }
