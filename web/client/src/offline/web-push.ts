@@ -1,7 +1,7 @@
 /** Subscribes this browser to Web Push, so that the service worker can announce mail while no page is open. */
 import type { Connection } from "../jmap/connection.ts";
 import { sleep } from "../jmap/http.ts";
-import { changeSettings } from "../mail/settings.ts";
+import { changeSettings, settings } from "../mail/settings.ts";
 import { t } from "../texts/index.ts";
 import {
   listSubscriptions,
@@ -77,10 +77,12 @@ async function becomesVerified(connection: Connection): Promise<boolean> {
 export async function turnOnWebPush(connection: Connection): Promise<boolean> {
   return await navigator.locks.request(LOCK, async () => {
     const subscribed = updateTexts().then(() => subscribe(connection));
-    const hasWebPush = await subscribed.then(() => becomesVerified(connection)).catch(() => false);
+    const hasArrived = await subscribed.then(() => becomesVerified(connection)).catch(() => false);
+    // The user may have turned all notifications off meanwhile, which hides this setting.
+    const hasWebPush = hasArrived && settings.value.hasNotifications;
     changeSettings({ hasWebPush });
     if (!hasWebPush) await turnOff(connection).catch(() => {});
-    return hasWebPush;
+    return hasArrived;
   });
 }
 

@@ -149,6 +149,14 @@ test("the worker verifies and renews the subscription, and announces mail while 
   await next.getByLabel(SETTING).click();
   await until(() => jmap.subscriptions.length === 0);
   assert.equal(jmap.created, 2);
+
+  // Notifications are turned off while the test message is on its way.
+  await advanceClock(next, 0);
+  await next.getByLabel(SETTING).click();
+  await until(() => jmap.created === 3);
+  await next.getByLabel("Tell me of new mail").click();
+  await push(verification, "Notifications of new mail are on: ");
+  await until(() => jmap.subscriptions.length === 0);
 });
 
 test("the real server takes a subscription, and pushes to sockets until the sign-out", { skip }, async (t) => {
