@@ -75,3 +75,5 @@ pub const OIDC_SIGN_INS: SharedTableId = SharedTableId::OIDC_SIGN_INS;
 pub const PUSH: SharedTableId = SharedTableId(40);
 /// Tickets with which browsers open a JMAP WebSocket: `web/server`.
 pub const WEBSOCKET_TICKETS: SharedTableId = SharedTableId(41);
+/// Time series for the admin console's graphs: `admin/health`.
+pub const METRIC_HISTORY: SharedTableId = SharedTableId(42);

@@ -53,6 +53,10 @@ impl PolicyKind {
     pub const TRACE_SETTINGS: PolicyKind = PolicyKind(13);
     /// Link of an account or an alias to the LDAP entry that it is synced from.
     pub const LDAP_LINK: PolicyKind = PolicyKind(14);
+    /// Administrative role of an account.
+    pub const ADMIN_ROLE: PolicyKind = PolicyKind(15);
+    /// Token for the admin API, as a digest with its role.
+    pub const ADMIN_TOKEN: PolicyKind = PolicyKind(16);
 
     /// Name of the setting that changes whenever a record of this kind does. It is unset before
     /// the first record.
