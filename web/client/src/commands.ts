@@ -8,7 +8,7 @@ import type { EmptiedFolder } from "./bulk-jobs.ts";
 import { newId } from "./jmap/outbox.ts";
 import type { EmailSummary, Id, Mailbox, MailboxRole } from "./jmap/types.ts";
 import { changedSince, type EmailState, type Plan, queryExisting } from "./mail/bulk-change.ts";
-import { type EmailChange, type EmailChanges, removalFrom } from "./mail/changes.ts";
+import { type EmailChange, type EmailChanges, type NameChanges, removalFrom } from "./mail/changes.ts";
 import type { MailStore } from "./mail/store.ts";
 import type { Route } from "./route.ts";
 import type { BulkTargets } from "./selection.ts";
@@ -122,6 +122,15 @@ export class Commands {
     const targets = this.targets(emails);
     const isFlagged = targets.emails.some((email) => email.keywords.$flagged);
     this.setKeyword(targets, "$flagged", !isFlagged, !isFlagged, t(isFlagged ? "unstarred" : "flagged"));
+  }
+
+  /** Adds and removes labels, given by their keywords. */
+  label(keywords: NameChanges, emails?: EmailSummary[]): void {
+    const wanted = Object.entries(keywords);
+    if (wanted.length === 0 || this.refuses("maySetKeywords", emails)) return;
+    const plan: ChangePlan = (email) =>
+      wanted.some(([name, isSet]) => isSet !== name in email.keywords) ? { keywords } : null;
+    this.perform(this.targets(emails), plan, t("labelled"));
   }
 
   markRead(isRead: boolean, emails?: EmailSummary[]): void {

@@ -1,5 +1,6 @@
 /** Search query syntax: `from:(anna OR ben) before:2025-03-01 has:attachment "annual report" -draft`. */
 import type { Filter, FilterCondition, Mailbox } from "../jmap/types.ts";
+import { keywordOfLabel } from "./labels.ts";
 
 /** The query behind the "Starred" view. */
 export const STARRED = "is:starred";
@@ -143,6 +144,10 @@ class Query {
         return /^(attachment|anhang)s?$/.test(lower) ? { hasAttachment: true } : null;
       case "is":
         return STATES.get(lower) ?? null;
+      case "label":
+        return condition("hasKeyword", keywordOfLabel(value));
+      case "keyword":
+        return /[^!-~]|[(){\]%*"\\]/.test(value) ? null : { hasKeyword: lower };
       case "in":
         return lower === "anywhere" ? {} : condition("inMailbox", findMailbox(this.mailboxes, lower)?.id);
       case "before":

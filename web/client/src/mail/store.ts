@@ -127,6 +127,10 @@ export class MailStore {
   /** Called after the server has applied a change, to reload the view. */
   onChanged: () => Promise<void> = async () => {};
 
+  get loadedEmails(): EmailSummary[] {
+    return [...this.emails.values()];
+  }
+
   email(id: Id): EmailSummary | undefined {
     return this.emails.get(id);
   }

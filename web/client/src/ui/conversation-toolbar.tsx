@@ -7,6 +7,7 @@ import { t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { writeFrom } from "./drafts.ts";
 import { Icon, IconButton, type IconName } from "./icons.tsx";
+import { LabelButton } from "./label-button.tsx";
 import { MoveMenu } from "./move-menu.tsx";
 
 /** True if a reply to all would reach someone whom a reply does not. */
@@ -82,6 +83,7 @@ export function ConversationToolbar({ emails, latest }: { emails: EmailSummary[]
         />
         {isMoving && <MoveMenu />}
       </span>
+      {may("maySetKeywords") && <LabelButton emails={emails} />}
       {may("maySetKeywords") && (
         <IconButton
           icon="star"

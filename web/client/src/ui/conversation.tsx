@@ -9,6 +9,7 @@ import { ConversationToolbar, canReplyAll } from "./conversation-toolbar.tsx";
 import { continueDraft, writeFrom } from "./drafts.ts";
 import { Icon, type IconName } from "./icons.tsx";
 import { Initials } from "./initials.tsx";
+import { LabelLinks } from "./labels.tsx";
 import { OpenMessage } from "./open-message.tsx";
 
 function FoldedMessage({ email, onOpen }: { email: EmailSummary; onOpen: () => void }) {
@@ -120,6 +121,7 @@ export function Conversation({ threadId, emailId }: { threadId: Id; emailId: Id 
     <section class="conversation" ref={top} aria-label={subject}>
       <ConversationToolbar emails={emails} latest={answered} />
       {emails.length > 0 && <h1 dir="auto">{subject}</h1>}
+      <LabelLinks emails={emails} />
       {emails.map((email) => {
         const full = store.fullEmail(email.id);
         const isOpen = unfolded.value.get(email.id) ?? expanded.has(email.id);

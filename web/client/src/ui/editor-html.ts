@@ -62,6 +62,15 @@ function prepareImages(root: DocumentFragment): void {
   }
 }
 
+/** Squire finds the colour or size to replace by its class, which the sanitizer removes from a saved draft. */
+function markTextStyles(root: DocumentFragment): void {
+  for (const span of root.querySelectorAll("span")) {
+    if (span.style.length !== 1) continue;
+    if (span.style.color) span.className = "color";
+    else if (span.style.fontSize) span.className = "size";
+  }
+}
+
 export function sanitizeToFragment(html: string): DocumentFragment {
   const fragment = DOMPurify.sanitize(html, {
     USE_PROFILES: { html: true },
@@ -73,6 +82,7 @@ export function sanitizeToFragment(html: string): DocumentFragment {
   const imported = fragment ? document.importNode(fragment, true) : document.createDocumentFragment();
   removeHidden(imported);
   keepBlocks(imported);
+  markTextStyles(imported);
   shieldSpace(imported, false);
   return imported;
 }

@@ -7,6 +7,7 @@ import { t } from "../texts/index.ts";
 import { sanitizeToFragment, sentText } from "./editor-html.ts";
 import { IconButton } from "./icons.tsx";
 import { LinkDialog } from "./link-dialog.tsx";
+import { TextStyleMenus } from "./text-style-menus.tsx";
 
 /**
  * Turns a picture with resize handles into an ordinary selection, before Squire sees the key. Squire would swallow
@@ -163,6 +164,7 @@ export function Editor({ label, html, signature = "", hasFocus, onStart, onChang
         >
           <i>I</i>
         </button>
+        <TextStyleMenus editor={() => squire.current} />
         <IconButton
           icon="list"
           label={t("list")}

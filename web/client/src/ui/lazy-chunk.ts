@@ -10,6 +10,7 @@ export { saveFile } from "./download.ts";
 export { prepareFrame } from "./empty-frames.ts";
 export { FiltersView } from "./filters-view.tsx";
 export { createFolder, deleteFolder, renameFolder } from "./folder-commands.ts";
+export { LabelDialog } from "./labels.tsx";
 export { QuestionDialog } from "./question-dialog.tsx";
 export { RuleEditor } from "./rule-editor.tsx";
 export { offerToCancel, ScheduledLine } from "./scheduled.tsx";

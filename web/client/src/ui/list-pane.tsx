@@ -5,6 +5,7 @@ import { formatCount, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
 import { mailboxName } from "./folders.tsx";
 import { IconButton } from "./icons.tsx";
+import { LabelButton } from "./label-button.tsx";
 import { MailboxMenu } from "./mailbox-menu.tsx";
 import { MessageListView } from "./message-list-view.tsx";
 import { MoveMenu } from "./move-menu.tsx";
@@ -83,6 +84,7 @@ function SelectionBar() {
         />
         {app.moving.value === "selection" && <MoveMenu />}
       </span>
+      {commands.may("maySetKeywords") && <LabelButton />}
       {clear}
     </div>
   );

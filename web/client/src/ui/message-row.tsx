@@ -3,6 +3,7 @@
 import type { App } from "../app.ts";
 import type { EmailAddress, EmailSummary, SearchSnippet } from "../jmap/types.ts";
 import { displayName, shortName, withoutDuplicates } from "../mail/addresses.ts";
+import { labelName, labelsOf } from "../mail/labels.ts";
 import { hashOf, START } from "../route.ts";
 import { shortDate, t } from "../texts/index.ts";
 import { useApp } from "./context.ts";
@@ -142,6 +143,11 @@ export const MessageRow = memo((props: RowProps) => {
           <time dateTime={email.receivedAt}>{shortDate(email.receivedAt)}</time>
         </span>
         <span class="row-subject" dir="auto">
+          {labelsOf(emails).map((keyword) => (
+            <bdi key={keyword} class="label">
+              {labelName(keyword)}
+            </bdi>
+          ))}
           {snippet?.subject ? <Marked text={snippet.subject} /> : subject}
         </span>
         <span class="row-preview" dir="auto">

@@ -215,9 +215,9 @@ test("arrows and Space scroll a long message, and search names an unknown operat
     await page.keyboard.press(key);
     await page.waitForFunction((least) => (document.querySelector(".conversation")?.scrollTop ?? 0) > least, least);
   }
-  await page.getByRole("searchbox").fill("subject:Long OR label:work");
+  await page.getByRole("searchbox").fill("subject:Long OR category:work");
   await page.keyboard.press("Enter");
-  await page.getByText("searched as plain text: label:work").waitFor();
+  await page.getByText("searched as plain text: category:work").waitFor();
   await row(1).locator(".row-subject", { hasText: "Long" }).waitFor();
 });
 
@@ -233,4 +233,36 @@ test("the conversation's toolbar leaves the selected rows alone", async () => {
   await notice("Archived");
   await until(() => folder("Archive").totalEmails > archived);
   assert.equal(folder("Archive").totalEmails, archived + 1);
+});
+
+test("a label is set on a conversation and on a whole folder, finds its mail, and is removed", async () => {
+  const labelled = (hasKeyword: string) => {
+    const call = ["Email/query", { filter: { hasKeyword }, limit: 5_000 }, "c"];
+    const [response] = server.jmap.execute(JSON.stringify({ methodCalls: [call] })).methodResponses;
+    return ((response?.[1].ids ?? []) as string[]).length;
+  };
+  server.jmap.deliver("Rent", "Due");
+  await page.locator(".row a", { hasText: "Rent" }).click();
+  await button("Labels").click();
+  await page.getByLabel("New label").fill("$seen");
+  await page.getByRole("alert").getByText("reserved").waitFor();
+  await page.getByLabel("New label").fill("Büro 2");
+  await page.keyboard.press("Enter");
+  await row(1).getByText("büro 2").waitFor();
+  await until(() => labelled("b=c3=bcro=202") === 1);
+  await expectAccessible(page);
+  await button("büro 2").click();
+  await row(2).waitFor({ state: "detached" });
+  await row(1).getByText("Rent").waitFor();
+
+  await link("Inbox").click();
+  await row(2).waitFor();
+  await page.getByLabel("Select all").check();
+  await button("Labels").click();
+  await expectAccessible(page, "dialog[open]");
+  await page.getByRole("checkbox", { name: "büro 2" }).check();
+  await page.getByRole("checkbox", { name: "büro 2" }).uncheck();
+  await page.getByLabel("New label").fill("work");
+  await button("Done").click();
+  await until(() => labelled("work") === folder("Inbox").totalEmails && labelled("b=c3=bcro=202") === 0);
 });

@@ -278,3 +278,21 @@ test("the composer returns after a sign-in, and leaves one draft", async () => {
   await page.getByRole("heading", { name: "Drafts" }).waitFor();
   await until(async () => (await page.locator(".row-subject", { hasText: /^(Before|After)$/ }).count()) === 1);
 });
+
+test("text gets a colour and a size, and loses them again", async () => {
+  await write("Styled");
+  await editor().click();
+  await page.keyboard.press("Control+Home");
+  await page.keyboard.type("Urgent");
+  await page.keyboard.press("Shift+Home");
+  for (const name of ["Text colour", "Blue", "Text colour", "Red", "Text size", "Large"]) await button(name).click();
+  await page.keyboard.press("End");
+  for (const name of ["Text colour", "No colour", "Text size", "Normal"]) await button(name).click();
+  await page.keyboard.type("plain");
+  await button("Text colour").click();
+  await expectAccessible(page, ".composer");
+  await button("Send").click();
+  const html = (await sentEmail()).bodyValues.html?.value ?? "";
+  assert.match(html, /20px[^>]*><span[^>]*#c62828">Urgent<\/span><\/span>plain/);
+  assert.doesNotMatch(html, /#1565c0/);
+});

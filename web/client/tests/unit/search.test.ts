@@ -44,7 +44,14 @@ test("search covers Junk and Trash only on request", () => {
 });
 
 test("search names the terms that it does not understand", () => {
-  const unknown = ["label:x", "before:2026-02-31", "in:nowhere", "is:constructor", "older_than:99999999999y"];
+  const unknown = [
+    "category:x",
+    "label:$seen",
+    "before:2026-02-31",
+    "in:nowhere",
+    "is:constructor",
+    "older_than:99999999999y",
+  ];
   assert.deepEqual(searchRemarks(`${unknown.join(" ")} https://example.org 12:30 from:a`, []).unknown, unknown);
 });
 
