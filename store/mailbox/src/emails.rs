@@ -210,9 +210,10 @@ pub(crate) fn note_removed(
     }
     emails.history_records += 1;
     let surplus = emails.history_records.saturating_sub(HISTORY_MAX);
+    let history_start = account.record.skips.history_start(emails.floor);
     let key = key::removed_emails(account.id, modseq, mailbox, uid);
     account.put(key, None, RemovedEmails(removed).encode());
-    let start = key::removed_emails_from(account.id, 0);
+    let start = key::removed_emails_from(account.id, history_start);
     let end = prefix_end(&key::account_table_prefix(
         account.id,
         account_table::REMOVED_EMAILS,

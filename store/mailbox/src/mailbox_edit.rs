@@ -347,7 +347,8 @@ impl MailboxEdit {
             return Ok(());
         };
         let (mut forgotten, mut floor) = (Vec::new(), 0);
-        let start = key::mailbox_entry(account.id, account_table::EXPUNGED, self.id);
+        let oldest = self.record.skips.history_start(self.record.history_floor);
+        let start = key::from_modseq(account.id, account_table::EXPUNGED, self.id, oldest);
         let end = key::from_modseq(account.id, account_table::EXPUNGED, self.id, newest);
         scan(
             account.view.as_read_view(),

@@ -20,6 +20,7 @@ use crate::{
 /// Purges up to approximately `messages` messages.
 pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result<(), KvError> {
     let mut left = messages;
+    let mut cursor = Vec::new();
     while left > 0 && tx.shard.mailboxes_to_purge > 0 {
         let prefix = [key::PURGE_QUEUE];
         let mut first = None;
@@ -38,7 +39,7 @@ pub(crate) fn purge_some(tx: &mut ShardTransaction<'_>, messages: u32) -> Result
             ));
         };
         let mut account = tx.account_or_new(id)?;
-        left -= purge_from_mailbox(&mut account, mailbox, left)?.min(left);
+        left -= purge_from_mailbox(&mut account, mailbox, left, &mut cursor)?.min(left);
         account.commit();
     }
     Ok(())
@@ -61,21 +62,29 @@ pub(crate) fn queue_account_records(account: &mut AccountEdit<'_>) -> Result<(),
 
 /// Purges a part of one mailbox. Returns the number of deleted records, at least one, so that every
 /// step makes progress.
+///
+/// `cursor` is the key at which the command's previous step worked. Without it, each step would
+/// seek past the tombstones of all earlier ones.
 fn purge_from_mailbox(
     account: &mut AccountEdit<'_>,
     mailbox: MailboxId,
     messages: u32,
+    cursor: &mut Vec<u8>,
 ) -> Result<u32, KvError> {
     let marker = key::mailbox_entry(account.id, account_table::DELETED_MAILBOX, mailbox);
     if let Some(stored) = account.get(&marker)? {
         return purge_deleted_mailbox(account, mailbox, messages, marker, &stored);
     }
     let (start, end) = mailbox_key_range(account, account_table::PURGE, mailbox);
-    let Some((key, stored)) = first_key_values(account.view.as_read_view(), &start, &end, 1)?.pop()
+    if !cursor.starts_with(&start) {
+        *cursor = start;
+    }
+    let Some((key, stored)) = first_key_values(account.view.as_read_view(), cursor, &end, 1)?.pop()
     else {
         account.finish_purge(mailbox);
         return Ok(1);
     };
+    cursor.clone_from(&key);
     let (modseq, block) = key::modseq_and_block(&key)?;
     let (now, later) = UidBitmap::decode(&stored)?.split_first(messages);
     let reaped = purge_messages(account, mailbox, (modseq, block), &now)?;

@@ -175,6 +175,12 @@ impl AccountRecord {
 pub(crate) struct Skips(pub u32);
 
 impl Skips {
+    /// Lowest MODSEQ that a record of a history with this floor can have. A scan that starts there
+    /// avoids the tombstones of pruned records. A skip raises the floor without pruning.
+    pub(crate) fn history_start(self, floor: ModSeq) -> u64 {
+        if self == Skips::default() { floor.0 } else { 0 }
+    }
+
     /// Number of shard restores since the count `of`.
     fn since(self, of: Skips) -> u64 {
         self.0.saturating_sub(of.0).into()

@@ -237,13 +237,34 @@ async function measureOffline(): Promise<void> {
   await page.context().close();
 }
 
+/** Empties the inbox, so it runs last. */
+async function measureWholeFolder(): Promise<void> {
+  const page = await openInbox();
+  await page.keyboard.press("*");
+  await measure("selecting the whole inbox shows", () => timeOfKey(page, "a", { selector: ".selection-bar" }), 1);
+  const tasks = await page.evaluateHandle(() => {
+    const tasks: number[] = [];
+    const observer = new PerformanceObserver((list) => tasks.push(...list.getEntries().map((task) => task.duration)));
+    observer.observe({ type: "longtask" });
+    return tasks;
+  });
+  const begun = performance.now();
+  await measure("archiving it shows", () => timeOfKey(page, "e", { selector: ".list-scroller .empty" }), 1);
+  await page.locator(".notice").getByText("Archived").waitFor({ timeout: 600_000 });
+  report("the server has moved all of it", `${((performance.now() - begun) / 1_000).toFixed(1)} s`);
+  const longest = Math.round(Math.max(0, ...(await tasks.jsonValue())));
+  // Browsers report only tasks of 50 ms or more.
+  report("longest task of the page meanwhile", longest ? `${longest} ms` : "under 50 ms");
+  await page.context().close();
+}
+
 try {
   await fillInbox(cluster.imapsPort, user, MESSAGES);
   await signIn();
   console.log(`${cpus()[0]?.model}, ${cpus().length} cores; Chromium ${browser.version()}; ${MESSAGES} messages\n`);
   console.log("| what | median (lowest–highest) |\n|---|---|");
   const parts = [measureSizes, measureList, measureReading, measureSearch, measureWriting, measurePush, measureOffline];
-  for (const part of parts) await part();
+  for (const part of [...parts, measureWholeFolder]) await part();
 } finally {
   await browser.close();
   await cluster.stop();
