@@ -239,7 +239,9 @@ impl Share {
         let (update, rights) = match (added.is_empty(), removed.is_empty()) {
             (true, true) => return Ok(None),
             (true, false) => (RightsUpdate::Remove, removed),
-            (false, _) => {
+            // Replacing the entry could restore a right that is revoked at the same moment.
+            (false, true) => (RightsUpdate::Add, added | Rights::LOOKUP),
+            (false, false) => {
                 let kept = self.by_acl.with_update(RightsUpdate::Remove, removed);
                 (RightsUpdate::Replace, kept | added | Rights::LOOKUP)
             }
