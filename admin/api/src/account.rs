@@ -1,13 +1,14 @@
 //! Domains, accounts, and their passwords, aliases and mailboxes.
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Default name of a password.
 pub const FIRST_PASSWORD: &str = "main";
 
 /// Service for which a password is valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum PasswordScope {
@@ -26,7 +27,7 @@ pub enum PasswordScope {
 }
 
 /// A domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainInfo {
     pub domain: Domain,
     pub catch_all: Option<Address>,
@@ -44,7 +45,7 @@ pub struct DomainInfo {
 }
 
 /// An account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountInfo {
     pub user: Address,
     pub id: String,
@@ -77,14 +78,14 @@ pub struct AccountInfo {
 }
 
 /// Storage used by an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountUsage {
     pub bytes: u64,
     pub messages: u64,
 }
 
 /// Metadata of a password, without its verifier.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PasswordInfo {
     pub name: String,
     /// Services for which the password is valid; empty means all.
@@ -94,7 +95,7 @@ pub struct PasswordInfo {
 }
 
 /// Metadata of an app password, without the secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppPasswordInfo {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
@@ -105,7 +106,7 @@ pub struct AppPasswordInfo {
 }
 
 /// Last use of an app password, updated at most once an hour.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AppPasswordUse {
     /// Time of the use (RFC 3339).
     pub at: String,
@@ -115,7 +116,7 @@ pub struct AppPasswordUse {
 }
 
 /// An alias.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AliasInfo {
     pub alias: Address,
     pub targets: Vec<Address>,
@@ -125,7 +126,7 @@ pub struct AliasInfo {
 }
 
 /// A mailbox.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MailboxInfo {
     pub name: String,
     pub id: String,
@@ -137,7 +138,7 @@ pub struct MailboxInfo {
 }
 
 /// Shard and nodes that hold an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountLocation {
     pub user: Address,
     pub shard: u32,

@@ -1,6 +1,7 @@
 //! Accounts that are imported from another server.
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
@@ -9,7 +10,7 @@ use crate::Secret;
 pub const IMPORTED_ACCOUNTS_MAX: usize = 50;
 
 /// Account to add, or to bring up to date.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedAccount {
     pub address: Address,
@@ -34,7 +35,7 @@ pub struct ImportedAccount {
 }
 
 /// Password of an imported account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ImportedSecret {
     /// The password itself. Only its hash is stored.
@@ -44,7 +45,7 @@ pub enum ImportedSecret {
 }
 
 /// Result of importing one account, or the expected result of a dry run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportOutcome {
     pub result: ImportResult,
     /// Changes to an existing account, values that were not applied, or the reason for a failure.
@@ -52,7 +53,7 @@ pub struct ImportOutcome {
 }
 
 /// Effect of importing one item.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ImportResult {
     Added,

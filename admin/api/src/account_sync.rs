@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Secret, subject::some};
 
 /// Request about the sync of accounts from LDAP.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AccountSyncRequest {
     /// Starts a sync on this node, and waits a few seconds for its result.
@@ -32,7 +33,7 @@ pub enum AccountSyncRequest {
 }
 
 /// Options of one sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccountSyncOptions {
     pub dry_run: bool,
@@ -43,7 +44,7 @@ pub struct AccountSyncOptions {
 }
 
 /// Accounts, aliases and groups that a request applies to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncSelection {
     All,
@@ -51,7 +52,7 @@ pub enum AccountSyncSelection {
 }
 
 /// Reply to an [`AccountSyncRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncReply {
     /// The sync is waiting for another one, or running: poll for its result.
@@ -67,7 +68,7 @@ pub enum AccountSyncReply {
 }
 
 /// Finished sync.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncRun {
     pub id: String,
     pub node: String,
@@ -81,7 +82,7 @@ pub struct AccountSyncRun {
 }
 
 /// Changes and problems of a sync or an unlink.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountSyncReport {
     pub outcome: AccountSyncOutcome,
@@ -103,7 +104,7 @@ pub struct AccountSyncReport {
 }
 
 /// End of a sync.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AccountSyncOutcome {
     /// All entries were handled, except those with problems.
@@ -117,7 +118,7 @@ pub enum AccountSyncOutcome {
 }
 
 /// Change of an account, an alias or a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncChange {
     /// Kind, such as `account_added`.
     pub kind: String,
@@ -126,7 +127,7 @@ pub struct AccountSyncChange {
 }
 
 /// Entry or address that could not be synced. Both texts may come from LDAP, unescaped.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncProblem {
     /// Distinguished name or address.
     pub subject: String,
@@ -134,7 +135,7 @@ pub struct AccountSyncProblem {
 }
 
 /// State of the cluster's sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountSyncStatus {
     /// Node that is syncing now.
@@ -151,7 +152,7 @@ pub struct AccountSyncStatus {
 }
 
 /// Step of an explanation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncStep {
     pub action: String,
     pub ok: bool,

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
 /// Settings of a back end to change. Those that are absent stay as they are.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackendChange {
     pub imap: Option<BackendServer>,
@@ -29,7 +30,7 @@ pub struct BackendChange {
 }
 
 /// Address of one of a back end's servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackendServer {
     pub host: String,
@@ -38,7 +39,7 @@ pub struct BackendServer {
 }
 
 /// Encryption of connections to a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum BackendSecurity {
     /// Implicit TLS.
@@ -50,7 +51,7 @@ pub enum BackendSecurity {
 }
 
 /// Destination of the mail for a back end's users.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendDeliveryTarget {
     Lmtp(BackendServer),
@@ -60,7 +61,7 @@ pub enum BackendDeliveryTarget {
 }
 
 /// Method of telling a back end the address of the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientAddressMethod {
@@ -73,7 +74,7 @@ pub enum ClientAddressMethod {
 }
 
 /// Credentials with which the cluster can log in to a back end as any user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum BackendLogin {
     Master {
@@ -97,7 +98,7 @@ pub enum BackendLogin {
 }
 
 /// Optional setting of a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendSetting {
@@ -111,7 +112,7 @@ pub enum BackendSetting {
 }
 
 /// A back end, without its secrets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackendInfo {
     pub name: String,
     pub imap: Option<BackendServer>,
@@ -133,7 +134,7 @@ pub struct BackendInfo {
 }
 
 /// Result of probing one of a back end's servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackendProbe {
     /// `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` for a master login.
     pub service: String,
@@ -144,7 +145,7 @@ pub struct BackendProbe {
 }
 
 /// Home of an account that does not live in this cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountHomeInfo {
     pub backend: String,
     /// Login name there, if it does not follow the back end's format.

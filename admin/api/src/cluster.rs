@@ -1,12 +1,13 @@
 //! Status of a cluster, its nodes and its replicas.
 
 use mailrook_types::{NodeRole, ShardId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
 
 /// One node's view of the cluster while the directory is unreachable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LocalClusterView {
     /// Reason why the directory is unreachable.
     pub error: String,
@@ -17,7 +18,7 @@ pub struct LocalClusterView {
 }
 
 /// Another node, as this one sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerNodeStatus {
     pub id: u64,
     pub name: String,
@@ -46,7 +47,7 @@ impl PeerNodeStatus {
 }
 
 /// Self-reported state of a replica on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LocalReplicaStatus {
     pub shard: u32,
     /// `leader`, `follower`, `learner`, `candidate` or `stopped`
@@ -61,7 +62,7 @@ pub struct LocalReplicaStatus {
 }
 
 /// Point-in-time status of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     /// Target number of replicas per shard.
     pub copies: u8,
@@ -130,7 +131,7 @@ impl ClusterStatus {
 }
 
 /// Shards that are under-replicated for the same reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MissingReplicas {
     /// Shard numbers; zero is the meta group.
     pub shards: Vec<u32>,
@@ -143,7 +144,7 @@ pub struct MissingReplicas {
 }
 
 /// Replicas that cannot be moved off a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlockedReplicaMoves {
     /// Name of the node.
     pub node: String,
@@ -154,7 +155,7 @@ pub struct BlockedReplicaMoves {
 }
 
 /// CA that signs the nodes' certificates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterCaStatus {
     /// SHA-256 of the CA certificate, in hexadecimal.
     pub fingerprint: String,
@@ -163,7 +164,7 @@ pub struct ClusterCaStatus {
 }
 
 /// A node of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterNodeStatus {
     pub id: u64,
     pub name: String,
@@ -219,7 +220,7 @@ impl ClusterNodeStatus {
 }
 
 /// State of draining a node's clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClientDrainStatus {
     /// Time at which the remaining sessions are closed (RFC 3339); `None` leaves them open.
     #[serde(default)]
@@ -227,7 +228,7 @@ pub struct ClientDrainStatus {
 }
 
 /// A Raft group of the cluster: a shard, or the meta group (number 0).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RaftGroupStatus {
     pub shard: u32,
     /// Name of the leader. The following fields also hold node names.
@@ -241,7 +242,7 @@ pub struct RaftGroupStatus {
 }
 
 /// Impact of losing a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeLossImpact {
     /// Name of the node.
     pub node: String,
@@ -258,7 +259,7 @@ pub struct NodeLossImpact {
 }
 
 /// Impact of losing all nodes of a zone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ZoneLossImpact {
     /// Name of the zone; empty for the nodes without one.
     pub zone: String,
@@ -282,7 +283,7 @@ impl ZoneLossImpact {
 }
 
 /// State of automatic rebalancing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutoRebalanceStatus {
     /// Average rate limit of the account moves that automatic rebalancing starts.
     pub bytes_per_second: u64,
@@ -291,7 +292,7 @@ pub struct AutoRebalanceStatus {
 }
 
 /// Verification result for the replicas of one group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardVerification {
     pub shard: u32,
     pub verdict: VerificationVerdict,
@@ -299,7 +300,7 @@ pub struct ShardVerification {
 }
 
 /// Result of comparing a group's replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VerificationVerdict {
     /// All replicas were read and are identical.
@@ -314,7 +315,7 @@ pub enum VerificationVerdict {
 }
 
 /// Digest of one replica.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaDigest {
     pub node: String,
     pub applied_index: Option<u64>,

@@ -3,15 +3,16 @@
 use std::fmt;
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about grants. A grantee or member is an account, or an alias that serves as a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DelegationRequest {
     /// Lets the grantee send from the address of an account or alias.
     SendAsAdd { grantee: Address, address: Address },
-    /// Revokes a [`Self::SendAsAdd`].
+    /// Revokes a `send-as-add`.
     SendAsRemove { grantee: Address, address: Address },
     /// Lists the grants to send from another address: all, or those to and of one address.
     SendAsList { address: Option<Address> },
@@ -22,7 +23,7 @@ pub enum DelegationRequest {
         #[serde(default)]
         read_only: bool,
     },
-    /// Revokes a [`Self::Share`].
+    /// Revokes a `share`.
     Unshare { owner: Address, grantee: Address },
     /// Lists the shares of whole accounts: all, or those to and of one address.
     Shares { address: Option<Address> },
@@ -32,7 +33,7 @@ pub enum DelegationRequest {
         address: Address,
         members: Vec<Address>,
     },
-    /// Revokes both grants of a [`Self::TeamAdd`] from these members.
+    /// Revokes both grants of a `team-add` from these members.
     TeamRemove {
         address: Address,
         members: Vec<Address>,
@@ -93,7 +94,7 @@ impl DelegationRequest {
 }
 
 /// Reply to a [`DelegationRequest`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DelegationReply {
     /// True if the request created the team's account.
     pub account_created: bool,
@@ -107,7 +108,7 @@ pub struct DelegationReply {
 }
 
 /// Permission of an account or group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     /// Shared account, or address to send from.
     pub address: Address,
@@ -119,7 +120,7 @@ pub struct Grant {
 }
 
 /// Extent of a [`Grant`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPermission {
     /// Sending from the address.

@@ -1,10 +1,11 @@
 //! DKIM signing keys.
 
 use mailrook_types::Domain;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Algorithm of a DKIM key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum DkimKeyKind {
@@ -15,7 +16,7 @@ pub enum DkimKeyKind {
 }
 
 /// A DKIM key, without its private part.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DkimKey {
     pub domain: Domain,
     pub selector: String,
@@ -34,7 +35,7 @@ pub struct DkimKey {
 }
 
 /// Next step of a key in an automatic rotation. Times are in RFC 3339.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "step", rename_all = "kebab-case")]
 pub enum DkimRotationStep {
     /// The active key gets a successor at this time.
@@ -55,7 +56,7 @@ pub enum DkimRotationStep {
 }
 
 /// Change of a domain's automatic key rotation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DkimRotationRequest {
     /// Sets the schedule, starts a rotation, or both.
@@ -101,7 +102,7 @@ impl DkimRotationRequest {
 }
 
 /// State of a domain's key rotation after a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DkimRotationReply {
     /// False if the request had no effect.
     pub changed: bool,

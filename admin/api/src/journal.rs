@@ -3,10 +3,11 @@
 use std::fmt;
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about journals.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum JournalRequest {
     /// Starts a journal.
@@ -18,7 +19,7 @@ pub enum JournalRequest {
 }
 
 /// Journal of a domain, of an account or, with neither, of the site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JournalInfo {
     /// Local account or remote address that gets the reports.
@@ -30,7 +31,7 @@ pub struct JournalInfo {
 }
 
 /// Reply to a [`JournalRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalReply {
     pub changed: bool,
     /// The journal that was added or removed, or all journals.
@@ -40,7 +41,7 @@ pub struct JournalReply {
 }
 
 /// Reports for one journal address that are deferred or on hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JournalBacklog {
     pub to: Address,
     /// Number of reports; a lower bound, because only the oldest jobs of each shard are read.

@@ -1,11 +1,8 @@
 //! Admin API of a running server: request and reply types, and a client.
 //!
-//! The protocol is JSON over HTTP: `POST /v1/command` with a body such as
-//! `{"command":"account-add","address":"user@example.test","password":"…"}`. The server returns 200
-//! with the reply, 409 if it refuses the request, 400 if the request is malformed, and 503 if the
-//! store is unreachable. Lists are returned in pages of at most 1,000 records, fewer if the records
-//! are large. Pass the last record seen as `after` until no more are returned. Fields are only ever
-//! added.
+//! The protocol is JSON over HTTP, as `docs/admin-api.md` describes. [`openapi()`] generates its
+//! reference from these types, so their doc comments are written for users of the API. Each request
+//! has a row in [`OPERATIONS`]. Fields are only ever added.
 //!
 //! *Architecture Invariant:* this crate depends on neither the store nor the server, so admin tools
 //! do not have to build them.
@@ -17,6 +14,7 @@
 mod account;
 mod account_import;
 mod account_sync;
+mod administrator;
 mod audit;
 mod backend;
 mod backup;
@@ -24,23 +22,31 @@ mod bayes;
 mod catch_up;
 mod client;
 mod cluster;
+mod console_session;
 mod delegation;
 mod dkim;
 mod dns_record;
 mod erasure;
 mod finding;
+mod folder_restore;
 mod journal;
 mod lifecycle;
 mod lockout;
 mod message;
+mod metric_history;
 mod migration;
 mod moves;
+mod openapi;
+mod operation;
+mod overview;
 mod queue;
 mod quota;
+mod remote;
 mod reply;
 mod report;
 mod request;
 mod restore;
+mod role;
 mod rule;
 mod scrub;
 mod secret;
@@ -65,6 +71,10 @@ pub use account_sync::{
     AccountSyncReply, AccountSyncReport, AccountSyncRequest, AccountSyncRun, AccountSyncSelection,
     AccountSyncStatus, AccountSyncStep,
 };
+pub use administrator::{
+    ADMIN_TOKEN_PREFIX, AdminTokenInfo, AdministratorInfo, AdministratorReply,
+    AdministratorRequest, NewSecondFactor,
+};
 pub use audit::{LOGIN_UID_HEADER, login_uid};
 pub use backend::{
     AccountHomeInfo, BackendChange, BackendDeliveryTarget, BackendInfo, BackendLogin, BackendProbe,
@@ -83,11 +93,18 @@ pub use cluster::{
     NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
     VerificationVerdict, ZoneLossImpact,
 };
+pub use console_session::{
+    CONSOLE_COOKIE, ConsoleSession, SignInOptions, SignInRefusal, SignInRequest,
+};
 pub use delegation::{DelegationReply, DelegationRequest, Grant, GrantPermission};
 pub use dkim::{DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest, DkimRotationStep};
-pub use dns_record::{DnsRecord, quoted, zone_text};
+pub use dns_record::{CheckedDnsRecord, DnsCheck, DnsRecord, DnsVerdict, quoted, zone_text};
 pub use erasure::{ErasureGap, ErasureReport};
 pub use finding::{Finding, Severity, Subsystem};
+pub use folder_restore::{
+    FolderRestoreJob, FolderRestoreReply, FolderRestoreReport, FolderRestoreRequest,
+    FolderRestoreState, FolderSelection, RecoveryPoint, RestoredFolder,
+};
 pub use journal::{JournalBacklog, JournalInfo, JournalReply, JournalRequest};
 pub use lifecycle::{
     DependentSettings, DomainAliasChange, DomainRecordCounts, DomainRenamePlan,
@@ -96,9 +113,10 @@ pub use lifecycle::{
 };
 pub use lockout::AccountLockout;
 pub use message::{
-    FoundMessage, MESSAGES_REMOVED_MAX, MailboxLocation, MessageCursor, MessagePage, MessageReply,
-    MessageRequest, MessageSearch, UnsearchedMail,
+    FoundMessage, MESSAGES_REMOVED_MAX, MailboxLocation, MessageChunk, MessageCursor, MessagePage,
+    MessageReply, MessageRequest, MessageSearch, UnsearchedMail,
 };
+pub use metric_history::{HistoryRange, MetricHistory, MetricPoint};
 pub use migration::{
     MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount, MigrationAction, MigrationInfo,
     MigrationOutcome, MigrationPreview, MigrationState, MigrationSummary,
@@ -106,6 +124,9 @@ pub use migration::{
 pub use moves::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, ShardLoad,
 };
+pub use openapi::openapi;
+pub use operation::{OPERATIONS, Operation, OperationError};
+pub use overview::Overview;
 pub use queue::{
     CHANGED_MAX, DeliveryState, DestinationBacklog, InvalidQueueName, QueueAction,
     QueueAddressFilter, QueueCursor, QueueEntryName, QueueFilter, QueueOrLogName, QueueOverview,
@@ -116,6 +137,7 @@ pub use quota::{
     AccountWithUsage, AutoexpungeInfo, DefaultQuotaInfo, EffectiveLimit, EffectiveQuota,
     LimitSetting, QUOTA_UNLIMITED, QuotaReply, QuotaRequest, QuotaSource,
 };
+pub use remote::{AdminUrl, RemoteServer};
 pub use reply::{AdminReply, ErrorBody, ReloadResult};
 pub use report::{
     DmarcSource, DmarcSummary, ImportedReport, REPORT_FILE_BYTES_MAX, REPORT_ROWS_MAX,
@@ -128,6 +150,7 @@ pub use restore::{
     RestoreStep, RestoredCard, RestoredPassword, RestoredPolicy, RestoredSecondFactor,
     RestoredSubject, RestoredUidl, StoredMessageInfo,
 };
+pub use role::{InvalidRoleGrant, Role, RoleGrant};
 pub use rule::{
     NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo, RuleOrigin, RuleReply, RuleRequest,
     RuleScope, RuleTestDestination, RuleTestMatch, RuleTestMessage,

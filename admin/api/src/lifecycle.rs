@@ -1,12 +1,13 @@
 //! Alias domains, renames that keep the old name, and offboarding.
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::SessionsEnded;
 
 /// Request that adds a name, changes one, or retires an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LifecycleRequest {
     /// Makes a new or empty domain an alias of `domain`, and gives it DKIM keys.
@@ -39,7 +40,7 @@ pub enum LifecycleRequest {
 }
 
 /// State in which an offboarding leaves an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OffboardingRequest {
     pub address: Address,
@@ -113,7 +114,7 @@ impl LifecycleRequest {
 }
 
 /// Reply to a [`LifecycleRequest`]. The rename of an account is answered with the account instead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleReply {
     DomainAlias(DomainAliasChange),
@@ -124,7 +125,7 @@ pub enum LifecycleReply {
 }
 
 /// Descriptions of the settings that depend on an account, an alias or a domain.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DependentSettings {
     /// Grants and settings that are deleted with it, and follow it through a rename.
     pub attached: Vec<String>,
@@ -133,7 +134,7 @@ pub struct DependentSettings {
 }
 
 /// Result of adding or removing an alias domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainAliasChange {
     pub alias: Domain,
     /// Primary domain.
@@ -144,7 +145,7 @@ pub struct DomainAliasChange {
 }
 
 /// Numbers of the records that name a domain.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRecordCounts {
     pub accounts: u64,
     pub aliases: u64,
@@ -167,7 +168,7 @@ impl std::ops::AddAssign for DomainRecordCounts {
 }
 
 /// Effects that the rename of a domain would have.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRenamePlan {
     /// Number of accounts that have yet to move.
     pub accounts: u64,
@@ -181,7 +182,7 @@ pub struct DomainRenamePlan {
 }
 
 /// Result of one step of a domain's rename.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRenameProgress {
     pub moved: DomainRecordCounts,
     /// False if the request must be repeated.
@@ -190,7 +191,7 @@ pub struct DomainRenameProgress {
 }
 
 /// Result of an offboarding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Offboarding {
     pub user: Address,
     pub steps: Vec<OffboardingStep>,
@@ -201,7 +202,7 @@ pub struct Offboarding {
 }
 
 /// One step of an offboarding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OffboardingStep {
     /// `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
     pub step: String,
@@ -211,7 +212,7 @@ pub struct OffboardingStep {
 }
 
 /// Outcome of an [`OffboardingStep`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
     Changed,

@@ -1,6 +1,7 @@
 //! Migrations of accounts from an external back end.
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
@@ -12,7 +13,7 @@ pub const MIGRATION_BATCH_MAX: usize = 200;
 pub const MIGRATION_PREVIEW_MAX: usize = 4;
 
 /// Account to migrate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationAccount {
     pub user: Address,
@@ -25,7 +26,7 @@ pub struct MigrationAccount {
 }
 
 /// Change to a running migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationAction {
     /// Makes this cluster the account's home.
@@ -53,7 +54,9 @@ pub enum MigrationAction {
 }
 
 /// Stage of a migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationState {
     /// The first copy is waiting or running.
@@ -100,7 +103,7 @@ impl MigrationState {
 }
 
 /// Migration of one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationInfo {
     pub user: Address,
     pub backend: String,
@@ -146,7 +149,7 @@ impl MigrationInfo {
 }
 
 /// Result of a migration request for one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationOutcome {
     pub user: Address,
     /// Reason why the request was refused for this account.
@@ -161,7 +164,7 @@ pub struct MigrationOutcome {
 }
 
 /// Contents of an account at its back end.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationPreview {
     pub folders: u64,
     pub messages: u64,
@@ -174,7 +177,7 @@ pub struct MigrationPreview {
 }
 
 /// Summary of the migrations that have not ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrationSummary {
     /// Name of the node that runs the migrations; `None` if no node does.
     pub node: Option<String>,

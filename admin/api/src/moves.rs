@@ -1,10 +1,11 @@
 //! Account moves between shards.
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Destination of an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub enum AccountMoveTarget {
     /// A specific shard.
@@ -49,7 +50,7 @@ impl From<AccountMoveTarget> for String {
 }
 
 /// Result of a move request for one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountMoveRequest {
     pub user: Address,
     pub from: u32,
@@ -66,7 +67,7 @@ pub struct AccountMoveRequest {
 }
 
 /// Outcome of a move request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccountMoveRequestOutcome {
     /// The move is queued, by this request or an earlier one.
@@ -80,7 +81,7 @@ pub enum AccountMoveRequestOutcome {
 }
 
 /// State of an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountMoveInfo {
     pub id: u64,
     /// The account's address; its id if the account was removed.
@@ -107,7 +108,7 @@ pub struct AccountMoveInfo {
 }
 
 /// Load of a shard, before and after moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardLoad {
     pub shard: u32,
     pub accounts: u64,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of an imported file. In base64 it fits in a request.
@@ -11,7 +12,7 @@ pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
 pub const REPORT_ROWS_MAX: u32 = 10_000;
 
 /// Request about received reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ReportRequest {
     /// Reads new mail of the report mailboxes for some seconds.
@@ -40,7 +41,7 @@ pub enum ReportRequest {
 }
 
 /// Reports to summarise.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReportSelection {
     /// Local domain; `None` for all.
@@ -94,7 +95,7 @@ impl ReportRequest {
 }
 
 /// Reply to a [`ReportRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReportReply {
     CatchUp {
@@ -112,7 +113,7 @@ pub enum ReportReply {
 }
 
 /// Extent of a summary.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportCoverage {
     /// Start of the first day (RFC 3339).
     pub since: String,
@@ -127,7 +128,7 @@ pub struct ReportCoverage {
 }
 
 /// Message with a report that was not counted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnreadableReportInfo {
     /// Time of receipt (RFC 3339).
     pub received: String,
@@ -137,7 +138,7 @@ pub struct UnreadableReportInfo {
 }
 
 /// DMARC results by source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DmarcSummary {
     #[serde(flatten)]
     pub coverage: ReportCoverage,
@@ -149,7 +150,7 @@ pub struct DmarcSummary {
 }
 
 /// DMARC results of one host's mail for one domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DmarcSource {
     pub domain: Domain,
     /// `None` for the sum of the sources whose addresses are unknown or were not kept.
@@ -164,7 +165,7 @@ pub struct DmarcSource {
 }
 
 /// TLS results by reporter and MX host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TlsSummary {
     #[serde(flatten)]
     pub coverage: ReportCoverage,
@@ -177,7 +178,7 @@ pub struct TlsSummary {
 }
 
 /// Sessions of one reporter under one policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TlsSessions {
     pub domain: Domain,
     pub reporter: String,
@@ -190,7 +191,7 @@ pub struct TlsSessions {
 }
 
 /// Sessions of one reporter with one MX host that failed for one cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TlsFailure {
     pub domain: Domain,
     pub reporter: String,
@@ -201,7 +202,7 @@ pub struct TlsFailure {
 }
 
 /// Outcome for one report of an imported file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum ImportedReport {
     /// The report now counts.
@@ -213,7 +214,7 @@ pub enum ImportedReport {
 }
 
 /// Identity and totals of a report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportDescription {
     /// `DMARC` or `TLS`.
     pub kind: String,
@@ -227,7 +228,7 @@ pub struct ReportDescription {
 }
 
 /// Account whose mail is searched for reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportMailbox {
     pub account: Address,
     /// True if an administrator added the account.

@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about access rules. Patterns are sent as they were typed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RuleRequest {
     /// Adds a rule, or changes the one with the same scope and conditions.
@@ -31,14 +32,14 @@ pub enum RuleRequest {
 }
 
 /// Recipients that a rule applies to; the whole site if neither field is set.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleScope {
     pub domain: Option<Domain>,
     pub account: Option<Address>,
 }
 
 /// Conditions of a rule, all of which must hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RuleConditions {
     pub sender: Option<String>,
@@ -49,7 +50,7 @@ pub struct RuleConditions {
 }
 
 /// Way in which mail arrives.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleOrigin {
@@ -63,7 +64,7 @@ pub enum RuleOrigin {
 }
 
 /// Treatment of the mail that a rule matches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleAction {
@@ -80,7 +81,7 @@ pub enum RuleAction {
 }
 
 /// Rule to add.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRule {
     #[serde(default)]
@@ -94,7 +95,7 @@ pub struct NewRule {
 }
 
 /// Message to try the rules on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RuleTestMessage {
     /// Envelope sender; `None` for the null sender.
@@ -112,7 +113,7 @@ pub struct RuleTestMessage {
 }
 
 /// Reply to a [`RuleRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum RuleReply {
     /// Result of adding a rule.
@@ -144,7 +145,7 @@ pub enum RuleReply {
 }
 
 /// Effect of adding a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleChange {
     Added,
@@ -153,7 +154,7 @@ pub enum RuleChange {
 }
 
 /// An access rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleInfo {
     pub id: String,
     pub scope: RuleScope,
@@ -172,7 +173,7 @@ pub struct RuleInfo {
 }
 
 /// Result of a test for one account or remote address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTestDestination {
     pub address: Address,
     /// Action of the deciding rule; `None` if no rule applies.
@@ -182,7 +183,7 @@ pub struct RuleTestDestination {
 }
 
 /// Rule that matches in a test.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTestMatch {
     pub rule: RuleInfo,
     pub decides: bool,

@@ -1,9 +1,10 @@
 //! Status of a node's background scrub.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Progress and findings of the scrub of one node's replicas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ScrubStatus {
     /// Interval between passes; 0 if passes run only on request.
@@ -26,7 +27,7 @@ pub struct ScrubStatus {
 }
 
 /// Unrepaired damage in one replica.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicaDamage {
     /// Shard of the replica.
@@ -40,7 +41,7 @@ pub struct ReplicaDamage {
 }
 
 /// Message with a damaged body.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DamagedMessage {
     /// Address of the account, or its id if the directory has no address for it.
     pub account: String,

@@ -3,12 +3,13 @@
 use std::{fmt, str::FromStr};
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ScriptOwner, Secret};
 
 /// Request about the outbound mail of senders.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SendingRequest {
     /// Applies any changes to an owner's limits, and returns the limits in effect.
@@ -49,7 +50,7 @@ pub enum SendingRequest {
 }
 
 /// Reply to a [`SendingRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum SendingReply {
     /// Limits in effect for an owner.
@@ -88,7 +89,7 @@ pub enum SendingReply {
 }
 
 /// One value for each hourly limit.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PerLimit<T> {
     /// Messages above which submission is deferred.
@@ -102,7 +103,7 @@ pub struct PerLimit<T> {
 }
 
 /// New setting of a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitChange {
     /// Uses the limit of the domain, the site or the configuration file.
@@ -112,7 +113,7 @@ pub enum LimitChange {
 }
 
 /// A limit in effect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LimitInfo {
     /// Limit for each account; `None` if unlimited.
     pub per_hour: Option<u64>,
@@ -123,14 +124,14 @@ pub struct LimitInfo {
 }
 
 /// Limits that one owner sets. `None` inherits a limit, and zero is unlimited.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerLimits {
     pub owner: ScriptOwner,
     pub limits: PerLimit<Option<u64>>,
 }
 
 /// A hold on an account's outbound mail.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HoldInfo {
     pub user: Address,
     /// `spike`, `bounces` or `manual`
@@ -142,7 +143,7 @@ pub struct HoldInfo {
 }
 
 /// Mail that a relay host is set for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RelaySender {
     /// Mail with this envelope sender.
@@ -154,7 +155,7 @@ pub enum RelaySender {
 }
 
 /// TLS policy for a relay host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum RelayTlsPolicy {
@@ -169,7 +170,7 @@ pub enum RelayTlsPolicy {
 }
 
 /// Credentials for a relay host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RelayLogin {
     pub user: String,
@@ -177,7 +178,7 @@ pub struct RelayLogin {
 }
 
 /// A sender's relay host, without its password.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RelayInfo {
     pub sender: RelaySender,
     /// Host name or address literal.

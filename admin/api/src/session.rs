@@ -1,9 +1,10 @@
 //! Client sessions.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Protocol of a session, with or without TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum SessionProtocol {
@@ -21,7 +22,7 @@ pub enum SessionProtocol {
 }
 
 /// A page of sessions, ordered by node, then oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionPage {
     pub sessions: Vec<SessionInfo>,
     /// Unreachable nodes, whose sessions are missing.
@@ -39,7 +40,7 @@ pub struct SessionPage {
 }
 
 /// A browser that is logged in, whether or not it is connected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BrowserSessionInfo {
     /// `browser-` followed by the account number and the session ID.
     pub id: String,
@@ -55,14 +56,14 @@ pub struct BrowserSessionInfo {
 }
 
 /// A node that did not respond.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnreachedNode {
     pub node: String,
     pub why: String,
 }
 
 /// An IMAP, POP3, ManageSieve, SMTP or LMTP session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionInfo {
     /// Node name and the session's ID in that node's log, such as `mail1-5kx0c2m9rt`.
     pub id: String,
@@ -100,7 +101,7 @@ pub struct SessionInfo {
 }
 
 /// A session and its recent stalls.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionDetail {
     pub session: SessionInfo,
     /// Most recent stalls, oldest first.
@@ -108,7 +109,7 @@ pub struct SessionDetail {
 }
 
 /// A stall of one command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionStall {
     /// Time at which the command resumed or failed (RFC 3339).
     pub at: String,
@@ -128,7 +129,7 @@ pub struct SessionStall {
 }
 
 /// Sessions that were asked to close. They end within a few seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionsEnded {
     /// Number of sessions.
     pub ended: u64,

@@ -3,10 +3,11 @@
 use std::{fmt, str::FromStr};
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Owner of Sieve scripts, written as an address, a domain, or `site`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub enum ScriptOwner {
     Account(Address),
@@ -53,7 +54,7 @@ impl From<ScriptOwner> for String {
 }
 
 /// Sieve script without its text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SieveScriptInfo {
     pub name: String,
     /// True if the script runs at delivery without being included.
@@ -64,7 +65,7 @@ pub struct SieveScriptInfo {
 }
 
 /// Vacation response.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VacationInfo {
     pub enabled: bool,
@@ -78,7 +79,7 @@ pub struct VacationInfo {
 }
 
 /// Forwarding of an account's mail; off if there are no targets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForwardingInfo {
     pub targets: Vec<Address>,
     pub keep_copy: bool,
@@ -96,7 +97,7 @@ impl fmt::Display for ForwardingInfo {
 }
 
 /// Scripts, vacation and forwarding of an account.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSieveInfo {
     /// Scripts, ascending by name.
     pub scripts: Vec<SieveScriptInfo>,

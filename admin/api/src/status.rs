@@ -1,12 +1,13 @@
 //! Status of a server.
 
 use mailrook_types::Domain;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{BackupStatus, ClusterStatus, Finding, LocalClusterView, QueueOverview};
 
 /// Status of a server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerStatus {
     pub version: String,
     pub pid: u32,
@@ -64,7 +65,7 @@ pub struct ServerStatus {
 }
 
 /// Health check result: the server's readiness to serve clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerHealth {
     /// True if the server is ready.
     pub ready: bool,
@@ -76,7 +77,7 @@ pub struct ServerHealth {
 }
 
 /// A certificate presented to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateInfo {
     /// File name of the certificate.
     pub name: String,
@@ -90,7 +91,7 @@ pub struct CertificateInfo {
 }
 
 /// A certificate that could not be ordered or renewed. Any existing certificate stays in use.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedOrderInfo {
     /// First DNS name of the certificate.
     pub certificate: String,
@@ -110,7 +111,7 @@ pub struct FailedOrderInfo {
 }
 
 /// A listening service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListenerInfo {
     pub service: String,
     pub address: String,

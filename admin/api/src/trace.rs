@@ -3,13 +3,14 @@
 use std::net::IpAddr;
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of messages in one trace.
 pub const TRACED_MESSAGES_MAX: u32 = 500;
 
 /// Request about past events. Times are milliseconds since 1970, and inclusive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TraceRequest {
     /// Shows the paths of the latest messages that match.
@@ -20,7 +21,7 @@ pub enum TraceRequest {
         since_ms: Option<i64>,
         #[serde(default)]
         until_ms: Option<i64>,
-        /// Number of messages, at most [`TRACED_MESSAGES_MAX`].
+        /// Number of messages, at most 500.
         limit: u32,
     },
     /// Shows the retention of trace events, or sets it; 0 turns tracing off.
@@ -75,7 +76,7 @@ impl TraceRequest {
 }
 
 /// Reply to a [`TraceRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TraceReply {
     /// Paths of messages.
@@ -93,7 +94,7 @@ pub enum TraceReply {
 }
 
 /// Result of a search in the trace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceResult {
     /// Matching messages, the oldest first.
     pub messages: Vec<MessageTrace>,
@@ -110,7 +111,7 @@ pub struct TraceResult {
 }
 
 /// Path of one message, with its bounces and automatic replies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageTrace {
     pub log_id: String,
     /// Events of the SMTP session, then those of the queue.
@@ -118,7 +119,7 @@ pub struct MessageTrace {
 }
 
 /// Something that happened to a message at one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceEventInfo {
     /// Time of the event (RFC 3339).
     pub at: String,
@@ -138,7 +139,7 @@ pub struct TraceEventInfo {
 }
 
 /// Client that offered a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceClientInfo {
     /// Listener, `sendmail` or `jmap`.
     pub service: String,
@@ -150,7 +151,7 @@ pub struct TraceClientInfo {
 }
 
 /// A check or a result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceStepInfo {
     /// Kind of the step, such as `filter`, `stored` or `rejected`.
     pub step: String,
@@ -159,7 +160,7 @@ pub struct TraceStepInfo {
 }
 
 /// Retention of trace events, in days; 0 if tracing is off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceRetention {
     pub retention_days: u32,
     /// True if the request changed it.
@@ -167,7 +168,7 @@ pub struct TraceRetention {
 }
 
 /// Logins of an account, the newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountLoginsInfo {
     /// Last successful login of each protocol.
     pub last: Vec<LoginInfo>,
@@ -175,7 +176,7 @@ pub struct AccountLoginsInfo {
 }
 
 /// A successful login.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginInfo {
     /// Time of the login (RFC 3339).
     pub at: String,
@@ -186,7 +187,7 @@ pub struct LoginInfo {
 }
 
 /// Failed logins with the same protocol, client and cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedLoginInfo {
     /// Time of the latest one (RFC 3339).
     pub at: String,
@@ -197,7 +198,7 @@ pub struct FailedLoginInfo {
 }
 
 /// Entry of the audit log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntryInfo {
     /// Time at which the command began (RFC 3339).
     pub at: String,

@@ -8,12 +8,15 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Domain name in lower case, internationalised labels as A-labels (`xn--…`), so that equal domains are equal values.
 /// Address literals (`[192.0.2.1]`) are kept with their brackets.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct Domain(Box<str>);
 
@@ -24,7 +27,9 @@ pub struct Domain(Box<str>);
 pub struct LocalPart(Box<str>);
 
 /// Mail address: `local-part@domain`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct Address {
     /// Part before the `@`.

@@ -3,10 +3,11 @@
 use std::fmt;
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Filter for queued mail. All conditions must match; an empty filter selects all mail.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QueueFilter {
     /// Recipient domain or address.
@@ -33,7 +34,7 @@ pub struct QueueFilter {
 }
 
 /// State of queued mail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryState {
@@ -46,7 +47,7 @@ pub enum DeliveryState {
 }
 
 /// Sender or recipient to match: an address, a domain, or the null sender.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub enum QueueAddressFilter {
     /// The null sender `<>`, used for bounces.
