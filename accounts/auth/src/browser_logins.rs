@@ -131,10 +131,7 @@ impl BrowserLogins {
     /// # Errors
     /// Fails if the form must be submitted again, or if the login cannot be verified.
     pub async fn log_in(&self, form: BrowserLogin<'_>) -> Result<String, BrowserLoginFailure> {
-        let context = self.context(CredentialScope::Browser, form.address);
-        let (user, password) = (form.username.as_bytes(), form.password.as_bytes());
-        let step = LoginDriver::with_password(user, password, context).await;
-        let user = logged_in(step)?;
+        let user = self.check_form_password(form).await?;
         let Some(password) = &user.password else {
             return Err(BrowserLoginFailure::Unavailable);
         };
@@ -168,7 +165,16 @@ impl BrowserLogins {
         Ok(cookie)
     }
 
-    async fn check_code(
+    pub(crate) async fn check_form_password(
+        &self,
+        form: BrowserLogin<'_>,
+    ) -> Result<Box<LoggedInUser>, BrowserLoginFailure> {
+        let context = self.context(CredentialScope::Browser, form.address);
+        let (user, password) = (form.username.as_bytes(), form.password.as_bytes());
+        logged_in(LoginDriver::with_password(user, password, context).await)
+    }
+
+    pub(crate) async fn check_code(
         &self,
         user: &LoggedInUser,
         form: BrowserLogin<'_>,

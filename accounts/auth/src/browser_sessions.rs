@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
+    console_sessions::ConsoleGrant,
     directory_reads::READ_AHEAD,
     oidc_grant::ProviderGrant,
     revocation::{LoginGrant, recheck_sessions},
@@ -118,6 +119,8 @@ pub(crate) enum SessionLogin {
     Password(u64),
     /// Single sign-on.
     Provider(ProviderGrant),
+    /// Sign-in to the admin console, which does not open the webmail.
+    Console(ConsoleGrant),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -155,12 +158,16 @@ impl SessionLogin {
         match self {
             SessionLogin::Password(_) => None,
             SessionLogin::Provider(grant) => Some(grant),
+            SessionLogin::Console(grant) => grant.provider(),
         }
     }
 }
 
 impl Row {
     fn expires(&self) -> Timestamp {
+        if let SessionLogin::Console(grant) = &self.login {
+            return grant.ends_at;
+        }
         let idle = self.last_used.saturating_add(SESSION_IDLE_MAX);
         (self.login.grant()).map_or(idle, |grant| grant.ends_at.min(idle))
     }
@@ -297,6 +304,7 @@ impl BrowserSessions {
         let is_changed = match &mut row.login {
             SessionLogin::Password(_) => false,
             SessionLogin::Provider(grant) => grant.catch_up(&record),
+            SessionLogin::Console(_) => return Ok(None),
         };
         if is_changed || now.distance(row.last_used) >= RECORD_INTERVAL {
             row.last_used = now;
@@ -453,6 +461,7 @@ fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
         && match login {
             SessionLogin::Password(version) => passwords.any(|known| known.version == *version),
             SessionLogin::Provider(grant) => grant.is_valid(record),
+            SessionLogin::Console(grant) => grant.is_valid(record, Timestamp::now()),
         }
 }
 
@@ -476,7 +485,7 @@ pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
 fn encode(row: &Row) -> Vec<u8> {
     let stored = match row.login {
         SessionLogin::Password(version) => StoredRow::V1(row.clone().with_login(version)),
-        SessionLogin::Provider(_) => StoredRow::V2(row.clone()),
+        SessionLogin::Provider(_) | SessionLogin::Console(_) => StoredRow::V2(row.clone()),
     };
     postcard::to_stdvec(&stored).expect("serializing to memory cannot fail")
 }

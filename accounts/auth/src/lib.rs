@@ -28,6 +28,7 @@ mod app_passwords;
 mod backend_passwords;
 mod browser_logins;
 mod browser_sessions;
+mod console_sessions;
 mod directory_reads;
 mod failed_logins;
 mod foreign_passwords;
@@ -76,6 +77,9 @@ pub use browser_sessions::{
     BrowserSession, BrowserSessionId, BrowserSessionList, RequestUser, SESSION_IDLE_MAX,
     SESSIONS_PER_ACCOUNT_MAX, TRUSTED_FOR, end_browser_session, list_browser_sessions,
 };
+pub use console_sessions::{
+    CONSOLE_SESSION_LIFETIME, ConsoleLogin, ConsoleLoginFailure, ConsoleUser,
+};
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
 pub use foreign_passwords::ForeignPasswords;
 pub use forwarded_login::{ForwardedLogin, SWITCH_WAIT_MAX};
@@ -95,7 +99,9 @@ pub use refused_login_log::{log_refused_login, log_refused_login_as};
 pub use revocation::{
     LoginGrant, REVOCATION_DELAY_MAX, REVOKED_SESSION_TIMEOUT, RevocationWatcher, revoke_sessions,
 };
-pub use second_factor::{NewTotpKey, has_second_factor, second_factor, turn_off_second_factor};
+pub use second_factor::{
+    NewTotpKey, has_second_factor, issue_second_factor, second_factor, turn_off_second_factor,
+};
 pub use stored_login::StoredLogin;
 pub use stored_passwords::{hash_password, import_hash, import_password};
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};

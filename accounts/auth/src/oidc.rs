@@ -29,6 +29,7 @@ use mailrook_types::{AccountId, Timestamp};
 use crate::{
     BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LoginFailure,
     browser_sessions::SessionLogin,
+    console_sessions::{ConsoleLogin, ConsoleProof},
     directory_reads::feature_level,
     forwarded_login::settled_target,
     log_refused_login,
@@ -139,26 +140,7 @@ impl SingleSignOn {
     /// Fails if the provider has not authenticated the user of an enabled account.
     pub async fn finish(&self, back: SignOnReturn<'_>) -> Result<SignOnSession, SignOnFailure> {
         let (browsers, address) = (&*self.browsers, back.address);
-        let identity = self.identify(back).await?;
-        let record = self.account_of(&identity.account, address).await?;
-        let level = feature_level(&*browsers.directory).await?;
-        if level < LEVEL_SIGN_ON {
-            return Err(unavailable(&format!(
-                "single sign-on needs feature level {LEVEL_SIGN_ON}, and the cluster is at \
-                 {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
-            )));
-        }
-        let now = Timestamp::now();
-        let grant = ProviderGrant {
-            seen: SeenCredentials::of(&record),
-            authenticated_at: identity.authenticated_at.unwrap_or(now),
-            ends_at: now.saturating_add(self.session_lifetime),
-            names: claim_hashes(&identity.session).collect(),
-        };
-        if !self.register(back.flow, record.id, &grant).await? {
-            self.refuse(&record, address, "single sign-on replayed");
-            return Err(SignOnFailure::Expired);
-        }
+        let (record, grant, id_token) = self.authenticate(back).await?;
         let (sessions, tables) = (&browsers.sessions, &*browsers.tables);
         if let Some(old) = back.replaces {
             sessions.end(tables, record.id, old).await?;
@@ -166,11 +148,24 @@ impl SingleSignOn {
         let login = SessionLogin::Provider(grant);
         let cookie = sessions.begin(tables, record.id, login, back.device, address);
         let cookie = cookie.await?;
-        let credential = || "single sign-on".to_owned();
-        (browsers.logins.history).record_login(record.id, protocol(SCOPE), address, credential);
         tracing::info!(user = %record.address, "logged in by single sign-on");
-        let id_token = identity.id_token;
         Ok(SignOnSession { cookie, id_token })
+    }
+
+    /// Finishes a sign-in to the admin console, without starting a session.
+    ///
+    /// # Errors
+    /// Fails if the provider has not authenticated the user of an enabled account.
+    pub async fn verify_console_login(
+        &self,
+        back: SignOnReturn<'_>,
+    ) -> Result<ConsoleLogin, SignOnFailure> {
+        let (record, grant, _) = self.authenticate(back).await?;
+        Ok(ConsoleLogin {
+            account: record.id,
+            address: record.address,
+            proof: ConsoleProof::Provider(grant),
+        })
     }
 
     /// Returns the URL that ends the user's session at the provider, if there is one to visit.
@@ -215,6 +210,37 @@ impl SingleSignOn {
             ended += count;
         }
         Ok(ended)
+    }
+
+    /// Verifies a return from the provider, once. Returns the account, its grant and the ID token.
+    async fn authenticate(
+        &self,
+        back: SignOnReturn<'_>,
+    ) -> Result<(AccountRecord, ProviderGrant, String), SignOnFailure> {
+        let (browsers, address) = (&*self.browsers, back.address);
+        let identity = self.identify(back).await?;
+        let record = self.account_of(&identity.account, address).await?;
+        let level = feature_level(&*browsers.directory).await?;
+        if level < LEVEL_SIGN_ON {
+            return Err(unavailable(&format!(
+                "single sign-on needs feature level {LEVEL_SIGN_ON}, and the cluster is at \
+                 {level}: upgrade all nodes, then run `mailrook cluster upgrade`"
+            )));
+        }
+        let now = Timestamp::now();
+        let grant = ProviderGrant {
+            seen: SeenCredentials::of(&record),
+            authenticated_at: identity.authenticated_at.unwrap_or(now),
+            ends_at: now.saturating_add(self.session_lifetime),
+            names: claim_hashes(&identity.session).collect(),
+        };
+        if !self.register(back.flow, record.id, &grant).await? {
+            self.refuse(&record, address, "single sign-on replayed");
+            return Err(SignOnFailure::Expired);
+        }
+        let credential = || "single sign-on".to_owned();
+        (browsers.logins.history).record_login(record.id, protocol(SCOPE), address, credential);
+        Ok((record, grant, identity.id_token))
     }
 
     /// Asks the provider who has signed in. Failures are throttled like wrong passwords.

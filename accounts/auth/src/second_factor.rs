@@ -98,6 +98,21 @@ pub async fn turn_off_second_factor(
     set(directory, address, None).await
 }
 
+/// Enables a second factor on behalf of a user, replacing any other. Returns its key and recovery
+/// codes.
+///
+/// # Errors
+/// Fails if the account does not exist or the directory is unavailable.
+pub async fn issue_second_factor(
+    directory: &dyn AccountDirectory,
+    address: &Address,
+) -> Result<(NewTotpKey, Vec<String>), AccountChangeError> {
+    require_level(directory).await?;
+    let new = new_key(address)?;
+    let key = totp::parse_key(&new.text).expect("the text of a new key is valid");
+    Ok((new, turn_on(directory, address, key).await?))
+}
+
 /// Generates a TOTP key.
 pub(crate) fn new_key(user: &Address) -> Result<NewTotpKey, StoreError> {
     let key = totp::random_key().map_err(no_randomness)?;

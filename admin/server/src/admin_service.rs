@@ -4,12 +4,16 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use mailrook_admin_api::{AdminReply, AdminRequest, RestoreBatch, ServerHealth, ServerStatus};
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus,
+};
 use mailrook_migrate_mailbox::serve_request;
 use mailrook_trace::AuditLog;
 
 use super::{
-    audit::{AuditedRequest, Auditor, OpenEntry, Peer},
+    audit::{AuditedRequest, Auditor, OpenEntry},
+    authenticator::AdminAuthenticator,
+    peer::Peer,
     request_handler::{AdminError, AdminResult, DONE, RequestHandler},
 };
 
@@ -28,6 +32,7 @@ pub struct AdminEntryPoint {
     starting: Arc<dyn StartupHost>,
     admin: OnceLock<RequestHandler>,
     auditor: OnceLock<Auditor>,
+    authenticator: OnceLock<AdminAuthenticator>,
 }
 
 impl AdminEntryPoint {
@@ -37,6 +42,7 @@ impl AdminEntryPoint {
             starting,
             admin: OnceLock::new(),
             auditor: OnceLock::new(),
+            authenticator: OnceLock::new(),
         })
     }
 
@@ -52,10 +58,36 @@ impl AdminEntryPoint {
         let _ = self.auditor.set(Auditor::new(log));
     }
 
+    /// Accepts API tokens and console sessions from now on.
+    pub fn authenticate_with(&self, authenticator: AdminAuthenticator) {
+        // Called only once, so this cannot fail.
+        let _ = self.authenticator.set(authenticator);
+    }
+
+    pub(super) fn authenticator(&self) -> Result<&AdminAuthenticator, AdminError> {
+        let text = "the server is starting: try again, or run `mailrook status` on the node";
+        self.authenticator
+            .get()
+            .ok_or_else(|| AdminError::Unavailable(text.to_owned()))
+    }
+
+    /// Records a failed sign-in or a forbidden request.
+    pub(super) async fn audit_refusal(
+        &self,
+        peer: &Peer,
+        name: &str,
+        subject: Option<String>,
+        why: &str,
+    ) {
+        if let Some(auditor) = self.auditor.get() {
+            auditor.refuse(peer, name, subject, why).await;
+        }
+    }
+
     /// Records the start of a request, unless it needs no entry of its own.
     pub(super) async fn begin_audit(
         &self,
-        peer: Peer,
+        peer: &Peer,
         request: Option<AuditedRequest>,
     ) -> Option<OpenEntry<'_>> {
         self.auditor.get()?.begin(peer, request?).await
@@ -77,10 +109,11 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Handles one request.
-    pub async fn handle(&self, request: AdminRequest) -> AdminResult {
+    /// Handles one request within the limits of a grant.
+    pub async fn handle_as(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
         match (self.admin.get(), request) {
-            (Some(admin), request) => admin.handle(request).await,
+            (Some(admin), request) => admin.handle_as(grant, request).await,
+            (None, _) if !grant.is_site() => Err(self.not_ready()),
             (None, AdminRequest::Status) => {
                 Ok(AdminReply::Status(Box::new(self.starting.status())))
             }

@@ -29,6 +29,8 @@ impl RequestHandler {
         if let Err(error) = serde_json::from_slice::<serde_json::Value>(&value) {
             return Err(AdminError::Invalid(format!("invalid policy: {error}")));
         }
+        // A role or token may have been revoked since the backup.
+        let add = add && !matches!(key.kind, PolicyKind::ADMIN_ROLE | PolicyKind::ADMIN_TOKEN);
         let selection = PolicySelection::Key(key.clone());
         match policies::records(&*self.directory, selection).await?.pop() {
             Some(live) if live.value == value => return Ok(PolicyState::Unchanged),

@@ -142,6 +142,8 @@ impl PolicyTransfer<'_> {
         if key.kind == PolicyKind::LDAP_LINK && !is_recreated {
             return Ok(());
         }
+        // A role or token may have been revoked since the backup, so it is only reported.
+        is_recreated &= !matches!(key.kind, PolicyKind::ADMIN_ROLE | PolicyKind::ADMIN_TOKEN);
         let names: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
         let what = describe(key.kind, &key.name, &names);
         if is_recreated && self.restore.dry_run {
@@ -252,6 +254,8 @@ fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
         PolicyKind::JOURNAL => "journal",
         PolicyKind::REPORT_MAILBOX => "report mailbox",
         PolicyKind::LDAP_LINK => "LDAP link",
+        PolicyKind::ADMIN_ROLE => "administrator role",
+        PolicyKind::ADMIN_TOKEN => "API token",
         _ => "setting",
     };
     let gap = if name.is_empty() { "" } else { " " };

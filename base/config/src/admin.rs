@@ -18,9 +18,14 @@ const ADMIN_SOCKET: &str = "admin.sock";
 pub struct AdminConfig {
     /// Unix socket that admin commands connect to.
     pub socket: PathBuf,
-    /// Loopback TCP addresses for admin commands. Requests need the token stored next to the
+    /// Loopback TCP addresses for admin commands. Only these accept the token stored next to the
     /// socket.
     pub listen: Vec<ListenAddress>,
+    /// Addresses that serve the admin API and the console over TLS.
+    pub listen_tls: Vec<ListenAddress>,
+    /// Origin of the console that the identity provider returns to; `None` turns single sign-on off
+    /// for administrators.
+    pub single_sign_on_url: Option<String>,
 }
 
 /// Admin socket of a running server. Admin commands need nothing else from the configuration, which
@@ -83,6 +88,15 @@ pub(super) fn read(section: &TableReader<'_, '_>, data_dir: &Path) -> AdminConfi
             "listen",
             Vec::new(),
             value::string_list(ListenAddress::parse),
+        ),
+        listen_tls: section.get_or(
+            "listen_tls",
+            Vec::new(),
+            value::string_list(ListenAddress::parse),
+        ),
+        single_sign_on_url: section.get(
+            "single_sign_on_url",
+            value::parsed_string(crate::oauth::origin),
         ),
     };
     section.report_unknown_keys();

@@ -192,6 +192,36 @@ pub fn admin(config: &Config, admin: &TableReader<'_, '_>) {
             admin.reader.report(admin.line_of("listen"), text);
         }
     }
+    console(config, admin);
+}
+
+/// Checks that the console has TCP addresses, a certificate and, for single sign-on, a provider.
+fn console(config: &Config, admin: &TableReader<'_, '_>) {
+    let report = |key, text: &str| {
+        admin
+            .reader
+            .report(admin.line_of(key), format!("admin.{key} {text}"));
+    };
+    let addresses = &config.admin.listen_tls;
+    if addresses
+        .iter()
+        .any(|address| matches!(address, ListenAddress::Unix(_)))
+    {
+        report(
+            "listen_tls",
+            "accepts only TCP addresses, such as \"*:8443\"",
+        );
+    }
+    if !addresses.is_empty() && config.tls.certificate.is_empty() && config.acme.is_none() {
+        let text = "needs a certificate: add [acme] to obtain one, or [[tls.certificate]] with \
+                    chain and key";
+        report("listen_tls", text);
+    }
+    let has_client = (config.oauth.as_ref()).is_some_and(|oauth| oauth.webmail.is_some());
+    if config.admin.single_sign_on_url.is_some() && !has_client {
+        let text = "needs the identity provider's client: add [oauth.webmail]";
+        report("single_sign_on_url", text);
+    }
 }
 
 /// Checks that the cluster listeners are TCP, and that the advertised address and the zone are valid.
@@ -246,6 +276,7 @@ pub fn addresses(
     let mut taken: Vec<(String, &ListenAddress)> = Vec::new();
     let others = [
         (admin, "listen", &config.admin.listen),
+        (admin, "listen_tls", &config.admin.listen_tls),
         (cluster, "listen", &config.cluster.listen),
     ];
     for (section, name, list) in of_services.chain(others) {

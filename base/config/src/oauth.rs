@@ -374,7 +374,7 @@ fn issuer(text: &str) -> Result<HttpUrl, String> {
 }
 
 /// Reads the URL of the webmail, and returns its origin as browsers spell it.
-fn origin(text: &str) -> Result<String, String> {
+pub(super) fn origin(text: &str) -> Result<String, String> {
     let url = HttpUrl::parse(&text.trim().to_ascii_lowercase()).ok();
     let Some(url) = url.filter(|url| url.is_tls() && url.path() == "/") else {
         return Err(format!(

@@ -39,6 +39,7 @@ fn the_example_shows_the_defaults() {
     default.acme = shown.acme.clone();
     // The table is missing by default; its content is checked below.
     default.oauth = shown.oauth.clone();
+    default.admin.single_sign_on_url = shown.admin.single_sign_on_url.clone();
     default.ldap = shown.ldap.clone();
     default.outgoing.route = shown.outgoing.route.clone();
     default.hook = shown.hook.clone();
@@ -853,5 +854,21 @@ fn a_witness_serves_no_clients() {
     ] {
         let said = problems(&format!("hostname = \"m.test\"\n{text}"));
         assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
+fn console_mistakes_are_named() {
+    for (key, said) in [
+        (
+            "listen_tls = [\"*:8443\"]",
+            "listen_tls needs a certificate",
+        ),
+        ("listen_tls = [\"*:8025\"]", "listen_tls: *:8025 conflicts"),
+        ("listen_tls = [\"unix:/a\"]", "listen_tls accepts only TCP"),
+        ("single_sign_on_url = \"https://m.test\"", "[oauth.webmail]"),
+    ] {
+        let found = problems(&format!("hostname = \"m.test\"\n[admin]\n{key}\n"));
+        assert!(found.contains(said), "{found}");
     }
 }

@@ -21,6 +21,7 @@ mod blocking;
 mod certificate;
 mod clock;
 mod http;
+mod http_server;
 mod http_url;
 mod limits;
 mod listener;
@@ -47,6 +48,7 @@ pub use certificate::{
 };
 pub use clock::TlsClock;
 pub use http::{HttpError, HttpResponse, new_tls_connector, send_http_request};
+pub use http_server::serve_http;
 pub use http_url::HttpUrl;
 pub use limits::{
     ConnectionCounts, ConnectionLimiter, ConnectionLimits, ConnectionPermit, ConnectionRefusal,

@@ -4,6 +4,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::Router;
 use futures::future::join_all;
+use mailrook_admin_server::serve_admin_connection;
 use mailrook_bayes::{JunkClassifier, JunkTrainer};
 use mailrook_config::Config;
 use mailrook_imap_server::MailAccessContext;
@@ -25,7 +26,9 @@ use tokio::{task::JoinSet, time::sleep};
 use tracing::{error, info};
 
 use super::{
-    early_listeners::EarlyListener, listen::ListeningSocket, running_server::RunningServer,
+    early_listeners::EarlyListener,
+    listen::{CONSOLE, ListeningSocket},
+    running_server::RunningServer,
     settings,
 };
 
@@ -37,6 +40,8 @@ const HTTPS: &str = "https";
 const ACME: &str = "acme";
 /// Maximum concurrent probe connections; they come from only a few monitors.
 const HTTP_CONNECTIONS_MAX: usize = 256;
+/// Maximum concurrent console connections; a browser opens up to six.
+const CONSOLE_CONNECTIONS_MAX: usize = 2_048;
 
 /// Time that the store normally needs to open, unless it waits for other nodes. Clients that
 /// connect meanwhile wait in the listen backlog, because refusing them at each restart would delay
@@ -121,6 +126,11 @@ fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
         },
         // These services have no login; the timeout stops slow requests.
         HTTPS | ACME => limits,
+        CONSOLE => ConnectionLimits {
+            connections_max: limits.connections_max.min(CONSOLE_CONNECTIONS_MAX),
+            pending_max: limits.pending_max.min(CONSOLE_CONNECTIONS_MAX / 2),
+            ..limits
+        },
         HTTP => ConnectionLimits {
             connections_max: HTTP_CONNECTIONS_MAX,
             pending_max: HTTP_CONNECTIONS_MAX,
@@ -149,6 +159,8 @@ pub struct OpenPorts {
     pub mail: Vec<MailPort>,
     /// Ports that are served from the start.
     pub http: Vec<MailPort>,
+    /// Ports of the admin console, also served from the start.
+    pub console: Vec<MailPort>,
 }
 
 /// Attaches connection limits to all ports, and also returns each port's address.
@@ -179,8 +191,18 @@ pub fn count_all(
             limiter,
         });
     }
+    let console = ports
+        .extract_if(.., |port| port.service == CONSOLE)
+        .collect();
     let (http, mail) = ports.into_iter().partition(|port| port.service == HTTP);
-    (OpenPorts { mail, http }, listening)
+    (
+        OpenPorts {
+            mail,
+            http,
+            console,
+        },
+        listening,
+    )
 }
 
 /// Gives mail clients a temporary error if the store is slow to open.
@@ -224,6 +246,34 @@ pub fn serve_http(
             settings,
             shutdown.clone(),
             move |connection| serve_probes(connection, Arc::clone(&health)),
+        ));
+    }
+}
+
+/// Serves the admin API and the console over TLS, with one task per port.
+pub fn serve_console(
+    config: &Config,
+    tls: &TlsAcceptor,
+    router: &Router,
+    ports: Vec<MailPort>,
+    shutdown: &ShutdownSignal,
+    tasks: &mut JoinSet<()>,
+) {
+    for port in ports {
+        let settings = ListenerSettings {
+            name: port.service,
+            implicit_tls: Some(tls.clone()),
+            proxies: settings::networks(&config.connections.proxies),
+            limiter: port.limiter,
+            refusal_text: mailrook_web::connection_refusal_reply,
+            drain_timeout: config.connections.drain_timeout.0,
+        };
+        let router = router.clone();
+        tasks.spawn(mailrook_net::serve(
+            port.listener,
+            settings,
+            shutdown.clone(),
+            move |connection| serve_admin_connection(connection, router.clone()),
         ));
     }
 }

@@ -9,6 +9,9 @@ use mailrook_config::{Config, ListenAddress, ListenConfig};
 use mailrook_net::{BindAddress, InheritedSockets, Listener};
 use mailrook_privileges::UnixIdentity;
 
+/// Name of the service of `admin.listen_tls`.
+pub const CONSOLE: &str = "console";
+
 /// Mode of Unix sockets: accessible to the server's user and group.
 const SOCKET_MODE: u32 = 0o660;
 
@@ -34,7 +37,8 @@ pub fn bind_all(
 ) -> Result<Vec<ListeningSocket>, String> {
     let mut inherited = InheritedSockets::from_env();
     let mut sockets = Vec::new();
-    for (service, addresses) in config.listen.services() {
+    let console = (CONSOLE, &config.admin.listen_tls);
+    for (service, addresses) in config.listen.services().into_iter().chain([console]) {
         for address in addresses {
             let opened = match bind(address, owner, &mut inherited) {
                 Ok(opened) => opened,
@@ -115,5 +119,9 @@ fn explain(service: &str, address: &ListenAddress, error: &io::Error) -> String 
         io::ErrorKind::AddrInUse => "; another program is listening on that address",
         _ => "",
     };
-    format!("listen.{service}: cannot listen on {address}: {error}{remedy}")
+    let key = match service {
+        CONSOLE => "admin.listen_tls".to_owned(),
+        _ => format!("listen.{service}"),
+    };
+    format!("{key}: cannot listen on {address}: {error}{remedy}")
 }

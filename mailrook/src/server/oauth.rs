@@ -63,6 +63,17 @@ pub fn sign_on_client(config: &Config) -> Result<Option<OidcClient>, String> {
     let Some((oauth, Some(webmail))) = oauth.map(|oauth| (oauth, &oauth.webmail)) else {
         return Ok(None);
     };
+    let origin = origin(config, webmail);
+    oidc_client(oauth, webmail, &origin, SIGN_ON_CALLBACK_PATH).map(Some)
+}
+
+/// Creates the client of `[oauth.webmail]` for one redirect URI.
+pub(super) fn oidc_client(
+    oauth: &OauthConfig,
+    webmail: &WebmailSignOnConfig,
+    origin: &str,
+    callback_path: &str,
+) -> Result<OidcClient, String> {
     let (keys, algorithms, key_times) = match settings::token_verifier(oauth).source {
         TokenVerificationMethod::Keys {
             from,
@@ -83,13 +94,12 @@ pub fn sign_on_client(config: &Config) -> Result<Option<OidcClient>, String> {
             (from, JwtAlgorithm::ALL.to_vec(), DEFAULT_KEY_TIMES)
         }
     };
-    let origin = origin(config, webmail);
     let client = OidcClient::new(OidcClientSettings {
         issuer: oauth.issuer.clone(),
         client_id: webmail.client_id.clone(),
         client_secret_file: webmail.client_secret_file.clone(),
         scopes: webmail.scopes.clone(),
-        redirect_uri: format!("{origin}{SIGN_ON_CALLBACK_PATH}"),
+        redirect_uri: format!("{origin}{callback_path}"),
         post_logout_redirect_uri: webmail.provider_logout.then(|| format!("{origin}/")),
         account_claim: oauth.account_claim.clone(),
         trust_email: oauth.trust_email,
@@ -99,7 +109,7 @@ pub fn sign_on_client(config: &Config) -> Result<Option<OidcClient>, String> {
         timeout: oauth.timeout.0,
         ca_file: oauth.ca_file.clone(),
     });
-    client.map(Some).map_err(|error| error.to_string())
+    client.map_err(|error| error.to_string())
 }
 
 /// Reports a provider through which nobody can sign in at this node.

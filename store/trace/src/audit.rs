@@ -91,6 +91,22 @@ pub enum Actor {
     },
     /// A client with the admin token, at this address.
     Token(IpAddr),
+    /// A person in the console. From feature level 13.
+    Administrator {
+        /// Address of the account at that time.
+        name: String,
+        /// Address of the client.
+        client: IpAddr,
+    },
+    /// A client with an API token. From feature level 13.
+    NamedToken {
+        /// Name of the token.
+        name: String,
+        /// Address of the client.
+        client: IpAddr,
+    },
+    /// A client that failed to sign in, at this address. From feature level 13.
+    Anonymous(IpAddr),
 }
 
 /// Result of a command. Append-only.

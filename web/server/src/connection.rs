@@ -1,14 +1,14 @@
 //! One HTTP connection.
 
-use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
 use axum::{Router, http::header};
 use futures::{FutureExt, TryFutureExt};
 use hyper::{
     Request,
-    body::{Body, Incoming},
+    body::Incoming,
     server::conn::http1,
-    service::{HttpService, Service, service_fn},
+    service::{Service, service_fn},
 };
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -111,36 +111,4 @@ pub async fn serve_connection(
 async fn close(mut stream: Stream) {
     // The client may be gone already.
     let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
-}
-
-/// Serves requests until the client disconnects or the process shuts down. `header_timeout` also
-/// limits the wait for the next request.
-pub async fn serve_http<S, B>(connection: ClientConnection, service: S, header_timeout: Duration)
-where
-    S: HttpService<Incoming, ResBody = B>,
-    S::Error: Into<Box<dyn Error + Send + Sync>>,
-    B: Body + 'static,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
-    let ClientConnection {
-        stream,
-        permit,
-        mut shutdown,
-        ..
-    } = connection;
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(header_timeout);
-    let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service));
-    let ended = tokio::select! {
-        ended = serving.as_mut() => ended,
-        () = shutdown.wait_for_request() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
-    };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "an HTTP connection ended early");
-    }
-    drop(permit);
 }

@@ -62,7 +62,13 @@ pub async fn serve_probes(connection: ClientConnection, health: Arc<dyn HealthSo
             Ok::<_, Infallible>(respond(request.method(), request.uri().path(), &*health).await)
         }
     });
-    crate::serve_http(connection, service, HEADER_TIMEOUT).await;
+    mailrook_net::serve_http(
+        connection.stream,
+        connection.shutdown,
+        service,
+        HEADER_TIMEOUT,
+    )
+    .await;
 }
 
 async fn respond(method: &Method, path: &str, health: &dyn HealthSource) -> Response<Full<Bytes>> {

@@ -44,6 +44,7 @@ impl RequestHandler {
         };
         if !planner.plan.has_begun {
             planner.check_domains(&old, new.as_ref()).await?;
+            planner.check_grants().await?;
         }
         planner.check_accounts().await?;
         planner.check_aliases().await?;
@@ -167,6 +168,17 @@ impl Planner<'_> {
         }
         let texts = refusals.iter().map(ToString::to_string);
         self.plan.conflicts.extend(texts);
+        Ok(())
+    }
+
+    async fn check_grants(&mut self) -> Result<(), AdminError> {
+        let (handler, from) = (self.handler, self.from);
+        for key in handler.grants_widened_by_rename(from, self.to).await? {
+            let grant = handler.describe_policy(&key).await?;
+            self.plan.conflicts.push(format!(
+                "{grant}, and would gain the accounts of {from}: remove that role, or extend it to {from}"
+            ));
+        }
         Ok(())
     }
 

@@ -58,6 +58,12 @@ impl RequestHandler {
             ))
         })?;
         let mut results = vec![("login", Ok(login))];
+        results.extend(
+            run.remove_role()
+                .await
+                .transpose()
+                .map(|result| ("role", result)),
+        );
         if record.home.is_here() {
             results.push(("script", run.stop_script().await));
             results.push(("forwarding", run.forward(forward_to).await));
@@ -162,6 +168,17 @@ impl Offboarder<'_> {
             handler.change(remove).await?;
         }
         Ok(result)
+    }
+
+    /// Removes the account's administrative role; `None` if it has none.
+    async fn remove_role(&self) -> Result<Option<StepResult>, AdminError> {
+        let grant = self
+            .handler
+            .revoke_role(self.record.id, self.request.dry_run);
+        Ok(grant.await?.map(|grant| StepResult {
+            differs: true,
+            detail: format!("not an administrator (before: {grant})"),
+        }))
     }
 
     /// Deactivates the user's script, which may redirect, reject or discard mail.

@@ -172,12 +172,15 @@ impl RequestHandler {
                 PolicyKind::SENDING_LIMITS => "the sending limits",
                 PolicyKind::DKIM_ROTATION => "the DKIM key rotation",
                 PolicyKind::LDAP_LINK => "the LDAP link",
+                PolicyKind::ADMIN_ROLE => "the administrator role",
                 _ => "a setting",
             };
             return Ok(format!("{setting} of {owner}"));
         };
         let target = self.subject_name(target).await?;
         Ok(match key.kind {
+            PolicyKind::ADMIN_ROLE => format!("{owner} has an administrator role for {target}"),
+            PolicyKind::ADMIN_TOKEN => format!("the token {} has a role for {target}", key.name),
             PolicyKind::SEND_AS => format!("{target} may send as {owner}"),
             _ if is_acl_group(key) => format!("the shares of {owner} with the group {target}"),
             PolicyKind::ACCOUNT_SHARE => format!("{target} has access to all mailboxes of {owner}"),

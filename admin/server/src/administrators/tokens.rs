@@ -1,0 +1,145 @@
+//! API tokens. A token has 256 random bits, so a fast hash protects it in the store.
+
+use std::time::Duration;
+
+use mailrook_admin_api::{
+    ADMIN_TOKEN_PREFIX, AdminTokenInfo, AdministratorReply, RoleGrant, Secret,
+};
+use mailrook_store_api::meta::{PolicyKey, PolicyKind, PolicySubject};
+use mailrook_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::grants::{self, Holder, StoredGrant};
+use crate::{AdminError, RequestHandler};
+
+/// Maximum length of a token's name.
+const NAME_BYTES_MAX: usize = 64;
+/// Maximum lifetime of a token that expires: ten years.
+const LIFETIME_SECONDS_MAX: u64 = 3653 * 86_400;
+
+/// Stored form of a token. Its name is in the record's key.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Token {
+    pub(crate) digest: String,
+    created: Timestamp,
+    pub(crate) expires: Option<Timestamp>,
+}
+
+impl Holder for Token {
+    const KIND: PolicyKind = PolicyKind::ADMIN_TOKEN;
+}
+
+impl Token {
+    pub(crate) fn digest_of(text: &str) -> String {
+        blake3::hash(text.as_bytes()).to_string()
+    }
+
+    fn info(&self, name: String, grant: RoleGrant) -> AdminTokenInfo {
+        AdminTokenInfo {
+            name,
+            grant,
+            created: self.created.rfc3339(),
+            expires: self.expires.map(Timestamp::rfc3339),
+            expired: self.expires.is_some_and(|end| end <= Timestamp::now()),
+        }
+    }
+}
+
+impl RequestHandler {
+    pub(super) async fn add_token(
+        &self,
+        name: String,
+        grant: RoleGrant,
+        lifetime_seconds: Option<u64>,
+    ) -> Result<AdministratorReply, AdminError> {
+        check_name(&name)?;
+        let lifetime = lifetime_seconds.map(checked_lifetime).transpose()?;
+        let grant = self.checked_grant(grant).await?;
+        if self.find_token(&name).await?.is_some() {
+            return Err(AdminError::Refused(format!(
+                "the token {name} exists: choose another name, or remove it first"
+            )));
+        }
+        let text = format!(
+            "{ADMIN_TOKEN_PREFIX}{}",
+            hex::encode(grants::random::<32>()?)
+        );
+        let created = Timestamp::now();
+        let token = Token {
+            digest: Token::digest_of(&text),
+            created,
+            expires: lifetime.map(|lifetime| created.saturating_add(lifetime)),
+        };
+        let key = PolicyKey {
+            name: name.clone(),
+            ..PolicyKey::of(Token::KIND, PolicySubject::Site)
+        };
+        grants::put(&*self.directory, key, None, &grant, token.clone()).await?;
+        Ok(AdministratorReply {
+            changed: true,
+            tokens: vec![token.info(name, grant)],
+            token: Some(Secret::new(text)),
+            ..AdministratorReply::default()
+        })
+    }
+
+    pub(super) async fn list_tokens(&self) -> Result<AdministratorReply, AdminError> {
+        let all = grants::list::<Token>(&*self.directory, None)
+            .await?
+            .into_iter();
+        Ok(AdministratorReply {
+            tokens: all
+                .map(|token| token.holder.info(token.key.name, token.grant))
+                .collect(),
+            ..AdministratorReply::default()
+        })
+    }
+
+    pub(super) async fn remove_token(
+        &self,
+        name: String,
+    ) -> Result<AdministratorReply, AdminError> {
+        let Some(token) = self.find_token(&name).await? else {
+            return Err(AdminError::Refused(
+                "there is no token with this name; `mailrook admin token list` shows the names"
+                    .to_owned(),
+            ));
+        };
+        grants::delete(&*self.directory, &token).await?;
+        Ok(AdministratorReply {
+            changed: true,
+            tokens: vec![token.holder.info(name, token.grant)],
+            ..AdministratorReply::default()
+        })
+    }
+
+    async fn find_token(&self, name: &str) -> Result<Option<StoredGrant<Token>>, AdminError> {
+        let all = grants::list(&*self.directory, None).await?;
+        Ok(all.into_iter().find(|token| token.key.name == name))
+    }
+}
+
+fn check_name(name: &str) -> Result<(), AdminError> {
+    if name.contains(ADMIN_TOKEN_PREFIX) {
+        return Err(AdminError::Invalid(format!(
+            "{ADMIN_TOKEN_PREFIX} marks the token itself: choose a name without it"
+        )));
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(AdminError::Invalid(format!(
+        "a token's name has 1 to {NAME_BYTES_MAX} ASCII letters, digits and \"._-\", such as \"billing\""
+    )))
+}
+
+fn checked_lifetime(seconds: u64) -> Result<Duration, AdminError> {
+    match seconds {
+        1..=LIFETIME_SECONDS_MAX => Ok(Duration::from_secs(seconds)),
+        _ => Err(AdminError::Invalid(
+            "a token's lifetime is between one second and ten years; omit it for no expiry"
+                .to_owned(),
+        )),
+    }
+}

@@ -1,0 +1,238 @@
+//! Routes that run admin commands, and record them in the audit log and the server log.
+
+use axum::{
+    Json,
+    extract::{Path, Request, State, rejection::PathRejection},
+    http::StatusCode,
+};
+use mailrook_admin_api::{AdminReply, AdminRequest, OperationError, RestoreBatch};
+use mailrook_migrate_mailbox::{MailError, response_error, summarize_request};
+use tokio::time::timeout;
+use tracing::{debug, field::display, info};
+
+use super::{
+    EntryPoint, body,
+    caller::{Authentication, Caller},
+    error::HttpError,
+};
+use crate::{
+    AdminEntryPoint, AdminError, access::permitted_operations, audit::AuditedRequest, peer::Peer,
+};
+
+type Reply = Result<Json<AdminReply>, HttpError>;
+
+/// Reads that local tools repeat every few seconds.
+const POLLED: [&str; 6] = [
+    "health",
+    "overview",
+    "metric-history",
+    "account-sync-poll",
+    "backup-run",
+    "migration-list",
+];
+
+pub(super) async fn command(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+    request: Request,
+) -> Reply {
+    let request = body::parse_json(request, body::COMMAND).await?;
+    answer(&entry_point, authentication, request).await
+}
+
+pub(super) async fn operation(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+    id: Result<Path<String>, PathRejection>,
+    request: Request,
+) -> Reply {
+    let Path(id) = id.map_err(|rejection| HttpError::bad_request(rejection.body_text()))?;
+    let fields = body::read_json(request, body::COMMAND).await?;
+    let request = AdminRequest::from_operation(&id, &fields).map_err(|error| match error {
+        OperationError::Unknown(_) => HttpError::new(StatusCode::NOT_FOUND, error.to_string()),
+        OperationError::InvalidBody(_) => HttpError::bad_request(error.to_string()),
+    })?;
+    answer(&entry_point, authentication, request).await
+}
+
+pub(super) async fn status(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+) -> Reply {
+    answer(&entry_point, authentication, AdminRequest::Status).await
+}
+
+/// Handles a batch of restored messages. The body is a four-byte header length, the JSON header,
+/// then the messages.
+pub(super) async fn restore(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+    request: Request,
+) -> Reply {
+    let name = "restore-messages";
+    let peer = require_site_role(&entry_point, authentication, name).await?;
+    let body = body::read(request, body::MESSAGES).await?;
+    let batch = body.split_first_chunk::<4>().and_then(|(len, rest)| {
+        let (head, _) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
+        let batch = serde_json::from_slice::<RestoreBatch>(head).ok()?;
+        Some((batch, 4 + head.len()))
+    });
+    let (batch, messages_at) =
+        batch.ok_or_else(|| HttpError::bad_request("invalid message batch"))?;
+    let about = format!("{}/{}", batch.user, batch.mailbox);
+    let audited = AuditedRequest {
+        name,
+        subject: Some(about.clone()),
+        is_part_of_series: true,
+    };
+    let entry = entry_point.begin_audit(&peer, Some(audited)).await;
+    let outcome = entry_point.restore(batch, body.slice(messages_at..)).await;
+    if let Some(entry) = entry {
+        entry.finish(outcome.as_ref().err()).await;
+    }
+    log(name, Some(&about), &peer, outcome.as_ref().err());
+    Ok(Json(outcome?))
+}
+
+/// Handles a request of an import or export.
+pub(super) async fn mail(
+    State(entry_point): EntryPoint,
+    authentication: Authentication,
+    request: Request,
+) -> Result<Vec<u8>, HttpError> {
+    let peer = require_site_role(&entry_point, authentication, "mail").await?;
+    let body = body::read(request, body::MESSAGES).await?;
+    let audited = summarize_request(&body).map(|(name, user)| AuditedRequest {
+        name,
+        subject: Some(user.to_string()),
+        is_part_of_series: true,
+    });
+    let entry = entry_point.begin_audit(&peer, audited).await;
+    let outcome = entry_point.mail(&body).await;
+    if let Some(entry) = entry {
+        let inner = outcome.as_deref().ok().and_then(response_error);
+        let inner = inner.map(|error| match error {
+            MailError::Unavailable(why) => AdminError::Unavailable(why),
+            other => AdminError::Refused(other.to_string()),
+        });
+        entry
+            .finish(outcome.as_ref().err().or(inner.as_ref()))
+            .await;
+    }
+    Ok(outcome.inspect_err(|error| log("mail", None, &peer, Some(error)))?)
+}
+
+async fn require_site_role(
+    entry_point: &AdminEntryPoint,
+    authentication: Authentication,
+    name: &'static str,
+) -> Result<Peer, HttpError> {
+    let caller = authentication.confirmed(entry_point).await?;
+    if caller.grant.is_site() {
+        return Ok(caller.peer);
+    }
+    let why = "restores, imports and exports need the site role".to_owned();
+    Err(forbid(entry_point, &caller, name, None, why).await)
+}
+
+async fn answer(
+    entry_point: &AdminEntryPoint,
+    authentication: Authentication,
+    request: AdminRequest,
+) -> Reply {
+    let caller = match request.name() {
+        "status" | "overview" => authentication.for_monitoring(),
+        _ => authentication.confirmed(entry_point).await?,
+    };
+    match request.is_audited() {
+        true => run_audited(entry_point, &caller, request).await,
+        false => run_read(entry_point, &caller, request).await,
+    }
+}
+
+async fn run_audited(
+    entry_point: &AdminEntryPoint,
+    caller: &Caller,
+    request: AdminRequest,
+) -> Reply {
+    let (name, about, subject) = (request.name(), request.subject(), request.audit_subject());
+    // Refuse before the entry is written, so that a read-only token cannot fill the audit log.
+    if !caller.grant.is_site()
+        && !permitted_operations(&caller.grant).contains(&request.operation_id())
+    {
+        let why = format!("the role {} does not permit {name}", caller.grant);
+        return Err(forbid(entry_point, caller, name, subject, why).await);
+    }
+    let audited = AuditedRequest {
+        name,
+        subject,
+        is_part_of_series: request.is_part_of_series(),
+    };
+    let entry = entry_point.begin_audit(&caller.peer, Some(audited)).await;
+    let outcome = run(entry_point, caller, request).await;
+    if let Some(mut entry) = entry {
+        if let Some(detail) = outcome.as_ref().ok().and_then(AdminReply::audit_detail) {
+            entry.add_detail(&detail);
+        }
+        entry.finish(outcome.as_ref().err()).await;
+    }
+    log(name, about.as_deref(), &caller.peer, outcome.as_ref().err());
+    Ok(Json(outcome?))
+}
+
+async fn run_read(entry_point: &AdminEntryPoint, caller: &Caller, request: AdminRequest) -> Reply {
+    let (name, about, actor) = (request.name(), request.subject(), &caller.peer);
+    let outcome = run(entry_point, caller, request).await;
+    if let Err(AdminError::Forbidden(why)) = outcome {
+        return Err(forbid(entry_point, caller, name, about, why).await);
+    }
+    // A console or a monitoring system may poll any read.
+    let is_remote = matches!(actor, Peer::Administrator(..) | Peer::NamedToken(..));
+    match &outcome {
+        Err(error @ AdminError::Internal(_)) => log(name, about.as_deref(), actor, Some(error)),
+        _ if is_remote || POLLED.contains(&name) => {
+            debug!(command = name, %actor, succeeded = outcome.is_ok(), "admin query");
+        }
+        _ => log(name, about.as_deref(), actor, outcome.as_ref().err()),
+    }
+    Ok(Json(outcome?))
+}
+
+async fn run(
+    entry_point: &AdminEntryPoint,
+    caller: &Caller,
+    request: AdminRequest,
+) -> Result<AdminReply, AdminError> {
+    let deadline = request.deadline();
+    let handling = Box::pin(entry_point.handle_as(&caller.grant, request));
+    match deadline {
+        None => handling.await,
+        Some(deadline) => timeout(deadline, handling)
+            .await
+            .unwrap_or_else(|_| Err(AdminError::Unavailable("the request timed out".to_owned()))),
+    }
+}
+
+async fn forbid(
+    entry_point: &AdminEntryPoint,
+    caller: &Caller,
+    name: &'static str,
+    subject: Option<String>,
+    why: String,
+) -> HttpError {
+    entry_point
+        .audit_refusal(&caller.peer, name, subject, &why)
+        .await;
+    AdminError::Forbidden(why).into()
+}
+
+/// Logs the outcome of a request, but never the request itself: it may contain a password.
+fn log(name: &str, about: Option<&str>, actor: &Peer, error: Option<&AdminError>) {
+    // The caller chose parts of both texts, and must not be able to forge a log line.
+    let one_line = |text: &str| display(text.replace(char::is_control, " "));
+    let about = about.map(one_line);
+    match error.map(|error| one_line(&error.to_string())) {
+        None => info!(command = name, about, %actor, "admin command completed"),
+        Some(why) => info!(command = name, about, why, %actor, "admin command failed"),
+    }
+}
