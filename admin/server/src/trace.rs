@@ -11,12 +11,15 @@ use mailrook_auth::account_logins;
 use mailrook_store_api::policies;
 use mailrook_trace::{
     Actor, AuditEntry, AuditOutcome, RETENTION_DAYS_MAX, TraceEvent, TraceQuery, TraceSettings,
-    read_audit, search,
+    read_audit, search_visible,
 };
 use mailrook_types::{Address, Domain, Timestamp};
 use tokio::time::timeout;
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::{
+    access::DomainScope,
+    request_handler::{AdminError, AdminResult, RequestHandler},
+};
 
 /// Maximum length of a query; longer than any address or `Message-ID` that the trace keeps.
 const QUERY_BYTES_MAX: usize = 400;
@@ -29,6 +32,15 @@ const ALIASES_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl RequestHandler {
     pub(super) async fn handle_trace(&self, request: TraceRequest) -> AdminResult {
+        self.handle_trace_in(&DomainScope::SITE, request).await
+    }
+
+    /// Handles a request. Searches match and return only what is visible in `scope`.
+    pub(super) async fn handle_trace_in(
+        &self,
+        scope: &DomainScope,
+        request: TraceRequest,
+    ) -> AdminResult {
         let reply = match request {
             TraceRequest::Search {
                 query,
@@ -46,7 +58,7 @@ impl RequestHandler {
                     until: until_ms.map(Timestamp),
                     limit: limit as usize,
                 };
-                TraceReply::Trace(self.search_trace(&query).await?)
+                TraceReply::Trace(self.search_trace(scope, &query).await?)
             }
             TraceRequest::Retention { days } => {
                 TraceReply::Retention(self.set_trace_retention(days).await?)
@@ -61,13 +73,14 @@ impl RequestHandler {
                 let (since, until) = (since_ms.map(Timestamp), until_ms.map(Timestamp));
                 let mut texts = self.in_all_domains(&text).await;
                 texts.push(text);
+                let visible = |entry: &AuditEntry| scope.visible_entry(audit_entry_info(entry));
                 let select = |entry: &AuditEntry| {
-                    let entry = audit_entry_info(entry);
-                    texts.iter().any(|text| contains(&entry, text))
+                    visible(entry)
+                        .is_some_and(|entry| texts.iter().any(|text| contains(&entry, text)))
                 };
                 let page = read_audit(&*self.tables, since, until, AUDIT_PAGE, select).await?;
                 TraceReply::Audit {
-                    entries: page.entries.iter().map(audit_entry_info).collect(),
+                    entries: page.entries.iter().filter_map(visible).collect(),
                     next_until_ms: page.unread_until.map(|until| until.0),
                 }
             }
@@ -108,8 +121,17 @@ impl RequestHandler {
         }
     }
 
-    async fn search_trace(&self, query: &TraceQuery) -> Result<TraceResult, AdminError> {
-        let found = search(&*self.tables, query).await?;
+    async fn search_trace(
+        &self,
+        scope: &DomainScope,
+        query: &TraceQuery,
+    ) -> Result<TraceResult, AdminError> {
+        let visible = |event| scope.visible_event(event);
+        let mut found = search_visible(&*self.tables, query, &visible).await?;
+        found.messages.retain_mut(|message| {
+            scope.narrow_trace(&mut message.events);
+            !message.events.is_empty()
+        });
         let retention_days = self.trace_retention().await?;
         let [dropped_events, dropped_refusals] = found.dropped;
         let messages = found.messages.into_iter().map(|message| MessageTrace {
@@ -237,6 +259,9 @@ fn audit_entry_info(entry: &AuditEntry) -> AuditEntryInfo {
             is_login_verified,
         } => (user.clone(), login.clone(), *is_login_verified),
         Actor::Token(ip) => (format!("token from {ip}"), None, false),
+        Actor::Administrator { name, client } => (format!("{name} from {client}"), None, false),
+        Actor::NamedToken { name, client } => (format!("token {name} from {client}"), None, false),
+        Actor::Anonymous(ip) => (format!("anonymous from {ip}"), None, false),
     };
     let (outcome, error) = match &entry.outcome {
         AuditOutcome::Started => ("started", None),

@@ -30,6 +30,6 @@ pub use audit::{
 pub use event::{Client, TraceEvent, TraceStep};
 pub use notes::{note, note_for, take_notes};
 pub use recorder::Recorder;
-pub use search::{SearchResult, TraceQuery, TracedMessage, search};
+pub use search::{SearchResult, TraceQuery, TracedMessage, search, search_visible};
 pub use settings::{RETENTION_DAYS_MAX, TraceSettings};
 pub use tracer::{EventClass, Tracer, TracerCounts};

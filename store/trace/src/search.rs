@@ -75,6 +75,7 @@ pub struct TracedMessage {
 
 struct Search<'a> {
     tables: &'a dyn SharedTables,
+    visible: &'a (dyn Fn(TraceEvent) -> Option<TraceEvent> + Sync),
     pending: Vec<Pending>,
     oldest: Timestamp,
     newest: Timestamp,
@@ -89,9 +90,23 @@ pub async fn search(
     tables: &dyn SharedTables,
     query: &TraceQuery,
 ) -> Result<SearchResult, StoreError> {
+    search_visible(tables, query, &Some).await
+}
+
+/// Like [`search()`], but matches only the part of each event that `visible` returns, so that hidden
+/// events neither select a message nor count toward the limit. The traces in the result are whole.
+///
+/// # Errors
+/// Fails if any part of the tables is unavailable.
+pub async fn search_visible(
+    tables: &dyn SharedTables,
+    query: &TraceQuery,
+    visible: &(dyn Fn(TraceEvent) -> Option<TraceEvent> + Sync),
+) -> Result<SearchResult, StoreError> {
     let now = Timestamp::now();
     let mut search = Search {
         tables,
+        visible,
         pending: Vec::new(),
         oldest: before(
             now,
@@ -153,7 +168,10 @@ impl Search<'_> {
             let mut events = self.read_segments(&oldest_first).await?;
             events.retain(|(_, event)| (since..=until).contains(&event.at));
             events.sort_by_key(|(_, event)| event.at);
-            for (_, event) in events.iter().rev() {
+            for (_, event) in events.into_iter().rev() {
+                let Some(event) = (self.visible)(event) else {
+                    continue;
+                };
                 let mut matches = false;
                 event.visit_terms(|term| matches |= terms.contains(term));
                 if !matches {

@@ -119,7 +119,7 @@ impl RequestHandler {
         Ok(None)
     }
 
-    async fn list_rules(
+    pub(super) async fn list_rules(
         &self,
         scope: &RuleScope,
         after: Option<String>,

@@ -1,0 +1,83 @@
+//! Entries of the audit log that the domains in a scope may see.
+//!
+//! An entry names its target only in text. It is visible if its command is about a domain's own
+//! records, and its subject begins with a name in the scope and names no other local domain.
+
+use mailrook_admin_api::AuditEntryInfo;
+use mailrook_store_api::{AccountDirectory, StoreError};
+
+use super::{DomainScope, scope::domains_in};
+
+/// Prefixes of the visible commands. Journals, searches, relay hosts and roles are left out.
+const COMMANDS: [&str; 17] = [
+    "account-",
+    "alias-",
+    "app-password-",
+    "autoexpunge-",
+    "dkim-",
+    "domain-",
+    "forward-",
+    "mailbox-",
+    "password-",
+    "quota-",
+    "rule-",
+    "second-factor-",
+    "send-as-",
+    "session-",
+    "sieve-",
+    "team-",
+    "vacation-",
+];
+
+/// Visible commands about outbound mail.
+const SENDING_COMMANDS: [&str; 3] = ["sending-hold", "sending-limits", "sending-release"];
+
+impl DomainScope {
+    /// Returns the visible part of an entry, as far as that is known without the directory.
+    pub(crate) fn visible_entry(&self, mut entry: AuditEntryInfo) -> Option<AuditEntryInfo> {
+        if self.is_site() {
+            return Some(entry);
+        }
+        let mut commands = COMMANDS.iter().chain(&SENDING_COMMANDS);
+        if !commands.any(|prefix| entry.command.starts_with(prefix))
+            || !self.owns_subject(entry.subject.as_deref()?)
+        {
+            return None;
+        }
+        let name = entry.actor.split(' ').next().unwrap_or_default();
+        if self.contains_address(name) {
+            return Some(entry);
+        }
+        if name.contains('@') {
+            "another administrator".clone_into(&mut entry.actor);
+        }
+        // Only a request that succeeded proves that its actor has a role in this domain.
+        (entry.outcome == "done").then_some(entry)
+    }
+
+    /// Removes the entries that also name another local domain.
+    pub(super) async fn retain_own_entries(
+        &self,
+        directory: &dyn AccountDirectory,
+        entries: &mut Vec<AuditEntryInfo>,
+    ) -> Result<(), StoreError> {
+        for entry in std::mem::take(entries) {
+            let text = [&entry.subject, &entry.error].map(|text| text.as_deref().unwrap_or(""));
+            if !self.mentions_foreign(directory, &text.join(" ")).await? {
+                entries.push(entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn owns_subject(&self, subject: &str) -> bool {
+        // Quoted text, such as the name of a password, is not the target.
+        let unescaped = subject.replace("\\\\", "").replace("\\\"", "");
+        let unquoted: String = unescaped.split('"').step_by(2).collect();
+        let is_site_rule = unquoted.split([' ', '(']).any(|word| word == "site:");
+        !is_site_rule
+            && domains_in(&unquoted)
+                .first()
+                .is_some_and(|domain| self.contains(domain))
+    }
+}

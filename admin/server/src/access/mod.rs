@@ -1,0 +1,122 @@
+//! Authorization of admin requests.
+//!
+//! A request from anyone but the site role passes three steps: the role must have its permission
+//! (`permission`), everything that it names must be in the grant (`targets`, `checks`), and its
+//! reply is narrowed to the grant's domains (the other modules). The first two deny by default.
+//!
+//! A denial is the same whether or not an object outside the grant exists.
+
+mod audit;
+mod checks;
+mod lists;
+mod permission;
+mod queue;
+mod replies;
+mod scope;
+mod targets;
+mod trace;
+
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, QuotaRequest, Role, RoleGrant, RuleRequest, RuleScope, TraceReply,
+    TraceRequest,
+};
+
+use self::permission::Permission;
+pub use self::permission::permitted_operations;
+pub(crate) use self::scope::DomainScope;
+use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+
+/// Handler of one request from a caller without the site role.
+struct ScopedHandler<'a> {
+    handler: &'a RequestHandler,
+    scope: DomainScope,
+}
+
+impl RequestHandler {
+    /// Handles one request on behalf of the holder of `grant`.
+    ///
+    /// # Errors
+    /// Returns [`AdminError::Forbidden`] if the grant does not permit the request.
+    pub async fn handle_as(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
+        match grant.is_site() {
+            true => Box::pin(self.handle(request)).await,
+            false => Box::pin(self.handle_restricted(grant, request)).await,
+        }
+    }
+
+    async fn handle_restricted(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
+        let (permission, action) = Permission::of_request(&request);
+        if !permission.is_held_by(grant) {
+            return Err(permission.denial(&action));
+        }
+        let scoped = ScopedHandler {
+            handler: self,
+            scope: DomainScope::read(&*self.directory, grant).await?,
+        };
+        let targets = targets::of(&request).ok_or_else(|| Permission::Site.denial(&action))?;
+        for target in targets {
+            scoped.check(target, permission.is_change()).await?;
+        }
+        let mut reply = match grant.scope() {
+            None => scoped.pass_on(request).await?,
+            Some(_) => scoped.narrow(scoped.handle(request).await).await?,
+        };
+        if grant.role != Role::Domain {
+            remove_subjects(&mut reply);
+        }
+        Ok(reply)
+    }
+}
+
+impl ScopedHandler<'_> {
+    /// Handles a checked request. Paged lists are filtered as they are read, so that their limits
+    /// and cursors refer to visible records.
+    async fn handle(&self, request: AdminRequest) -> AdminResult {
+        match request {
+            AdminRequest::DomainList { after, limit } => self.list_domains(after, limit),
+            AdminRequest::AccountList { .. }
+            | AdminRequest::AliasList { .. }
+            | AdminRequest::Quota(QuotaRequest::Usage { .. }) => self.list_addresses(request).await,
+            AdminRequest::SessionList { .. } => self.list_sessions(request).await,
+            AdminRequest::Rule(RuleRequest::List { scope, after })
+                if scope == RuleScope::default() =>
+            {
+                self.list_rules(after).await
+            }
+            AdminRequest::QueueList {
+                filter,
+                after,
+                limit,
+            } => self.list_queue(filter, after, limit).await,
+            AdminRequest::QueueSummary { limit } => self.summarize_queue(limit).await,
+            AdminRequest::QueueShow { id } => self.show_queued(id).await,
+            AdminRequest::QueueChange { .. } => self.change_queued(request).await,
+            AdminRequest::QueueFind { log_id } => self.find_queued(&log_id).await,
+            AdminRequest::Trace(
+                request @ (TraceRequest::Search { .. } | TraceRequest::Audit { .. }),
+            ) => Box::pin(self.handler.handle_trace_in(&self.scope, request)).await,
+            request => self.pass_on(request).await,
+        }
+    }
+
+    /// Handles a request without any check.
+    async fn pass_on(&self, request: AdminRequest) -> AdminResult {
+        Box::pin(self.handler.handle(request)).await
+    }
+}
+
+/// Removes the subjects from a trace, because they are message content.
+fn remove_subjects(reply: &mut AdminReply) {
+    if let AdminReply::Trace { trace_reply } = reply
+        && let TraceReply::Trace(result) = &mut **trace_reply
+    {
+        for event in result.messages.iter_mut().flat_map(|of| &mut of.events) {
+            event.subject = None;
+        }
+    }
+}
+
+/// Error for a reply of the wrong type. It omits the reply, which has not been narrowed.
+fn unexpected_reply() -> AdminError {
+    AdminError::Internal("unexpected reply from the request handler".to_owned())
+}

@@ -1,0 +1,282 @@
+//! Queued mail of the domains in a scope.
+//!
+//! A domain owns the jobs for its addresses, and those that it submitted or forwarded. The envelope
+//! sender alone does not decide: it can be forged, and it survives another domain's forwarding,
+//! whose targets are private. The queue has no index by sender, so lists scan it.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use futures::future::try_join_all;
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, DestinationBacklog, QueueCursor,
+    QueueFilter, QueueOverview, QueuePage, QueueSenders, QueuedJobInfo, QueuedJobName,
+    QueuedMessageName, SenderBacklog, UnreachedShard,
+};
+use mailrook_store_api::shard::{
+    QueuedEnvelope, QueuedMessageOrigin,
+    limits::{JOBS_LISTED_MAX, SUMMARY_DESTINATIONS_MAX},
+};
+use mailrook_types::{Address, ReversePath};
+
+use super::{ScopedHandler, checks::not_in_scope, unexpected_reply};
+use crate::{
+    listing::page_size,
+    queue::SENDERS_MAX,
+    request_handler::{AdminError, AdminResult},
+};
+
+/// Maximum number of pages of the whole queue that one request scans: 100,000 jobs.
+const SCANNED_PAGES_MAX: usize = 200;
+
+/// Maximum number of jobs in a summary. Each costs a read of its envelope.
+const SUMMARIZED_JOBS_MAX: u32 = 5_000;
+
+/// Number of envelopes that are read concurrently.
+const LOOKUPS_AT_ONCE: usize = 64;
+
+impl ScopedHandler<'_> {
+    pub(super) async fn list_queue(
+        &self,
+        filter: QueueFilter,
+        after: Option<QueueCursor>,
+        limit: Option<u32>,
+    ) -> AdminResult {
+        let limit = page_size(limit, JOBS_LISTED_MAX)?;
+        let page = self.scan_queue(filter, after, limit as usize).await?;
+        Ok(AdminReply::QueuePage(page))
+    }
+
+    pub(super) async fn summarize_queue(&self, limit: Option<u32>) -> AdminResult {
+        let limit = limit
+            .unwrap_or(u32::MAX)
+            .clamp(JOBS_LISTED_MAX, SUMMARIZED_JOBS_MAX);
+        let scan = self.scan_queue(QueueFilter::default(), None, limit as usize);
+        Ok(AdminReply::QueueOverview(summarize(scan.await?)))
+    }
+
+    pub(super) async fn show_queued(&self, id: QueuedMessageName) -> AdminResult {
+        let own = self.own_jobs(vec![id]).await?;
+        if own.is_empty() {
+            return Err(not_in_scope("queued message"));
+        }
+        let reply = self.pass_on(AdminRequest::QueueShow { id }).await?;
+        let AdminReply::QueuedMessage { mut queued_message } = reply else {
+            return Err(unexpected_reply());
+        };
+        queued_message.jobs.retain(|job| own.contains(&job.id));
+        queued_message
+            .user
+            .take_if(|user| !self.scope.contains_address(user));
+        Ok(AdminReply::QueuedMessage { queued_message })
+    }
+
+    pub(super) async fn find_queued(&self, log_id: &str) -> AdminResult {
+        let found = self.handler.queue.find_by_log_id(log_id).await?;
+        let mut found_messages = Vec::from_iter(
+            found
+                .into_iter()
+                .map(|(shard, id)| QueuedMessageName { shard, id }),
+        );
+        let own = self.own_jobs(found_messages.clone()).await?;
+        found_messages.retain(|message| own.iter().any(|job| job.message() == *message));
+        Ok(AdminReply::QueueFound { found_messages })
+    }
+
+    /// Changes the jobs in the scope. The others are skipped, like jobs that have left the queue.
+    pub(super) async fn change_queued(&self, mut request: AdminRequest) -> AdminResult {
+        if let AdminRequest::QueueChange { jobs, .. } = &mut request {
+            if jobs.len() > CHANGED_MAX {
+                let text = format!("one request changes at most {CHANGED_MAX} jobs");
+                return Err(AdminError::Invalid(text));
+            }
+            let messages = jobs.iter().map(|job| job.message()).collect();
+            let own = self.own_jobs(messages).await?;
+            jobs.retain(|job| own.contains(job));
+        }
+        self.pass_on(request).await
+    }
+
+    async fn scan_queue(
+        &self,
+        filter: QueueFilter,
+        next: Option<QueueCursor>,
+        limit: usize,
+    ) -> Result<QueuePage, AdminError> {
+        let mut own = QueuePage {
+            next,
+            ..QueuePage::default()
+        };
+        for _ in 0..SCANNED_PAGES_MAX {
+            let request = AdminRequest::QueueList {
+                filter: filter.clone(),
+                after: own.next,
+                limit: None,
+            };
+            let AdminReply::QueuePage(page) = self.pass_on(request).await? else {
+                return Err(unexpected_reply());
+            };
+            (own.next, own.unreached) = (page.next, page.unreached);
+            self.add_own_jobs(page.queued, &mut own.queued, limit)
+                .await?;
+            if let Some(last) = own.queued.get(limit - 1) {
+                let (shard, after) = (last.id.shard, Some(last.id.id));
+                own.next = Some(QueueCursor { shard, after });
+                own.queued.truncate(limit);
+                break;
+            }
+            // Each unreachable shard costs a timeout, so the next request continues.
+            if own.next.is_none() || !own.unreached.is_empty() {
+                break;
+            }
+        }
+        Ok(own)
+    }
+
+    /// Appends the jobs in the scope to `own`, until it has at least `enough`.
+    async fn add_own_jobs(
+        &self,
+        mut jobs: Vec<QueuedJobInfo>,
+        own: &mut Vec<QueuedJobInfo>,
+        enough: usize,
+    ) -> Result<(), AdminError> {
+        jobs.retain(|job| {
+            let is_own = |sender: &Address| self.scope.contains(&sender.domain);
+            self.scope.contains(&job.destination) || job.sender.as_ref().is_some_and(is_own)
+        });
+        for some in jobs.chunks(LOOKUPS_AT_ONCE) {
+            let messages = some.iter().map(|job| job.id.message()).collect();
+            let ids = self.own_jobs(messages).await?;
+            own.extend(some.iter().filter(|job| ids.contains(&job.id)).cloned());
+            if own.len() >= enough {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns those jobs of the messages that are in the scope.
+    async fn own_jobs(
+        &self,
+        mut messages: Vec<QueuedMessageName>,
+    ) -> Result<BTreeSet<QueuedJobName>, AdminError> {
+        let queue = &*self.handler.queue;
+        let shards = queue.shards().await?;
+        messages.retain(|message| shards.contains(&message.shard));
+        messages.dedup();
+        let mut own = BTreeSet::new();
+        for some in messages.chunks(LOOKUPS_AT_ONCE) {
+            let reads = Vec::from_iter(some.iter().map(|of| queue.queued_message(of.shard, of.id)));
+            for (name, message) in some.iter().zip(try_join_all(reads).await?) {
+                // Journal reports belong to the site, wherever they go.
+                let message =
+                    message.filter(|of| of.envelope.origin != QueuedMessageOrigin::Journal);
+                let Some(message) = message else { continue };
+                let (shard, is_sender) = (name.shard, self.is_sender(&message.envelope));
+                let jobs = (message.jobs.iter())
+                    .filter(|job| is_sender || self.scope.contains(&job.destination));
+                own.extend(jobs.map(|job| QueuedJobName { shard, id: job.id }));
+            }
+        }
+        Ok(own)
+    }
+
+    fn is_sender(&self, envelope: &QueuedEnvelope) -> bool {
+        let ReversePath::Address(sender) = &envelope.reverse_path else {
+            return false;
+        };
+        self.scope.contains(&sender.domain)
+            && match envelope.origin {
+                QueuedMessageOrigin::Submission => true,
+                QueuedMessageOrigin::Forward => {
+                    forwarder(envelope).is_some_and(|address| self.scope.contains_address(address))
+                }
+                _ => false,
+            }
+    }
+}
+
+/// Returns the alias or account that forwarded a message, from the first field that it prepended.
+fn forwarder(envelope: &QueuedEnvelope) -> Option<&str> {
+    let line = envelope.prefix.split(|byte| *byte == b'\r').next()?;
+    Some(str::from_utf8(line).ok()?.split_once(": ")?.1)
+}
+
+fn summarize(page: QueuePage) -> QueueOverview {
+    let (mut jobs, mut unreached) = (page.queued, page.unreached);
+    unreached.extend(page.next.map(|next| UnreachedShard {
+        shard: Some(next.shard.0),
+        why: format!("counting stopped here, after {} jobs", jobs.len()),
+    }));
+    jobs.sort_by_key(|job| Reverse(job.age_ms));
+    let sizes = BTreeMap::from_iter(jobs.iter().map(|job| (job.id.message(), job.bytes)));
+    QueueOverview {
+        queued_messages: sizes.len() as u64,
+        jobs: jobs.len() as u64,
+        held: jobs
+            .iter()
+            .filter(|job| job.state == DeliveryState::Held)
+            .count() as u64,
+        bytes: sizes.values().sum(),
+        oldest: jobs.first().map(|job| job.received.clone()),
+        oldest_age_ms: jobs.first().map(|job| job.age_ms),
+        destinations: by_destination(&jobs),
+        senders: Some(by_sender(&jobs)),
+        unreached,
+        late_after_ms: None,
+        journal: Vec::new(),
+    }
+}
+
+fn by_destination(oldest_first: &[QueuedJobInfo]) -> Vec<DestinationBacklog> {
+    let mut rows = BTreeMap::new();
+    for job in oldest_first {
+        let row = rows
+            .entry(&job.destination)
+            .or_insert_with(|| DestinationBacklog {
+                destination: job.destination.clone(),
+                jobs: 0,
+                sending: 0,
+                rests_until: None,
+                rests_ms: None,
+                oldest_age_ms: Some(job.age_ms),
+                last: None,
+            });
+        row.jobs += 1;
+        row.sending += u64::from(job.state == DeliveryState::Sending);
+        row.last = row.last.take().or_else(|| job.last().map(str::to_owned));
+    }
+    let mut rows = Vec::from_iter(rows.into_values());
+    rows.sort_by_key(|row| Reverse(row.jobs));
+    rows.truncate(SUMMARY_DESTINATIONS_MAX);
+    rows
+}
+
+fn by_sender(oldest_first: &[QueuedJobInfo]) -> QueueSenders {
+    let mut rows = BTreeMap::new();
+    for job in oldest_first {
+        let sender = job.sender.as_ref().map(Address::to_lowercase);
+        let row = rows.entry(sender.clone()).or_insert(SenderBacklog {
+            sender,
+            user: None,
+            jobs: 0,
+            recipients: 0,
+            held: 0,
+            oldest_age_ms: job.age_ms,
+        });
+        row.jobs += 1;
+        row.recipients += job.recipients.len() as u64;
+        row.held += u64::from(job.state == DeliveryState::Held);
+    }
+    let distinct = rows.len() as u64;
+    let mut top = Vec::from_iter(rows.into_values());
+    top.sort_by_key(|row| Reverse(row.recipients));
+    top.truncate(SENDERS_MAX);
+    QueueSenders {
+        top,
+        distinct,
+        counted_jobs: oldest_first.len() as u64,
+    }
+}

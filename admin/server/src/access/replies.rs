@@ -1,0 +1,141 @@
+//! Removes other domains' records from replies and errors.
+//!
+//! A domain's own settings are shown whole, even if one names an address elsewhere.
+
+use mailrook_admin_api::{
+    AdminReply, DmarcSummary, LifecycleReply, QuotaReply, ReportReply, RuleReply, ScriptOwner,
+    SendingReply, TlsSummary, TraceReply,
+};
+
+use super::ScopedHandler;
+use crate::request_handler::{AdminError, AdminResult};
+
+/// Replacement for descriptions that name something outside the scope.
+const HIDDEN: &str = "other settings may be involved; a site administrator can see them";
+
+impl ScopedHandler<'_> {
+    pub(super) async fn narrow(&self, result: AdminResult) -> AdminResult {
+        let mut reply = match result {
+            Err(AdminError::Refused(text)) if self.mentions_foreign(&text).await? => {
+                let text = "the request involves another domain: ask a site administrator";
+                return Err(AdminError::Forbidden(text.to_owned()));
+            }
+            result => result?,
+        };
+        match &mut reply {
+            AdminReply::Delegation { delegation_reply } => {
+                delegation_reply
+                    .grants
+                    .retain(|grant| self.scope.contains(&grant.address.domain));
+            }
+            AdminReply::Quota { quota_reply } => self.narrow_quota(quota_reply),
+            AdminReply::Sending { sending_reply } => self.narrow_sending(sending_reply),
+            AdminReply::Rule { rule_reply } => self.narrow_rule_test(rule_reply).await?,
+            AdminReply::Report { report_reply } => remove_unreadable(report_reply),
+            AdminReply::Lifecycle { lifecycle_reply } => match &mut **lifecycle_reply {
+                LifecycleReply::Offboarding(done) => {
+                    self.narrow_lines(&mut done.references).await?
+                }
+                LifecycleReply::Settings(settings) => {
+                    self.narrow_lines(&mut settings.attached).await?;
+                    self.narrow_lines(&mut settings.mentions).await?;
+                }
+                _ => {}
+            },
+            AdminReply::Trace { trace_reply } => {
+                if let TraceReply::Audit { entries, .. } = &mut **trace_reply {
+                    self.scope
+                        .retain_own_entries(&*self.handler.directory, entries)
+                        .await?;
+                }
+            }
+            _ => {}
+        }
+        Ok(reply)
+    }
+
+    /// Keeps the scope's settings, and those of the site that it inherits.
+    fn narrow_quota(&self, reply: &mut QuotaReply) {
+        let is_visible = |account: &Option<_>, domain: &Option<_>| {
+            (account.is_none() && domain.is_none()) || self.scope.contains_owner(account, domain)
+        };
+        match reply {
+            QuotaReply::Defaults(all) => all.retain(|of| is_visible(&None, &of.domain)),
+            QuotaReply::Autoexpunge(all) => all.retain(|of| is_visible(&of.account, &of.domain)),
+            _ => {}
+        }
+    }
+
+    fn narrow_sending(&self, reply: &mut SendingReply) {
+        match reply {
+            SendingReply::HoldList { holds, .. } => {
+                holds.retain(|hold| self.scope.contains(&hold.user.domain));
+            }
+            SendingReply::LimitList { owners, .. } => owners.retain(|of| match &of.owner {
+                ScriptOwner::Account(address) => self.scope.contains(&address.domain),
+                ScriptOwner::Domain(domain) => self.scope.contains(domain),
+                ScriptOwner::Site => true,
+            }),
+            _ => {}
+        }
+    }
+
+    async fn narrow_rule_test(&self, reply: &mut RuleReply) -> Result<(), AdminError> {
+        let RuleReply::Tested {
+            alias_refusal,
+            destinations,
+            omitted,
+            ..
+        } = reply
+        else {
+            return Ok(());
+        };
+        *omitted += destinations
+            .extract_if(.., |to| !self.scope.contains(&to.address.domain))
+            .count();
+        for destination in destinations {
+            destination
+                .matches
+                .retain(|found| self.owns_rule(&found.rule));
+        }
+        if let Some(text) = alias_refusal
+            && self.mentions_foreign(text).await?
+        {
+            "an alias in another domain restricts its senders".clone_into(text);
+        }
+        Ok(())
+    }
+
+    /// Replaces the descriptions of others' settings with one line that says that there are some.
+    async fn narrow_lines(&self, lines: &mut Vec<String>) -> Result<(), AdminError> {
+        let count = lines.len();
+        for line in std::mem::take(lines) {
+            // The description of a rule does not name its owner, and journals are the site's.
+            let is_private = line.starts_with("rule ") || line.contains(" the journal of ");
+            if !is_private && !self.mentions_foreign(&line).await? {
+                lines.push(line);
+            }
+        }
+        if lines.len() < count {
+            lines.push(HIDDEN.to_owned());
+        }
+        Ok(())
+    }
+
+    async fn mentions_foreign(&self, text: &str) -> Result<bool, AdminError> {
+        Ok(self
+            .scope
+            .mentions_foreign(&*self.handler.directory, text)
+            .await?)
+    }
+}
+
+/// Removes the unreadable reports, whose domain is unknown.
+fn remove_unreadable(reply: &mut ReportReply) {
+    if let ReportReply::Dmarc(DmarcSummary { coverage, .. })
+    | ReportReply::Tls(TlsSummary { coverage, .. }) = reply
+    {
+        coverage.unreadable.clear();
+        coverage.unreadable_count = 0;
+    }
+}

@@ -1,0 +1,80 @@
+//! Part of a message's trace that the domains in a scope may see.
+//!
+//! A recipient's domain sees its own deliveries, without the co-recipients. The submitter's domain
+//! also sees the replies to the submission and the remote deliveries, but not what another local
+//! domain did with its copy. An envelope sender can be forged, so it gives no access.
+
+use std::collections::HashSet;
+
+use mailrook_trace::{TraceEvent, TraceStep};
+
+use super::DomainScope;
+
+/// Topics of the SMTP replies to a client.
+const REPLY_TOPICS: [&str; 4] = ["accepted", "deferred", "rejected", "aborted"];
+
+/// Topics of steps about the whole message that never concern another recipient.
+const SHARED_TOPICS: [&str; 2] = ["checks", "filter"];
+
+impl DomainScope {
+    /// Returns the visible part of one event, without regard to the others of its message.
+    pub(crate) fn visible_event(&self, event: TraceEvent) -> Option<TraceEvent> {
+        if self.is_site() {
+            return Some(event);
+        }
+        let mut events = vec![(String::new(), event)];
+        self.narrow_trace(&mut events);
+        events.pop().map(|(_, event)| event)
+    }
+
+    /// Removes the hidden events and steps of one message. Each event comes with its node.
+    pub(crate) fn narrow_trace(&self, events: &mut Vec<(String, TraceEvent)>) {
+        if self.is_site() {
+            return;
+        }
+        let remote = self.remote_recipients(events);
+        let is_followed = |to: &String| self.contains_address(to) || remote.contains(to);
+        let steps = events.iter().flat_map(|(_, event)| &event.steps);
+        let mut recipients = steps.filter_map(|step| step.address.as_ref()).peekable();
+        let is_exclusive = recipients.peek().is_some() && recipients.all(is_followed);
+        events.retain_mut(|(_, event)| {
+            let is_submitter = self.is_submitter(event);
+            event
+                .steps
+                .retain(|step| match (&step.address, &*step.topic) {
+                    (_, "journal") => false,
+                    (_, topic) if is_submitter && REPLY_TOPICS.contains(&topic) => true,
+                    (Some(address), _) => is_followed(address),
+                    (None, topic) => is_exclusive || SHARED_TOPICS.contains(&topic),
+                });
+            // The login and IP address of another domain's user.
+            event
+                .client
+                .take_if(|client| client.user.is_some() && !is_submitter);
+            let concerns_scope = |step: &TraceStep| is_exclusive || step.address.is_some();
+            is_submitter || event.steps.iter().any(concerns_scope)
+        });
+    }
+
+    fn is_submitter(&self, event: &TraceEvent) -> bool {
+        let user = event.client.as_ref().and_then(|of| of.user.as_deref());
+        user.is_some_and(|user| self.contains_address(user))
+    }
+
+    /// Finds the remote recipients that the scope's users wrote to, or its aliases forwarded to.
+    /// Only the text of the `queued` step tells them from the targets of other domains' aliases.
+    fn remote_recipients(&self, events: &[(String, TraceEvent)]) -> HashSet<String> {
+        let mut found = HashSet::new();
+        for (_, event) in events {
+            for step in event.steps.iter().filter(|step| step.topic == "queued") {
+                let is_own = match step.text.strip_prefix("forwarded by ") {
+                    Some(rest) => (rest.split([' ', ',']).next())
+                        .is_some_and(|alias| self.contains_address(alias)),
+                    None => step.text.starts_with("for remote") && self.is_submitter(event),
+                };
+                found.extend(step.address.clone().filter(|_| is_own));
+            }
+        }
+        found
+    }
+}
