@@ -1,9 +1,9 @@
-//! Embeds the webmail: the folder that `MAILROOK_WEBMAIL` names, or else `web/client/dist`. With
+//! Embeds the webmail and the admin console: the folder that `MAILROOK_WEBMAIL` names, or else `web/client/dist`. With
 //! neither, a release build (such as `cargo install`) builds it with npm. The last resort is a page
 //! that says how to add it.
 //!
 //! `web/client/build.mjs` writes the folder, and `files.tsv` in it: a line for each file, with its name, media type,
-//! digest, caching and policy.
+//! digest, caching and policy. The subfolder `console` has the same layout.
 
 use std::{
     env, fs, io,
@@ -60,7 +60,20 @@ fn main() -> io::Result<()> {
             return Err(io::Error::new(error.kind(), text));
         }
     };
-    fs::write(out.join("files.rs"), format!("&[{files}]"))
+    fs::write(out.join("files.rs"), format!("&[{files}]"))?;
+    let console = console_entries(home, &folder.join("console"))?;
+    fs::write(out.join("console_files.rs"), format!("&[{console}]"))
+}
+
+/// Files of the admin console as expressions, or the placeholder page if it was not built.
+fn console_entries(home: &Path, folder: &Path) -> io::Result<String> {
+    match fs::read_to_string(folder.join(LIST)) {
+        Ok(lines) => Ok(lines.lines().map(|line| entry(folder, line)).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Ok(entry(&home.join("src/without-client"), WITHOUT_CLIENT))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Builds the webmail in a copy, as a build script must not write to its sources. Returns the

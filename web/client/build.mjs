@@ -1,6 +1,8 @@
 // Builds the client into a folder: `node build.mjs [FOLDER]`, by default dist.
 // `--test` runs the unit tests, `--test-browser [NAME…]` those in Chromium, `--trial [PORT]` serves the client with invented mail,
-// `--bench [MESSAGES]` measures it against the program MAILROOK_BIN.
+// `--bench webmail|console [SIZE…]` measures it against the program MAILROOK_BIN.
+// `--console [PORT https://SERVER]` builds only the admin console, and serves it in front of a server's admin listener.
+// A NAME that ends in `.test.ts` selects a file, also after `--test`.
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -72,13 +74,15 @@ const options = {
   logLevel: "warning",
 };
 
+const iconLink = () =>
+  `<link rel="icon" href="data:image/svg+xml,${encodeURIComponent(readFileSync(source("icon.svg"), "utf8"))}">`;
+
 /** Writes the page. It has its styles and its icon in it, and names one script: each request costs a connection. */
 function writePage(folder, outputs) {
   const [stub, { cssBundle, imports }] = Object.entries(outputs).find(([, of]) => of.entryPoint?.endsWith("main.tsx"));
-  const icon = `data:image/svg+xml,${encodeURIComponent(readFileSync(source("icon.svg"), "utf8"))}`;
   const parts = [
     ...imports.map(({ path }) => `<script type="module" src="${basename(path)}"></script>`),
-    `<link rel="icon" href="${icon}">`,
+    iconLink(),
     `<style>${readFileSync(cssBundle, "utf8")}</style>`,
   ];
   for (const path of [stub, ...Object.keys(outputs).filter((name) => name.endsWith(".css"))]) rmSync(path);
@@ -158,7 +162,44 @@ async function buildClient(folder) {
     },
   });
   finish(folder);
+  await buildConsole(join(folder, "console"));
   return folder;
+}
+
+/** The policy of the console. Trusted Types without a policy make the browser refuse all HTML from strings. */
+const consolePolicy = (page) =>
+  [
+    "default-src 'none'",
+    `script-src ${inlineSource(page, "script")}`,
+    `style-src ${inlineSource(page, "style")}`,
+    "img-src data:",
+    "connect-src 'self'",
+    "form-action 'none'",
+    "base-uri 'none'",
+    "frame-ancestors 'none'",
+    "require-trusted-types-for 'script'",
+    "trusted-types 'none'",
+  ].join("; ");
+
+/** Builds the admin console as one file, so that it loads whole from any node, also during an upgrade. */
+async function buildConsole(folder) {
+  const { outputFiles } = await build({
+    ...options,
+    entryPoints: [source("console/main.tsx")],
+    outdir: folder,
+    format: "iife",
+    loader: { ".svg": "dataurl" },
+    minify: true,
+    write: false,
+  });
+  const output = (extension) => outputFiles.find(({ path }) => path.endsWith(extension)).text;
+  const page = readFileSync(source("console/index.html"), "utf8")
+    .replace("<!-- PARTS -->", () => `${iconLink()}\n<style>${output(".css")}</style>`)
+    .replace("<!-- SCRIPT -->", () => `<script>${output(".js")}</script>`);
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+  writeFileSync(join(folder, "index.html"), page);
+  finish(folder, () => consolePolicy(page));
 }
 
 const MEDIA_TYPES = {
@@ -187,13 +228,13 @@ function policyOf(name, content) {
 const brotliOptions = (name) => (isParser(name) ? { params: { [constants.BROTLI_PARAM_QUALITY]: 6 } } : {});
 
 /** Compresses the files, and lists them with the headers that they need: see `web/assets`. */
-function finish(folder) {
+function finish(folder, policy = policyOf) {
   const lines = readdirSync(folder).map((name) => {
     const content = readFileSync(join(folder, name));
     writeFileSync(join(folder, `${name}.br`), brotliCompressSync(content, brotliOptions(name)));
     const digest = createHash("sha256").update(content).digest("hex").slice(0, 16);
     const caching = /-[A-Z0-9]{8}\./.test(name) ? "public, max-age=31536000, immutable" : "no-cache";
-    return [name, MEDIA_TYPES[extname(name)], digest, caching, policyOf(name, String(content))].join("\t");
+    return [name, MEDIA_TYPES[extname(name)], digest, caching, policy(name, String(content))].join("\t");
   });
   writeFileSync(join(folder, "files.tsv"), `${lines.join("\n")}\n`);
 }
@@ -219,21 +260,29 @@ async function run(entryPoints, runner, args) {
 /** `tests/side_by_side.py` reads TAP, which newer versions of Node print only on request. */
 const TEST_RUNNER = ["--test", ...(process.stdout.isTTY ? [] : ["--test-reporter=tap"])];
 
-const testsIn = (folder) =>
-  readdirSync(join(home, folder)).flatMap((name) => (name.endsWith(".test.ts") ? join(home, folder, name) : []));
+const isTestFile = (name) => name.endsWith(".test.ts");
+
+/** The test files among `names`, or else all of the folder. */
+function testsIn(folder, names) {
+  const candidates = names.some(isTestFile) ? names : readdirSync(join(home, folder));
+  return candidates.filter(isTestFile).map((name) => join(home, folder, name));
+}
 
 const [first, ...rest] = process.argv.slice(2);
 if (first === "--test") {
-  process.exitCode = await run(testsIn("tests/unit"), TEST_RUNNER, []);
+  process.exitCode = await run(testsIn("tests/unit", rest), TEST_RUNNER, []);
 } else if (first === "--test-browser") {
   if (!process.env.MAILROOK_WEBMAIL) await buildClient(dist);
-  const chosen = rest.map((pattern) => `--test-name-pattern=${pattern}`);
-  process.exitCode = await run(testsIn("tests/browser"), [...TEST_RUNNER, ...chosen], []);
+  const chosen = rest.filter((name) => !isTestFile(name)).map((pattern) => `--test-name-pattern=${pattern}`);
+  process.exitCode = await run(testsIn("tests/browser", rest), [...TEST_RUNNER, ...chosen], []);
 } else if (first === "--trial") {
   await buildClient(dist);
   process.exitCode = await run([join(home, "tests/server/trial.ts")], [], rest);
+} else if (first === "--console") {
+  await buildConsole(join(dist, "console"));
+  if (rest.length > 0) process.exitCode = await run([join(home, "tests/server/console-trial.ts")], [], rest);
 } else if (first === "--bench") {
-  process.exitCode = await run([join(home, "tests/bench/webmail.ts")], [], rest);
+  process.exitCode = await run([join(home, `tests/bench/${rest[0]}.ts`)], [], rest.slice(1));
 } else {
   console.log(await buildClient(resolve(first ?? dist)));
 }

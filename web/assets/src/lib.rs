@@ -1,4 +1,4 @@
-//! Serves the webmail client built from `web/client`.
+//! Serves the webmail and the admin console, both built from `web/client`.
 //!
 //! The files are embedded in the binary, compressed. Files with a digest in their name are cached
 //! permanently by browsers. The page that references them is revalidated on each load, usually with
@@ -15,7 +15,7 @@ use axum::{
     routing::get,
 };
 
-/// Embedded file of the webmail client.
+/// Embedded file of the webmail or the console.
 struct File {
     name: &'static str,
     media_type: &'static str,
@@ -30,13 +30,23 @@ struct File {
 }
 
 const FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+const CONSOLE_FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/console_files.rs"));
 
 /// Page at `/`.
 const START: &str = "index.html";
 
 /// Routes for the client's page at `/` and its assets.
 pub fn router() -> Router {
-    FILES.iter().fold(Router::new(), |router, file| {
+    router_for(FILES)
+}
+
+/// Routes for the admin console's page at `/` and its assets. Only admin listeners mount them.
+pub fn console_router() -> Router {
+    router_for(CONSOLE_FILES)
+}
+
+fn router_for(files: &'static [File]) -> Router {
+    files.iter().fold(Router::new(), |router, file| {
         let path = match file.name {
             START => "/".to_owned(),
             name => format!("/{name}"),

@@ -5,7 +5,7 @@ use axum::{
 use http_body_util::BodyExt;
 use tower::ServiceExt;
 
-use crate::{FILES, file_response, router};
+use crate::{CONSOLE_FILES, FILES, file_response, router};
 
 async fn fetch(path: &str) -> (StatusCode, HeaderMap, Vec<u8>) {
     let request = Request::get(path).body(Body::empty()).unwrap();
@@ -30,7 +30,7 @@ async fn the_site_has_a_page_with_a_strict_policy_with_and_without_the_client() 
 
 #[test]
 fn a_browser_gets_a_file_compressed_and_only_once() {
-    for file in FILES {
+    for file in FILES.iter().chain(CONSOLE_FILES) {
         let ask = |name: HeaderName, value: &str| {
             let headers = HeaderMap::from_iter([(name, value.parse().unwrap())]);
             file_response(file, &headers)

@@ -1,8 +1,8 @@
 /** Converts the rows of a table to cards. Cells of unknown columns are kept in the note. */
 import Papa from "papaparse";
+import { withoutFormulaGuard } from "../csv.ts";
 import { addTo, type Card, componentsOf, type Entry, NAME_ORDER, parseDate, titleOf } from "./card.ts";
 import { ADDRESS_FIELDS, type Column, columnsOf, type Field } from "./csv-columns.ts";
-import { withoutFormulaGuard } from "./csv-writer.ts";
 import {
   addEmails,
   addNote,

@@ -1,5 +1,5 @@
 /** Writes contacts as a table with the headings of the English Outlook, which other programs also read. */
-import Papa from "papaparse";
+import { csvFile } from "../csv.ts";
 import {
   byPreference,
   type Card,
@@ -15,26 +15,13 @@ import {
   valuesOf,
 } from "./card.ts";
 
-/**
- * A spreadsheet runs a cell that starts with one of these signs. One that expects another delimiter also starts a cell
- * after a semicolon, a tab or a line break inside the quotes.
- */
-const FORMULA_START = /(^|[;\t\r\n])(?=[ "']*[=+\-@])/g;
-const GUARDED_START = /(^|[;\t\r\n])'(?=[ "']*[=+\-@])/g;
-
 const ADDRESS_HEADINGS = { locality: "City", region: "State", postcode: "Postal Code", country: "Country/Region" };
 
 export function writeCsv(cards: Card[]): string {
   const groupNames = groupNamesByMember(cards);
   const rows = cards.filter((card) => !isGroup(card)).map((card) => rowOf(card, groupNames.get(card.uid ?? "") ?? []));
   const headings = [...new Set([rowOf({}, []), ...rows].flatMap((row) => [...row.keys()]))];
-  const cells = rows.map((row) => headings.map((heading) => (row.get(heading) ?? "").replace(FORMULA_START, "$1'")));
-  // Without the byte order mark, Excel reads UTF-8 as Windows-1252.
-  return `\ufeff${Papa.unparse([headings, ...cells])}\r\n`;
-}
-
-export function withoutFormulaGuard(cell: string): string {
-  return cell.replace(GUARDED_START, "$1");
+  return csvFile([headings, ...rows.map((row) => headings.map((heading) => row.get(heading) ?? ""))]);
 }
 
 const placeOf = ({ contexts }: Entry) => (contexts?.work ? "Business" : contexts?.private ? "Home" : "Other");

@@ -1,10 +1,11 @@
 /** A cluster of the real program whose nodes can die, behind an address that outlives them. */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { appendFile, readFile, statfs, writeFile } from "node:fs/promises";
+import { appendFile, readFile, rm, statfs, writeFile } from "node:fs/promises";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
+import { dirname } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
@@ -18,7 +19,7 @@ export interface Account {
 
 interface Node {
   pid: number;
-  ports: { http: number; https: number; imaps: number };
+  ports: { http: number; https: number; imaps: number; smtp: number; submission: number; console: number };
   config: string;
 }
 
@@ -41,8 +42,10 @@ export class Cluster {
   readonly accounts: Account[];
   /** Address for browsers: a connection to it reaches a front end that lives. */
   address = "";
+  /** API token with the site role. */
+  adminToken = "";
   kills = 0;
-  private readonly balancer: Server;
+  private readonly balancers: Server[] = [];
   /** Nodes that were started again, by their process. */
   private readonly restarted = new Map<number, ChildProcess>();
 
@@ -54,7 +57,6 @@ export class Cluster {
     accounts: Account[],
   ) {
     this.accounts = accounts;
-    this.balancer = createServer({ noDelay: true }, (socket) => this.pass(socket));
   }
 
   static async start(program: string, size: ClusterSize, accounts: number): Promise<Cluster> {
@@ -68,31 +70,46 @@ export class Cluster {
     const nodes: Node[] = ready.nodes.map((node: Node, index: number) => ({ ...node, config: ready.config[index] }));
     const [backs, fronts] = [nodes.slice(0, size.backs), nodes.slice(size.backs)];
     const cluster = new Cluster(program, starter, backs, size.fronts > 0 ? fronts : backs, ready.accounts);
-    cluster.balancer.listen(0, "127.0.0.1");
-    await once(cluster.balancer, "listening");
-    cluster.address = `https://localhost:${(cluster.balancer.address() as AddressInfo).port}/`;
+    cluster.address = await cluster.balance("https");
+    cluster.adminToken = ready.administrator?.token ?? "";
     return cluster;
   }
 
+  /** Starts a load balancer for a port of the front ends, and returns its URL. */
+  async balance(port: keyof Node["ports"]): Promise<string> {
+    const balancer = createServer({ noDelay: true }, (socket) => this.pass(socket, port)).listen(0, "127.0.0.1");
+    this.balancers.push(balancer);
+    await once(balancer, "listening");
+    return `https://localhost:${(balancer.address() as AddressInfo).port}/`;
+  }
+
+  /** The front ends, starting with the one that browsers are connected to. */
+  get nodes(): readonly Node[] {
+    return this.fronts;
+  }
+
   async stop(): Promise<void> {
-    this.balancer.close();
-    const ended = once(this.starter, "exit");
+    for (const balancer of this.balancers) balancer.close();
     for (const node of this.restarted.values()) node.kill("SIGKILL");
+    // A single node is the starter itself. Once killed, it no longer removes its temporary directory.
+    const [only] = this.backs;
+    if (only && this.starter.signalCode) return rm(dirname(only.config), { recursive: true, maxRetries: 5 });
+    const ended = once(this.starter, "exit");
     this.starter.kill();
     await ended;
   }
 
-  private pass(client: Socket, tried = 0): void {
+  private pass(client: Socket, port: keyof Node["ports"], tried = 0): void {
     const front = this.fronts[tried];
     if (!front) return void client.destroy();
-    const server = connect({ port: front.ports.https, host: "127.0.0.1", noDelay: true });
+    const server = connect({ port: front.ports[port], host: "127.0.0.1", noDelay: true });
     let isConnected = false;
     server.on("connect", () => {
       isConnected = true;
       client.pipe(server).pipe(client);
     });
     server.on("error", () => {});
-    server.on("close", () => (isConnected ? client.destroy() : this.pass(client, tried + 1)));
+    server.on("close", () => (isConnected ? client.destroy() : this.pass(client, port, tried + 1)));
     client.on("error", () => {});
     client.on("close", () => server.destroy());
   }
@@ -156,11 +173,19 @@ export class Cluster {
     return stdout + stderr;
   }
 
-  /** Kills a node, and resolves when it is back. */
-  private async kill(node: Node): Promise<void> {
+  /** Kills a node, keeps it down until `whileDown` has ended, and resolves when it is back. */
+  async kill(node: Node, whileDown?: () => Promise<void>): Promise<void> {
     process.kill(node.pid, "SIGKILL");
     this.kills += 1;
     this.restarted.delete(node.pid);
+    try {
+      await whileDown?.();
+    } finally {
+      await this.restart(node);
+    }
+  }
+
+  private async restart(node: Node): Promise<void> {
     const args = ["--config", node.config, "serve", "--keep-root", "--end-with-stdin"];
     const begun = Date.now();
     // Its ports are free once the process is gone altogether.

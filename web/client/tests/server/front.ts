@@ -31,3 +31,11 @@ export function listenInFront(server: URL, port: number): Server {
     else serveFile(response, new URL(request.url ?? "/", server).pathname);
   }).listen(port, "127.0.0.1");
 }
+
+/** The same for the admin console, in front of an admin listener. */
+export function serveConsoleInFront(server: URL, port: number): Server {
+  return createServer((request, response) => {
+    if (request.url?.startsWith("/v1/")) pass(server, request, response);
+    else serveFile(response, new URL(request.url ?? "/", server).pathname, "console");
+  }).listen(port, "127.0.0.1");
+}

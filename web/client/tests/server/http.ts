@@ -5,17 +5,6 @@ import { join } from "node:path";
 import type { JmapServer } from "./jmap.ts";
 import { DOT } from "./mail.ts";
 
-const folder = process.env.MAILROOK_WEBMAIL ?? ".";
-const files = new Map(
-  readFileSync(join(folder, "files.tsv"), "utf8")
-    .split("\n")
-    .map((line) => line.split("\t"))
-    .map(([name = "", type = "", , , policy = ""]) => [
-      name,
-      { "Content-Type": type, "Content-Security-Policy": policy },
-    ]),
-);
-
 function answer(response: ServerResponse, status: number, body: object | null = null): void {
   response.writeHead(status, { "Content-Type": "application/json" }).end(body && JSON.stringify(body));
 }
@@ -26,10 +15,14 @@ async function bodyOf(request: IncomingMessage): Promise<Buffer> {
   return Buffer.concat(parts);
 }
 
-export function serveFile(response: ServerResponse, path: string): void {
+/** Serves a file of the build, or of one of its subfolders. */
+export function serveFile(response: ServerResponse, path: string, subfolder = ""): void {
+  const folder = join(process.env.MAILROOK_WEBMAIL ?? ".", subfolder);
   const name = path === "/" ? "index.html" : path.slice(1);
-  const headers = files.get(name);
-  if (headers) response.writeHead(200, headers).end(readFileSync(join(folder, name)));
+  const lines = readFileSync(join(folder, "files.tsv"), "utf8").split("\n");
+  const [, type, , , policy] = lines.find((line) => line.startsWith(`${name}\t`))?.split("\t") ?? [];
+  const headers = { "Content-Type": type, "Content-Security-Policy": policy };
+  if (type) response.writeHead(200, headers).end(readFileSync(join(folder, name)));
   else answer(response, 404);
 }
 
