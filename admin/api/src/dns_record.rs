@@ -1,9 +1,12 @@
 //! DNS records that a domain should publish.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Finding;
+
 /// A DNS record to publish.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DnsRecord {
     /// Fully qualified name, without the trailing dot.
     pub name: String,
@@ -13,6 +16,41 @@ pub struct DnsRecord {
     pub value: String,
     /// Human-readable purpose of the record.
     pub purpose: String,
+}
+
+/// Comparison of the records that a domain should publish with the DNS.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DnsCheck {
+    pub records: Vec<CheckedDnsRecord>,
+    /// Findings of `mailrook doctor` about the domain's DNS, the worst first.
+    pub findings: Vec<Finding>,
+}
+
+/// A record to publish, with the records that are published in its place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CheckedDnsRecord {
+    pub expected: DnsRecord,
+    /// Published values with the same name, type and purpose. SRV values omit priority and weight.
+    pub published: Vec<String>,
+    pub verdict: DnsVerdict,
+    /// Explanation of the verdict, such as the lookup error.
+    pub note: Option<String>,
+}
+
+/// Result of comparing one record with the DNS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DnsVerdict {
+    /// The suggested value is published.
+    Matches,
+    /// Another value is published, and the checks found no problem with it.
+    Differs,
+    /// The published records fail a check.
+    Wrong,
+    /// The DNS has no such record.
+    Missing,
+    /// A lookup failed, or another value is published that no check covers.
+    Unknown,
 }
 
 /// Formats the records as a zone file fragment, with each purpose as a comment above its records.

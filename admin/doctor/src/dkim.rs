@@ -112,14 +112,18 @@ impl LocalKey {
         })
     }
 
-    /// True if a published record has this key, and its type, which is RSA by default.
     fn matches(&self, published: &[u8]) -> bool {
-        let key = |record| {
-            let kind = tag_value(record, b"k").unwrap_or_else(|| b"rsa".to_vec());
-            (kind.to_ascii_lowercase(), tag_value(record, b"p"))
-        };
-        key(published) == key(self.record.as_bytes())
+        is_same_key(self.record.as_bytes(), published)
     }
+}
+
+/// True if two records have the same key and key type, which is RSA by default.
+pub(super) fn is_same_key(expected: &[u8], published: &[u8]) -> bool {
+    let key = |record| {
+        let kind = tag_value(record, b"k").unwrap_or_else(|| b"rsa".to_vec());
+        (kind.to_ascii_lowercase(), tag_value(record, b"p"))
+    };
+    key(published) == key(expected)
 }
 
 fn judge(notes: &mut FindingsBuilder, key: &LocalKey, said: &LookupResult) {

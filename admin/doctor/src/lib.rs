@@ -26,6 +26,7 @@ mod mx;
 mod node;
 mod outbound;
 mod ports;
+mod published_records;
 mod queue;
 mod relay;
 mod reports;
@@ -35,6 +36,7 @@ mod spf;
 #[cfg(test)]
 mod testing;
 mod tlsrpt;
+mod verdict;
 
 use std::net::SocketAddr;
 
@@ -48,7 +50,9 @@ pub use certificate_names::OrderedName;
 pub use dkim::{examine_key, is_key_published};
 pub use loss_forecast::stopped_mail;
 pub use node::{CLOCK_OFF_MS, SEEDS_ADVICE, clock_off, problems};
+pub use published_records::check_records;
 pub use site::SiteFacts;
+pub use verdict::overview;
 
 /// Facts about the host that only a running server can provide.
 pub struct RunningServerFacts<'a> {

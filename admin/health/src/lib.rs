@@ -3,13 +3,16 @@
 //!
 //! Each check turns the state of one subsystem into findings. Nodes exchange theirs as a
 //! [`HealthReport`], so that every node gives the same verdict.
+//! For the console, the crate also caches the status and keeps a history of metrics.
 //!
 //! *Architecture Invariant:* this crate only observes. It repairs nothing, and does not know how a
 //! verdict is shown.
 
 mod catch_up;
 mod garbage;
+mod history;
 mod leaderless;
+mod overview;
 mod partial_partition;
 mod peers;
 mod quarantine;
@@ -20,7 +23,9 @@ mod trace;
 
 pub use catch_up::{catch_ups, failing_catch_up};
 pub use garbage::{add_garbage_metrics, garbage_problems};
+pub use history::{MailCounters, read_history, record_history};
 pub use leaderless::LeaderlessGroups;
+pub use overview::{LocalTopology, OverviewCache, StatusSource};
 pub use partial_partition::{is_cut_off_from_leader, link_problems, probe_shards};
 pub use peers::{HealthReport, HealthRequest, fetch_reports, merge_reports};
 pub use quarantine::forgotten_quarantine;

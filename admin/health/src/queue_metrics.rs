@@ -45,6 +45,11 @@ impl QueueMetrics {
         }
     }
 
+    /// Counters of this node's queue runner, if it has one.
+    pub fn sender_metrics(&self) -> Option<&QueueRunnerMetrics> {
+        self.sender.as_ref().map(QueueRunnerHandle::metrics)
+    }
+
     /// Adds the metrics of the shards that this node leads, omitting shards that time out.
     pub async fn add(&self, page: &mut MetricsPage, store: &LocalNode) {
         add_summaries(page, &self.look(store).await.shards, Timestamp::now());

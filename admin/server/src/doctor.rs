@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use mailrook_admin_api::{AdminReply, Finding, Severity};
 use mailrook_doctor::{
-    RunningServerFacts, ServerDomainFacts, SiteFacts, examine_domain, examine_host,
+    RunningServerFacts, ServerDomainFacts, SiteFacts, check_records, examine_domain, examine_host,
 };
 use mailrook_mailauth::DomainDkimKeys;
 use mailrook_smtp_server::local_domain;
@@ -87,6 +87,21 @@ impl RequestHandler {
             }
         };
         Ok(AdminReply::Findings { findings })
+    }
+
+    /// Compares the records that a domain should publish with the DNS.
+    pub(super) async fn check_dns(&self, domain: &Domain) -> AdminResult {
+        let mut facts = self.registered(domain).await?;
+        // `registered` hides the reason why there are no records, such as an unknown domain.
+        if facts.records.is_empty()
+            && let AdminReply::Records { records } = self.records(domain).await?
+        {
+            facts.records = records;
+        }
+        let examined = self.host.examined().await;
+        let site = examined.map_err(AdminError::Unavailable)?.site;
+        let dns_check = check_records(&site, domain, &facts).await;
+        Ok(AdminReply::DnsCheck { dns_check })
     }
 
     /// Checks that mail for `root`, such as cron output, has a recipient.

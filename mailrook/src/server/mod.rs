@@ -11,6 +11,7 @@ mod browser_logins;
 mod certificates;
 mod clock;
 mod cluster_links;
+mod console;
 mod early_listeners;
 mod failed_logins;
 mod filter;
@@ -52,7 +53,7 @@ use mailrook_bayes::JunkClassifier;
 use mailrook_cluster::FaultInjection;
 use mailrook_config::Config;
 use mailrook_dns::{Resolve, resolve::open_resolver};
-use mailrook_health::{LeaderlessGroups, QueueMetrics, probe_shards};
+use mailrook_health::{LeaderlessGroups, OverviewCache, QueueMetrics, probe_shards};
 use mailrook_migrate_service::MigrationService;
 use mailrook_migrate_sync::SyncStores;
 use mailrook_net::{
@@ -73,6 +74,7 @@ use mailrook_store_client::StoreClient;
 use mailrook_trace::{Recorder, Tracer};
 use mailrook_types::NodeRole;
 use mailrook_web::HealthSource;
+use mailrook_webmail::console_router;
 use murder_proxy::{
     ClientDrain, ClusterHints, ExternalBackends, LocalSessions, PeerNodes, StallLog,
     follow_client_drain, share_ticket_keys,
@@ -155,6 +157,11 @@ impl Server {
 
         let (close, shutdown) = ShutdownTrigger::new();
         let mut tasks = JoinSet::new();
+        if let Some(tls) = &tls {
+            let router = mailrook_admin_server::admin_router(Arc::clone(&desk), console_router());
+            accept::serve_console(&config, tls, &router, ports.console, &shutdown, &mut tasks);
+        }
+        let door = door.with_console(console_router());
         tasks.spawn(door.serve(Arc::clone(&desk), shutdown.clone()));
         let health = Arc::clone(&probed) as Arc<dyn HealthSource>;
         accept::serve_http(&config, &health, ports.http, &shutdown, &mut tasks);
@@ -277,6 +284,7 @@ impl Server {
             queue: QueueMetrics::new(outgoing.as_ref().map(OutgoingMail::handle)),
             spool_health: Arc::default(),
             health_metrics: health::HealthMetrics::default(),
+            overview: OverviewCache::default(),
             leaderless: LeaderlessGroups::default(),
             unreached_shard: Arc::default(),
             close,
@@ -313,6 +321,11 @@ impl Server {
             shutdown.clone(),
         ));
         tasks.spawn(backups.run_schedule(shutdown.clone()));
+        tasks.spawn(health::monitor(
+            Arc::clone(&running),
+            local.clone(),
+            shutdown.clone(),
+        ));
         tasks.spawn(probe_shards(
             local,
             Arc::clone(&running.unreached_shard),
@@ -372,6 +385,7 @@ impl Server {
                     .clone()
                     .map(|client| web::web_push(&running, client, &shutdown)),
             ));
+        let authenticator = console::authenticator(&running.config.read(), &store_client, &users)?;
         let site = oauth::extend_site(site, &running, users, &shutdown, &mut tasks)?;
         let routers = accept::HttpRouters {
             https: site,
@@ -379,6 +393,7 @@ impl Server {
         };
         accept::serve_mail(&running, &routers, ports.mail, &shutdown, &mut tasks);
         desk.audit_to(recorder.audit_log());
+        desk.authenticate_with(authenticator);
         // In this order, so that a node that is ready also accepts admin commands.
         desk.open(admin.clone());
         probed.runs(&running);

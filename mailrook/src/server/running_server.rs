@@ -13,7 +13,9 @@ use std::{
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_account_sync::service::SyncService;
 use mailrook_acme::CertificateManager;
-use mailrook_admin_api::{ErasureReport, ReloadResult, ServerHealth, ServerStatus};
+use mailrook_admin_api::{
+    ErasureReport, HistoryRange, MetricHistory, Overview, ReloadResult, ServerHealth, ServerStatus,
+};
 use mailrook_admin_cluster::{
     ClusterAdministration, ClusterSessions, LocalNode, ScrubService, erase_deleted,
 };
@@ -27,7 +29,9 @@ use mailrook_config::{Config, MailRouteDomain, RewriteScope};
 use mailrook_control::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 use mailrook_doctor::SiteFacts;
 use mailrook_filter::SpamFilter;
-use mailrook_health::{LeaderlessGroups, QueueMetrics, add_garbage_metrics};
+use mailrook_health::{
+    LeaderlessGroups, OverviewCache, QueueMetrics, add_garbage_metrics, read_history,
+};
 use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
 use mailrook_net::{CertificateExpiry, LoginThrottle, ShutdownTrigger, TlsAcceptor};
@@ -36,7 +40,7 @@ use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_server::DomainSigners;
 use mailrook_store_client::StoreClient;
-use mailrook_types::{AddressPattern, Domain, ShardId};
+use mailrook_types::{AddressPattern, Domain, ShardId, Timestamp};
 use murder_proxy::{ClientDrain, MailAccessProtocol, StallLog};
 use parking_lot::RwLock;
 use tracing::info;
@@ -104,6 +108,8 @@ pub struct RunningServer {
     pub(super) spool_health: Arc<RwLock<SpoolHealth>>,
     /// Metrics of the problems that `status` lists.
     pub(super) health_metrics: HealthMetrics,
+    /// Cached status for consoles.
+    pub(super) overview: OverviewCache,
     /// Leaderless Raft groups, with the time at which each lost its leader.
     pub(super) leaderless: LeaderlessGroups,
     /// Reason why a shard does not respond while a running node is unreachable.
@@ -175,6 +181,11 @@ impl RunningServer {
             begun,
         );
         for (name, total) in self.acceptors.front().metrics().snapshot() {
+            // Prometheus expects times in seconds.
+            let (name, total) = match name.strip_suffix("_microseconds") {
+                Some(stem) => (format!("{stem}_seconds"), total as f64 / 1e6),
+                None => (name.to_owned(), total as f64),
+            };
             let help = format!("SMTP and LMTP: {}.", name.replace('_', " "));
             page.one(
                 MetricKind::Counter,
@@ -375,6 +386,15 @@ impl ServerHost for RunningServer {
         self.gather_status(Freshness::Cached).boxed()
     }
 
+    fn overview(&self) -> BoxFuture<'_, Overview> {
+        self.overview.get(self).boxed()
+    }
+
+    fn metric_history(&self, range: HistoryRange) -> BoxFuture<'_, Option<MetricHistory>> {
+        let store = self.local_node();
+        async move { Some(read_history(&store?.looking, range, Timestamp::now()).await) }.boxed()
+    }
+
     fn health(&self) -> ServerHealth {
         RunningServer::health(self)
     }
@@ -458,6 +478,11 @@ impl ServerHost for RunningServer {
 
     fn account_sync(&self) -> Option<Arc<SyncService>> {
         self.account_sync.clone()
+    }
+
+    fn folder_restore(&self) -> Option<Arc<dyn mailrook_admin_server::FolderRestoreHost>> {
+        let restorer = mailrook_restore::FolderRestorer::new(&self.config.read())?;
+        Some(Arc::new(restorer))
     }
 
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {

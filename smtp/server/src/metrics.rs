@@ -11,6 +11,8 @@ mailrook_filter_api::counters! {
         sessions_ended,
         /// Messages accepted; with LMTP, for at least one recipient.
         messages_accepted,
+        /// Total time that accepted messages took from the end of data to the reply.
+        accept_microseconds,
         /// Messages rejected with 5yz after the end of data.
         messages_refused,
         /// Messages deferred with 4yz after the end of data.

@@ -6,6 +6,7 @@
 
 mod local;
 mod metrics;
+mod monitoring;
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use mailrook_web::HealthSource;
 use super::running_server::RunningServer;
 
 pub use metrics::HealthMetrics;
+pub use monitoring::monitor;
 
 /// Age at which deferred mail counts as a problem if delay notifications are disabled: the default
 /// of `outgoing.delay_notice_after`.

@@ -1,5 +1,7 @@
 //! Mail transaction: MAIL, the message data, and the result.
 
+use std::time::{Duration, Instant};
+
 use mailrook_net::Stream;
 use mailrook_smtp_proto::{HelloName, MailCommand, MessageRefusal, SmtpReply, SmtpServiceKind};
 use mailrook_store_api::{
@@ -13,7 +15,7 @@ use crate::{
     mail_log::MailLog,
     memory_budget::BudgetOwner,
     message_buffer::MessageBuffer,
-    metrics::count,
+    metrics::{add, count},
     policy::{self, rate::RateLimiter},
     server::SmtpServerState,
     trace::TraceInfo,
@@ -177,6 +179,7 @@ impl SessionDriver {
             trace,
         };
         let confirmed = self.confirmations.confirmed().to_vec();
+        let data_ended = Instant::now();
         let verdict = delivery::deliver(
             &context,
             &mut self.filter,
@@ -188,7 +191,7 @@ impl SessionDriver {
         if verdict.confirmations_stored {
             self.confirmations.mark_in_flight();
         }
-        self.count_message(&verdict.replies);
+        self.count_message(&verdict.replies, data_ended.elapsed());
         self.log()
             .message(&id, entry, &verdict.replies, &verdict.retried);
         // Bytes that have arrived by now were sent before the client could receive the reply.
@@ -263,10 +266,11 @@ impl SessionDriver {
         }
     }
 
-    pub(super) fn count_message(&self, replies: &[SmtpReply]) {
+    pub(super) fn count_message(&self, replies: &[SmtpReply], took: Duration) {
         let metrics = &self.shared.metrics;
         if replies.iter().any(|reply| !reply.code.is_failure()) {
             count(&metrics.messages_accepted);
+            add(&metrics.accept_microseconds, took.as_micros() as u64);
         } else if replies.iter().any(|reply| reply.code.is_temporary()) {
             count(&metrics.messages_deferred);
         } else {

@@ -1,0 +1,87 @@
+//! Measurements of an interval, and the rules for combining them.
+
+use mailrook_admin_api::MetricPoint;
+use serde::{Deserialize, Serialize};
+
+/// Counters that add up over nodes and over time. The order of the fields is a stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MailCounters {
+    /// Messages accepted.
+    pub received: u64,
+    /// Outbound recipients delivered.
+    pub sent: u64,
+    /// Outbound recipients deferred, once per attempt.
+    pub deferred: u64,
+    /// Outbound recipients that failed permanently.
+    pub bounced: u64,
+    /// Recipients and messages rejected.
+    pub rejected: u64,
+    /// Messages classified as spam.
+    pub spam: u64,
+    /// Total time that it took to accept the `received` messages, in microseconds.
+    pub accept_us: u64,
+}
+
+impl MailCounters {
+    /// Increase since `earlier`. A counter that has decreased was restarted from zero.
+    pub(super) fn since(self, earlier: MailCounters) -> MailCounters {
+        self.zip(earlier, |now, before| {
+            now.checked_sub(before).unwrap_or(now)
+        })
+    }
+
+    fn zip(self, other: MailCounters, combine: fn(u64, u64) -> u64) -> MailCounters {
+        MailCounters {
+            received: combine(self.received, other.received),
+            sent: combine(self.sent, other.sent),
+            deferred: combine(self.deferred, other.deferred),
+            bounced: combine(self.bounced, other.bounced),
+            rejected: combine(self.rejected, other.rejected),
+            spam: combine(self.spam, other.spam),
+            accept_us: combine(self.accept_us, other.accept_us),
+        }
+    }
+}
+
+/// Gauges, of which a step keeps the worst value. The order of the fields is a stored format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gauges {
+    /// Messages in the queue of the whole cluster.
+    pub queued: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
+}
+
+/// Measurements of one node's interval, or of a whole step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub counters: MailCounters,
+    pub gauges: Gauges,
+}
+
+impl Sample {
+    pub fn merge(&mut self, other: Sample) {
+        self.counters = self.counters.zip(other.counters, u64::saturating_add);
+        let free = [self.gauges.disk_free_bytes, other.gauges.disk_free_bytes];
+        self.gauges = Gauges {
+            queued: self.gauges.queued.max(other.gauges.queued),
+            disk_free_bytes: free.into_iter().flatten().min(),
+        };
+    }
+
+    pub fn to_point(self, time: String, nodes: u32) -> MetricPoint {
+        let Sample { counters, gauges } = self;
+        MetricPoint {
+            time,
+            nodes,
+            received: Some(counters.received),
+            sent: Some(counters.sent),
+            deferred: Some(counters.deferred),
+            bounced: Some(counters.bounced),
+            rejected: Some(counters.rejected),
+            spam: Some(counters.spam),
+            accept_latency_us: counters.accept_us.checked_div(counters.received),
+            queued: gauges.queued,
+            disk_free_bytes: gauges.disk_free_bytes,
+        }
+    }
+}

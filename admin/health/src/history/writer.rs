@@ -1,0 +1,105 @@
+//! Adds a node's samples to the stored blocks, each exactly once.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shard::{SharedTableOp, SharedTableReply},
+    table_ids::METRIC_HISTORY,
+};
+use mailrook_types::{NodeId, Timestamp};
+
+use super::{
+    block::{Block, Resolution},
+    sample::Sample,
+};
+
+/// Maximum number of writes kept while the store is unavailable: a day, in both resolutions.
+pub(super) const PENDING_MAX: usize = 2 * Resolution::DAY.steps as usize;
+
+/// Attempts to update a block that other nodes are updating too.
+const ATTEMPTS_MAX: usize = 8;
+
+/// One node's samples that are not known to be stored.
+pub(super) struct HistoryWriter {
+    node: NodeId,
+    last_id: i64,
+    pending: VecDeque<PendingWrite>,
+}
+
+struct PendingWrite {
+    id: i64,
+    resolution: Resolution,
+    step: i64,
+    sample: Sample,
+}
+
+impl HistoryWriter {
+    /// Creates a writer. Its sample IDs count up from `started`, so a restart does not repeat them.
+    pub fn new(node: NodeId, started: Timestamp) -> HistoryWriter {
+        HistoryWriter {
+            node,
+            last_id: started.0,
+            pending: VecDeque::new(),
+        }
+    }
+
+    /// Queues a sample for the steps that contain `time`.
+    pub fn push(&mut self, time: Timestamp, sample: Sample) {
+        self.last_id += 1;
+        for resolution in [Resolution::DAY, Resolution::MONTH] {
+            if self.pending.len() == PENDING_MAX {
+                self.pending.pop_front();
+            }
+            let step = resolution.step_at(time);
+            self.pending.push_back(PendingWrite {
+                id: self.last_id,
+                resolution,
+                step,
+                sample,
+            });
+        }
+    }
+
+    /// Writes the queued samples, and keeps those that fail. Cancel-safe.
+    pub async fn flush(&mut self, tables: &dyn SharedTables) {
+        // A block recognises only a retry of the last sample, so its writes must stay in order.
+        let mut failed_blocks = BTreeSet::new();
+        let mut at = 0;
+        while let Some(write) = self.pending.get(at) {
+            let key = write.resolution.key(write.step);
+            if failed_blocks.contains(&key) {
+                at += 1;
+            } else if let Err(error) = write.apply(tables, self.node).await {
+                tracing::info!(%error, "cannot write the metric history; will retry");
+                failed_blocks.insert(key);
+            } else {
+                self.pending.remove(at);
+            }
+        }
+    }
+}
+
+impl PendingWrite {
+    async fn apply(&self, tables: &dyn SharedTables, node: NodeId) -> Result<(), StoreError> {
+        let key = self.resolution.key(self.step);
+        let mut expected = tables.get(METRIC_HISTORY, key.clone()).await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let mut block = Block::decode(expected.as_deref())?;
+            block.add(node, self.id, self.step, self.sample);
+            let put = SharedTableOp::CompareAndPut {
+                expected,
+                value: block.encode(),
+                expires: Some(self.resolution.expiry(self.step)),
+            };
+            let replies = tables.update(vec![(METRIC_HISTORY, key.clone(), put)]);
+            match replies.await?.pop() {
+                Some(SharedTableReply::Mismatch(current)) => expected = current,
+                _ => return Ok(()),
+            }
+        }
+        Err(StoreError::Unavailable(
+            "too many concurrent updates".to_owned(),
+        ))
+    }
+}
