@@ -95,7 +95,8 @@ impl ConfigurationSettings<'_> {
     }
 }
 
-fn quoted(value: impl ToString) -> String {
+/// Formats a value as a TOML string.
+pub fn quoted(value: impl ToString) -> String {
     toml::Value::String(value.to_string()).to_string()
 }
 
@@ -112,20 +113,25 @@ pub fn with_cluster(text: &str, address: &str) -> String {
         "# Address that the other cluster nodes connect to.\nlisten = [{}]\n",
         quoted(address)
     );
+    with_setting(text, "[cluster]", &setting)
+}
+
+/// Adds lines to the table with this header, creating the table if it is missing.
+pub fn with_setting(text: &str, header: &str, setting: &str) -> String {
     let mut at = 0;
     for line in text.split_inclusive('\n') {
         at += line.len();
         if line
             .split('#')
             .next()
-            .is_some_and(|line| line.trim() == "[cluster]")
+            .is_some_and(|line| line.trim() == header)
         {
             let end = if line.ends_with('\n') { "" } else { "\n" };
             return format!("{}{end}{setting}{}", &text[..at], &text[at..]);
         }
     }
     let end = if text.ends_with('\n') { "" } else { "\n" };
-    format!("{text}{end}\n[cluster]\n{setting}")
+    format!("{text}{end}\n{header}\n{setting}")
 }
 
 /// State of the configuration file before setup.

@@ -16,6 +16,7 @@
 mod answers;
 mod certificate;
 mod configuration;
+mod console;
 mod files;
 mod first_account;
 mod join_token;
@@ -39,10 +40,11 @@ use answers::{InvalidAnswer, ServiceAddress};
 use certificate::CertificateSource;
 use clap::Args;
 use configuration::{ConfigurationSettings, ExistingConfiguration};
+use console::ConsoleAddress;
 use machine::{MachineFacts, ServerStarter};
 use mailrook_admin_api::{AdminClient, AdminReply, AdminRequest, Secret};
 use mailrook_admin_cli::{CliError, Output, generate_password};
-use mailrook_config::{self, Config, DEFAULT_DATA_DIR, DnsServerAddress};
+use mailrook_config::{self, Config, DEFAULT_DATA_DIR, DnsServerAddress, ListenAddress};
 use mailrook_dns::{
     DnsName,
     resolve::{LookupError, QueryType, open_resolver},
@@ -123,6 +125,10 @@ pub struct SetupArgs {
     /// Listen address of a service, or none to disable it, such as smtp=192.0.2.1:25 or pop3=none
     #[arg(long, value_name = "SERVICE=ADDRESS", value_parser = ServiceAddress::parse)]
     listen: Vec<ServiceAddress>,
+    /// Enable the web admin console on this address (*:8443 if omitted), also in an existing
+    /// configuration; none leaves it off without asking
+    #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = console::DEFAULT_ADDRESS, value_parser = ConsoleAddress::parse)]
+    console: Option<ConsoleAddress>,
     /// DNS resolver (default: the system's)
     #[arg(long, value_name = "ADDRESS")]
     dns_server: Vec<String>,
@@ -238,6 +244,7 @@ impl Setup<'_> {
             config: self.path.clone(),
             runs: machine.runs || machine.starter == ServerStarter::Systemd,
             takes_nodes: self.arguments.cluster,
+            console: console::url(&planned.config),
             self_signed: self_signed(&planned.config),
             ..SetupReport::default()
         };
@@ -371,6 +378,14 @@ impl Setup<'_> {
                 ))
             })?;
         }
+        if let Some(ConsoleAddress(Some(address))) = &arguments.console
+            && planned.config.admin.listen_tls.is_empty()
+        {
+            // The plan checks no ports of a running server, which would then fail to restart.
+            plan::check_ports(ports::closed_port("console", address).as_slice())
+                .map_err(|refusal| CliError::Refused(refusal.to_string()))?;
+            self.add_console(&mut planned, address)?;
+        }
         if self.token.is_none() && (arguments.account.is_some() || arguments.domain.is_some()) {
             planned.account = Some(self.first_account(&planned.config.hostname)?);
         }
@@ -393,10 +408,43 @@ impl Setup<'_> {
             Some(_) => None,
             None => Some(self.first_account(&host_name)?),
         };
-        Ok(PlannedConfiguration {
+        let mut planned = PlannedConfiguration {
             account,
             ..self.planned(&host_name)?
-        })
+        };
+        // A joining node needs only its host name.
+        let has_prompted = is_asked && (self.token.is_none() || self.arguments.host_name.is_none());
+        let console = match &self.arguments.console {
+            Some(ConsoleAddress(address)) => address.clone(),
+            None if has_prompted => console::offer(),
+            None => None,
+        };
+        if let Some(address) = console {
+            self.add_console(&mut planned, &address)?;
+        }
+        Ok(planned)
+    }
+
+    /// Adds the admin console to a configuration without one.
+    fn add_console(
+        &self,
+        planned: &mut PlannedConfiguration,
+        address: &ListenAddress,
+    ) -> Result<(), CliError> {
+        let path = self.path.display();
+        if planned.file == FileChange::Kept {
+            planned.text = std::fs::read_to_string(&self.path)
+                .map_err(|error| CliError::Refused(format!("cannot read {path}: {error}")))?;
+            planned.file = FileChange::Amended;
+        }
+        planned.text = console::enabled_in(&planned.text, address);
+        planned.config = Config::parse(&planned.text, &self.path).map_err(|error| {
+            CliError::Refused(format!(
+                "cannot add the console to {path} ({error}); choose another address with \
+                 --console, or set `listen_tls` in [admin] by hand"
+            ))
+        })?;
+        Ok(())
     }
 
     fn planned(&self, host_name: &Domain) -> Result<PlannedConfiguration, CliError> {
@@ -686,8 +734,7 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
     let is_node_address = |text: &String| {
         configuration::node_address(text).is_ok_and(|address| {
             let is_listened_at = |wanted| cluster.listen.contains(&wanted);
-            cluster.advertise == address
-                || mailrook_config::ListenAddress::parse(&address).is_ok_and(is_listened_at)
+            cluster.advertise == address || ListenAddress::parse(&address).is_ok_and(is_listened_at)
         })
     };
     let dns_servers = arguments.dns_server.iter();
@@ -696,6 +743,10 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
         .collect();
     // Each option is paired with true if it is absent or agrees with the configuration.
     let options = [
+        (
+            "--console",
+            arguments.console.iter().all(|console| console.fits(config)),
+        ),
         (
             "--listen",
             ServiceAddress::are_in(&arguments.listen, &config.listen),

@@ -158,8 +158,17 @@ impl Display for TakenPorts {
         let service = self.ports.first().map_or("smtp", |(service, _)| *service);
         write!(
             f,
-            ", or turn off this listener with --listen {service}=none"
+            ", or turn off this listener with {}=none",
+            listen_option(service)
         )
+    }
+}
+
+/// Option that sets the address of a service.
+fn listen_option(service: &str) -> String {
+    match service {
+        "console" => "--console".to_owned(),
+        _ => format!("--listen {service}"),
     }
 }
 
@@ -313,7 +322,8 @@ fn check_data(wanted: &SetupGoal<'_>, machine: &MachineFacts) -> Result<(), Setu
     }
 }
 
-fn check_ports(closed: &[ClosedPort]) -> Result<(), SetupRefusal> {
+/// Refuses ports that cannot be opened.
+pub fn check_ports(closed: &[ClosedPort]) -> Result<(), SetupRefusal> {
     // Mailrook's own service holds the ports while it starts or waits for another node.
     let is_own = |by: &Option<PortOwner>| {
         by.as_ref()
@@ -347,7 +357,8 @@ fn check_ports(closed: &[ClosedPort]) -> Result<(), SetupRefusal> {
             ),
             ClosedPortCause::Other(why) => format!(
                 "port {port} cannot be opened ({why}); specify an address of this machine, such \
-                 as --listen {service}=192.0.2.1:{port}"
+                 as {}=192.0.2.1:{port}",
+                listen_option(service)
             ),
         };
         return Err(SetupRefusal::Other(text));

@@ -44,7 +44,7 @@ pub fn closed(config: &Config) -> Vec<ClosedPort> {
     let services = config.listen.services().into_iter();
     let cluster = ("cluster", &config.cluster.listen);
     let wanted = services
-        .chain([cluster])
+        .chain([cluster, ("console", &config.admin.listen_tls)])
         .flat_map(|(service, addresses)| addresses.iter().map(move |address| (service, address)));
     wanted
         .filter(|(service, address)| !ListenConfig::is_optional(service, address))
@@ -52,7 +52,8 @@ pub fn closed(config: &Config) -> Vec<ClosedPort> {
         .collect()
 }
 
-fn closed_port(service: &'static str, address: &ListenAddress) -> Option<ClosedPort> {
+/// Test-binds one address; `None` if it can be opened.
+pub fn closed_port(service: &'static str, address: &ListenAddress) -> Option<ClosedPort> {
     let (port, tried) = match address {
         ListenAddress::Tcp(address) => (address.port(), open(*address)),
         ListenAddress::Any(port) => {

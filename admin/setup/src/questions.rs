@@ -1,6 +1,11 @@
 //! Interactive prompts. Enter accepts the default in brackets; invalid input repeats the prompt.
 
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::{
+    io::{self, BufRead, IsTerminal, Read, Write},
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use mailrook_admin_cli::CliError;
 use mailrook_types::Address;
@@ -13,6 +18,9 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Maximum attempts per prompt before setup aborts.
 const ATTEMPTS_MAX: usize = 20;
+
+/// Time after which an unanswered offer counts as declined.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// True if standard input and standard error are terminals.
 pub fn can_ask() -> bool {
@@ -100,6 +108,18 @@ pub fn new_password(account: &Address) -> Result<Option<Zeroizing<String>>, CliE
 pub fn agrees(question: &str) -> bool {
     let check = |text: &str| Ok(matches!(text.to_lowercase().as_str(), "y" | "yes"));
     ask(question, Some("no".to_owned()), check).unwrap_or(false)
+}
+
+/// Asks a yes/no question with a timeout, so that scripts that answer only the required prompts
+/// still finish. It must be the last prompt: after a timeout, its thread keeps reading the terminal.
+pub fn accepts_offer(question: &str) -> bool {
+    let (sender, answer) = mpsc::channel();
+    let question = question.to_owned();
+    thread::spawn(move || sender.send(agrees(&question)));
+    answer.recv_timeout(OFFER_TIMEOUT).unwrap_or_else(|_| {
+        let _ = writeln!(io::stderr(), "no (timed out)");
+        false
+    })
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mailrook_config::{self, Config, DEFAULT_PATH};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::certificate::for_shell;
+use super::{certificate::for_shell, console};
 
 /// `mailrook doctor` checks to omit from the report, which already lists these records as still to
 /// be published.
@@ -29,6 +29,9 @@ pub struct SetupReport {
     pub runs: bool,
     /// True if other nodes can join this server's cluster.
     pub takes_nodes: bool,
+    /// URL of the admin console, if it is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console: Option<String>,
     /// First mail domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain: Option<Domain>,
@@ -90,6 +93,7 @@ impl SetupReport {
         if let Some(account) = &self.account {
             text += &self.trial(account, config);
         }
+        text += &console::instructions(config, &self.program(), self.account.as_ref());
         if let (Some(domain), false) = (&self.domain, self.records.is_empty()) {
             let _ = write!(
                 text,

@@ -226,6 +226,19 @@ async fn a_new_machine_takes_mail_and_is_set_up_once() {
     let (code, _, said) = typed(other, "");
     assert!(code == 1 && said.contains("--overwrite"), "{said}");
     assert_eq!(fs::read_to_string(machine.config()).unwrap(), written);
+
+    // The console is added to it, unless its port is in use.
+    let held = HeldPorts::take(1);
+    let address = format!("127.0.0.1:{}", held.base);
+    let enable = || typed(machine.command(&["setup", "--console", &address]), "");
+    let other_program = std::net::TcpListener::bind(&address).unwrap();
+    let (code, _, said) = enable();
+    assert!(code == 1 && said.contains("--console=none"), "{said}");
+    drop(other_program);
+    let (code, printed, said) = enable();
+    assert!(code == 0 && printed.contains("admin token add"), "{said}");
+    let amended = fs::read_to_string(machine.config()).unwrap();
+    assert!(amended.starts_with(&written) && amended.contains(&address));
 }
 
 #[tokio::test(flavor = "multi_thread")]
