@@ -23,7 +23,9 @@ use std::process::ExitCode;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    if let Some(code) = mailrook_sendmail::run_by_name(std::env::args_os(), cli::mailq::run) {
+    if !cli::is_remote_sendmail()
+        && let Some(code) = mailrook_sendmail::run_by_name(std::env::args_os(), cli::mailq::run)
+    {
         return code;
     }
     match cli::parse() {

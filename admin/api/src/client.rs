@@ -1,4 +1,4 @@
-//! Client for the admin API on a server's Unix socket.
+//! Client for the admin API, on a server's Unix socket or at its URL.
 
 use std::{
     io,
@@ -6,12 +6,16 @@ use std::{
     time::Duration,
 };
 
-use hyper::{StatusCode, body::Bytes, header};
-use mailrook_net::send_http_request;
+use hyper::{Request, StatusCode, body::Bytes, header, http::request::Builder};
+use mailrook_net::{HttpResponse, send_http_request};
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::{net::UnixStream, time::timeout};
 
-use crate::{AdminReply, AdminRequest, ErrorBody, RESTORE_BYTES_MAX, RestoreBatch};
+use crate::{
+    AdminReply, AdminRequest, ConsoleSession, ErrorBody, RESTORE_BYTES_MAX, RemoteServer,
+    RestoreBatch, remote::PORT_ADVICE,
+};
 
 /// Maximum response size. A page of accounts is about 250 KB; the largest is a page of aliases with
 /// 500 targets each.
@@ -20,27 +24,36 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Timeout for transferring a batch of messages, which may be as large as 1 GiB.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
+/// Timeout for looking up the caller, including a remote connection.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Client for a running server's admin API.
+#[derive(Clone)]
 pub struct AdminClient {
-    socket: PathBuf,
+    endpoint: Endpoint,
+}
+
+#[derive(Clone)]
+enum Endpoint {
+    Socket(PathBuf),
+    Remote(RemoteServer),
 }
 
 /// Failure of a request.
 #[derive(Debug, Error)]
 pub enum AdminClientError {
     /// The server is not running, or this user cannot connect to it.
-    #[error("cannot reach the server at {socket}: {why}")]
+    #[error("cannot reach the server at {server}: {why}")]
     Unreachable {
-        /// Path of the admin socket.
-        socket: PathBuf,
+        /// Path of the admin socket, or URL.
+        server: String,
         /// Cause of the failure.
         why: String,
     },
     /// The server is temporarily unable to handle the request.
     #[error("{0}")]
     Unavailable(String),
-    /// The server refused the request.
+    /// The server refused the request or its token.
     #[error("{0}")]
     Refused(String),
 }
@@ -49,7 +62,23 @@ impl AdminClient {
     /// Creates a client for the server at `socket`.
     pub fn new(socket: &Path) -> AdminClient {
         AdminClient {
-            socket: socket.to_owned(),
+            endpoint: Endpoint::Socket(socket.to_owned()),
+        }
+    }
+
+    /// Creates a client for a server on another machine.
+    pub fn remote(server: RemoteServer) -> AdminClient {
+        AdminClient {
+            endpoint: Endpoint::Remote(server),
+        }
+    }
+
+    /// Returns the name and the role that the server assigns to this client.
+    pub async fn session(&self) -> Result<ConsoleSession, AdminClientError> {
+        let sent = self.send(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);
+        match timeout(SESSION_TIMEOUT, sent).await {
+            Ok(body) => self.parse(&body?),
+            Err(_) => Err(self.unreachable("the request timed out".to_owned())),
         }
     }
 
@@ -84,12 +113,9 @@ impl AdminClient {
     /// Sends an encoded request of an import or export, and returns the encoded response. Their
     /// format is private to `mailrook-migrate-mailbox`.
     pub async fn mail(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
-        let sent = self.send(
-            "/v1/mail",
-            "application/octet-stream",
-            request,
-            RESTORE_BYTES_MAX,
-        );
+        let http =
+            Request::post("/v1/mail").header(header::CONTENT_TYPE, "application/octet-stream");
+        let sent = self.send(http, request, RESTORE_BYTES_MAX);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
@@ -108,68 +134,96 @@ impl AdminClient {
         content_type: &str,
         body: Vec<u8>,
     ) -> Result<AdminReply, AdminClientError> {
-        let body = self.send(path, content_type, body, REPLY_BYTES_MAX).await?;
-        serde_json::from_slice(&body).map_err(|error| {
-            AdminClientError::Refused(format!(
+        let http = Request::post(path).header(header::CONTENT_TYPE, content_type);
+        self.parse(&self.send(http, body, REPLY_BYTES_MAX).await?)
+    }
+
+    fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, AdminClientError> {
+        serde_json::from_slice(body).map_err(|error| match self.endpoint {
+            Endpoint::Remote(_) if !error.is_data() => self.other_service(StatusCode::OK),
+            _ => AdminClientError::Refused(format!(
                 "cannot parse the server's response ({error}); is the server running a different version?"
-            ))
+            )),
         })
     }
 
     /// Sends a request, and returns the body of a successful response.
     async fn send(
         &self,
-        path: &str,
-        content_type: &str,
+        request: Builder,
         body: Vec<u8>,
         reply_bytes_max: usize,
     ) -> Result<Bytes, AdminClientError> {
-        let stream = UnixStream::connect(&self.socket)
-            .await
-            .map_err(|error| self.no_connection(&error))?;
-        let broken = |error: &dyn std::fmt::Display| self.unreachable(error.to_string());
-        let mut http = hyper::Request::post(path)
-            .header(header::HOST, "localhost")
-            .header(header::CONTENT_TYPE, content_type);
-        if let Some(uid) = crate::login_uid("self") {
-            http = http.header(crate::LOGIN_UID_HEADER, uid);
+        let response = match &self.endpoint {
+            Endpoint::Socket(path) => send_to_socket(path, request, body.into()).await,
+            // Boxed, because the TLS state would enlarge the future of every caller.
+            Endpoint::Remote(server) => Box::pin(server.send(request, body.into())).await,
+        };
+        let response = response.map_err(|why| self.unreachable(why))?;
+        let status = response.status();
+        let body = response.body(reply_bytes_max).await;
+        let body = body.map_err(|error| self.unreachable(error.to_string()))?;
+        match status.is_success() {
+            true => Ok(body),
+            false => Err(self.failure(status, &body)),
         }
-        let answer = send_http_request(stream, http, body.into()).await;
-        let answer = answer.map_err(|error| broken(&error))?;
-        let status = answer.status();
-        let body = answer.body(reply_bytes_max).await;
-        let body = body.map_err(|error| broken(&error))?;
-        if status.is_success() {
-            return Ok(body);
-        }
-        let said = serde_json::from_slice::<ErrorBody>(&body);
-        let said = said.map_or_else(
+    }
+
+    /// Converts an error response, which may come from a load balancer or from another service.
+    fn failure(&self, status: StatusCode, body: &[u8]) -> AdminClientError {
+        let body = serde_json::from_slice::<ErrorBody>(body);
+        let is_foreign = body.is_err() && matches!(self.endpoint, Endpoint::Remote(_));
+        let text = body.map_or_else(
             |_| format!("the server responded with {status}"),
             |body| body.error,
         );
-        Err(match status {
-            StatusCode::SERVICE_UNAVAILABLE => AdminClientError::Unavailable(said),
-            _ => AdminClientError::Refused(said),
-        })
+        match status {
+            StatusCode::TOO_MANY_REQUESTS
+            | StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => AdminClientError::Unavailable(text),
+            StatusCode::PAYLOAD_TOO_LARGE => AdminClientError::Refused(text),
+            _ if is_foreign => self.other_service(status),
+            StatusCode::UNAUTHORIZED => {
+                AdminClientError::Refused(format!("the server rejected the token: {text}"))
+            }
+            _ => AdminClientError::Refused(text),
+        }
     }
 
-    fn no_connection(&self, error: &io::Error) -> AdminClientError {
-        self.unreachable(match error.kind() {
-            io::ErrorKind::NotFound => {
-                "the socket does not exist; is the server running?".to_owned()
-            }
-            io::ErrorKind::ConnectionRefused => "the server is not running".to_owned(),
-            io::ErrorKind::PermissionDenied => {
-                "permission denied; run this as root or as the server's user".to_owned()
-            }
-            _ => error.to_string(),
-        })
+    fn other_service(&self, status: StatusCode) -> AdminClientError {
+        self.unreachable(format!(
+            "the response ({status}) is not from the admin API; {PORT_ADVICE}"
+        ))
     }
 
     fn unreachable(&self, why: String) -> AdminClientError {
-        AdminClientError::Unreachable {
-            socket: self.socket.clone(),
-            why,
-        }
+        let server = match &self.endpoint {
+            Endpoint::Socket(path) => path.display().to_string(),
+            Endpoint::Remote(server) => server.url.to_string(),
+        };
+        AdminClientError::Unreachable { server, why }
     }
+}
+
+async fn send_to_socket(
+    path: &Path,
+    request: Builder,
+    body: Bytes,
+) -> Result<HttpResponse, String> {
+    let stream = UnixStream::connect(path).await;
+    let stream = stream.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => "the socket does not exist; is the server running?".to_owned(),
+        io::ErrorKind::ConnectionRefused => "the server is not running".to_owned(),
+        io::ErrorKind::PermissionDenied => {
+            "permission denied; run this as root or as the server's user".to_owned()
+        }
+        _ => error.to_string(),
+    })?;
+    let mut request = request.header(header::HOST, "localhost");
+    if let Some(uid) = crate::login_uid("self") {
+        request = request.header(crate::LOGIN_UID_HEADER, uid);
+    }
+    let response = send_http_request(stream, request, body).await;
+    response.map_err(|error| error.to_string())
 }

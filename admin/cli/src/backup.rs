@@ -90,7 +90,7 @@ pub fn run_backup(command: BackupCommand, context: &Context) -> Result<(), CliEr
 fn prune(arguments: PruneArguments, context: &Context) -> Result<(), CliError> {
     let destination = arguments.from.map(|from| {
         Ok::<_, CliError>(BackupDestination {
-            to: absolute(from)?,
+            to: repository(from, context)?,
             recipients: Vec::new(),
             s3: s3_access(),
         })
@@ -129,7 +129,7 @@ fn prune(arguments: PruneArguments, context: &Context) -> Result<(), CliError> {
 fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError> {
     let destination = arguments.to.map(|to| {
         Ok::<_, CliError>(BackupDestination {
-            to: absolute(to)?,
+            to: repository(to, context)?,
             recipients: (arguments.recipient.iter())
                 .map(|given| public_key(given))
                 .collect::<Result<_, _>>()?,
@@ -212,6 +212,17 @@ fn backup_run(reply: AdminReply) -> Result<BackupRun, CliError> {
         AdminReply::BackupRun { backup_run } => Ok(backup_run),
         other => Err(unexpected_reply(&other)),
     }
+}
+
+/// Resolves the location of a repository that the server opens.
+fn repository(location: String, context: &Context) -> Result<String, CliError> {
+    if context.is_remote() && !location.contains("://") && Path::new(&location).is_relative() {
+        return Err(CliError::Usage(format!(
+            "the repository is on the remote server, not on this machine: specify an absolute \
+             path instead of {location:?}"
+        )));
+    }
+    absolute(location)
 }
 
 /// Makes a path absolute, because the server has a different working directory.

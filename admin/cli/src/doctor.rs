@@ -52,7 +52,7 @@ pub fn run(arguments: &DoctorArguments, context: &Context) -> Result<(), CliErro
         // A server that is still waiting for its store serves no other requests.
         Err(ExaminationError::Client(
             error @ (AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_)),
-        )) => without_server(arguments, &error, context)?,
+        )) if !context.is_remote() => without_server(arguments, &error, context)?,
         Err(ExaminationError::Client(error)) => return Err(error.into()),
         Err(ExaminationError::Cli(error)) => return Err(error),
     };
@@ -174,7 +174,10 @@ async fn examine(
 /// Returns the first `DOMAINS_MAX` domains, and whether there are more.
 async fn domains(client: &AdminClient) -> Result<(Vec<Domain>, bool), ExaminationError> {
     match client
-        .call(&AdminRequest::DomainList { after: None })
+        .call(&AdminRequest::DomainList {
+            after: None,
+            limit: None,
+        })
         .await?
     {
         AdminReply::Domains { domains } => {

@@ -1,12 +1,13 @@
 //! CLI commands that talk to a running server, one module per command group.
 //!
 //! *Architecture Invariant:* this crate does not depend on the store or the server. It knows only
-//! the admin socket protocol, and the configuration that locates the socket.
+//! the admin API, and the configuration or URL that locates the server.
 
 mod account;
 mod account_import;
 mod account_list;
 mod account_sync;
+mod administrator;
 mod alias;
 mod app_password;
 mod audit;
@@ -44,6 +45,7 @@ pub mod point_in_time;
 mod queue;
 mod quota;
 mod random_password;
+mod remote;
 mod report;
 mod report_import;
 mod rule;
@@ -65,7 +67,7 @@ use std::{
 };
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminClient, AdminClientError, AdminReply, AdminRequest};
+use mailrook_admin_api::{AdminClient, AdminClientError, AdminReply, AdminRequest, ConsoleSession};
 use mailrook_config::{AdminSocketConfig, Config, ConfigError, DEFAULT_PATH};
 use thiserror::Error;
 
@@ -75,6 +77,7 @@ pub use doctor::troubles_text;
 pub use domain::all as list_domains;
 pub use output::{Output, counted, human_bytes, one_line, shard_name, table};
 pub use random_password::generate as generate_password;
+pub use remote::RemoteArguments;
 pub use sieve::list_scripts;
 
 /// Commands that need a running server.
@@ -147,6 +150,9 @@ pub enum ServerCommand {
          mailrook trace '<1234@supplier.example>' --json\n  mailrook trace 5kx0c2m9rt.1\n  mailrook trace retention 14d"
     )]
     Trace(trace::Arguments),
+    /// Manage administrators, their roles, and API tokens
+    #[command(subcommand)]
+    Admin(administrator::Command),
     /// Show who changed what, and when
     #[command(
         after_help = "Examples:\n  mailrook audit\n  mailrook audit alice@example.org\n  mailrook audit 'account remove' --since 4w --json"
@@ -215,6 +221,7 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Journal(command) => journal::run(command, context),
         ServerCommand::Queue(command) => queue::run(command, context),
         ServerCommand::Trace(arguments) => trace::run(arguments, context),
+        ServerCommand::Admin(command) => administrator::run(command, context),
         ServerCommand::Audit(arguments) => audit::run(&arguments, context),
         ServerCommand::Status(arguments) => status::run(&arguments, context),
         ServerCommand::Vip(command) => vip::run(command, context),
@@ -289,8 +296,10 @@ impl From<ConfigError> for CliError {
 pub struct Context {
     /// Path of the configuration file.
     config: PathBuf,
-    /// Path of the server's admin socket, resolved on first use.
-    socket: OnceLock<PathBuf>,
+    /// Options of the remote server; `None` for the local one.
+    remote: Option<RemoteArguments>,
+    /// Client for the server, created on first use.
+    client: OnceLock<AdminClient>,
     /// Destination of results.
     pub output: Output,
 }
@@ -300,8 +309,37 @@ impl Context {
     pub fn new(config: PathBuf, output: Output) -> Context {
         Context {
             config,
-            socket: OnceLock::new(),
+            remote: None,
+            client: OnceLock::new(),
             output,
+        }
+    }
+
+    /// Creates a context without a configuration file, for a server that calls its own socket.
+    pub fn for_socket(socket: PathBuf) -> Context {
+        Context {
+            client: OnceLock::from(AdminClient::new(&socket)),
+            ..Context::new(PathBuf::new(), Output::new(true))
+        }
+    }
+
+    /// Directs all requests to a remote server, if the options or the environment select one.
+    pub fn with_remote(mut self, arguments: RemoteArguments) -> Result<Context, CliError> {
+        arguments.check()?;
+        self.remote = arguments.is_remote().then_some(arguments);
+        Ok(self)
+    }
+
+    /// True if the server is reached by its URL.
+    pub fn is_remote(&self) -> bool {
+        self.remote.is_some()
+    }
+
+    /// Fails if a remote server is selected.
+    pub fn require_local(&self) -> Result<(), CliError> {
+        match self.is_remote() {
+            true => Err(remote::local_only()),
+            false => Ok(()),
         }
     }
 
@@ -310,17 +348,27 @@ impl Context {
         &self.config
     }
 
-    /// Loads and validates the configuration.
+    /// Loads and validates the configuration. Fails for a remote server, which the local file does
+    /// not describe.
     pub fn config(&self) -> Result<Config, CliError> {
+        self.require_local()?;
         Ok(Config::load(&self.config)?)
+    }
+
+    fn client(&self) -> Result<&AdminClient, CliError> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
+        let client = match &self.remote {
+            Some(remote) => AdminClient::remote(remote.server().map_err(CliError::Usage)?),
+            None => AdminClient::new(&self.socket()?),
+        };
+        Ok(self.client.get_or_init(|| client))
     }
 
     /// Finds the server's admin socket. Errors elsewhere in the configuration only cause a warning,
     /// so a running server stays manageable.
-    fn socket(&self) -> Result<&Path, CliError> {
-        if let Some(known) = self.socket.get() {
-            return Ok(known);
-        }
+    fn socket(&self) -> Result<PathBuf, CliError> {
         let found = AdminSocketConfig::find(&self.config)?;
         if let Some(problems) = found.problems {
             self.output.warn(&format!(
@@ -328,7 +376,7 @@ impl Context {
                  current settings:\n{problems}"
             ));
         }
-        Ok(self.socket.get_or_init(|| found.path))
+        Ok(found.path)
     }
 
     /// Returns the command that starts the server on this machine.
@@ -344,12 +392,22 @@ impl Context {
         self.ask_all(|client| async move { Ok(client.call(request).await?) })
     }
 
+    /// Asks the server for the caller's name and role.
+    fn session(&self) -> Result<ConsoleSession, CliError> {
+        self.ask_all(|client| async move { Ok(client.session().await?) })
+    }
+
+    /// True if the caller's role may call the API operation. The local socket may call all.
+    fn may_call(&self, operation: &str) -> Result<bool, CliError> {
+        Ok(!self.is_remote() || self.session()?.operations.iter().any(|id| id == operation))
+    }
+
     /// Runs `conversation`, which may send several requests to the running server.
     pub fn ask_all<T, F>(&self, conversation: impl FnOnce(AdminClient) -> F) -> Result<T, CliError>
     where
         F: Future<Output = Result<T, CliError>>,
     {
-        let client = AdminClient::new(self.socket()?);
+        let client = self.client()?.clone();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();

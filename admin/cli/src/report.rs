@@ -150,7 +150,9 @@ fn parse_since(text: &str) -> Result<i64, String> {
 
 /// Reads new report mail, and prints a summary.
 fn summarize(request: ReportRequest, context: &Context) -> Result<(), CliError> {
-    let (mut from, mut unread) = (Some(0), Vec::new());
+    // Other roles than site see the reports that the server has read on its own.
+    let mut from = context.may_call("report/catch-up")?.then_some(0);
+    let mut unread = Vec::new();
     while from.is_some() {
         match ask(context, ReportRequest::CatchUp { from })? {
             ReportReply::CatchUp { next, errors } => {

@@ -147,6 +147,11 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
             };
             (from, access.unwrap_or_default())
         }
+        None if context.is_remote() => {
+            let text = "this command reads the repository directly, not through the remote server: \
+                 specify it with --from, or run the command on a node";
+            return Err(CliError::Usage(text.to_owned()));
+        }
         None => {
             let config = context.config()?;
             let access = configured_access(&config.backup).map_err(CliError::Refused)?;

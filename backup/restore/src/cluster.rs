@@ -42,6 +42,7 @@ pub(super) fn run(
     context: &Context,
     prepare_data_dir: PrepareDataDir,
 ) -> Result<(), CliError> {
+    context.require_local()?;
     // Read the key as the invoking user, so that the server's user needs no access to it.
     let target = arguments.source.target(context)?;
     let identity = arguments.source.identity()?;

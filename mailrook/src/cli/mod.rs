@@ -16,10 +16,10 @@ mod released;
 mod tests;
 mod usage;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{ffi::OsStr, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
-use mailrook_admin_cli::{CliError, Context, Output, ServerCommand};
+use mailrook_admin_cli::{CliError, Context, Output, RemoteArguments, ServerCommand};
 use mailrook_config::DEFAULT_PATH;
 use mailrook_setup::SetupArgs;
 
@@ -58,6 +58,9 @@ pub struct Global {
     /// Print the output as JSON
     #[arg(long, global = true)]
     pub json: bool,
+    /// Options for a remote server
+    #[command(flatten)]
+    pub remote: RemoteArguments,
 }
 
 /// Commands.
@@ -116,6 +119,29 @@ pub enum Command {
     Man(man::Arguments),
 }
 
+impl Command {
+    /// True if the command acts on this machine's server without the admin API. Commands of other
+    /// crates make this check themselves.
+    fn is_local(&self) -> bool {
+        match self {
+            Command::Setup(_) | Command::Serve(_) | Command::Dev(_) | Command::Sendmail { .. } => {
+                true
+            }
+            Command::Config(command) => !matches!(command, config::Command::Example),
+            Command::Cluster(command) => !matches!(command, cluster::ClusterCommand::Running(_)),
+            Command::Node(command) => !matches!(command, cluster::NodeCommand::Running(_)),
+            Command::Running(_)
+            | Command::Backup(_)
+            | Command::Restore(_)
+            | Command::Import(_)
+            | Command::Export(_)
+            | Command::Message(_)
+            | Command::Completion(_)
+            | Command::Man(_) => false,
+        }
+    }
+}
+
 /// Arguments of `mailrook serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
@@ -127,13 +153,34 @@ pub struct ServeArgs {
     end_with_stdin: bool,
 }
 
+/// True for `mailrook sendmail` with a remote server. It must reach [`run`], which refuses it,
+/// although Sendmail's arguments otherwise bypass the parser.
+pub fn is_remote_sendmail() -> bool {
+    let mut arguments = std::env::args_os().skip(1);
+    arguments.next().is_some_and(|word| word == "sendmail")
+        && (RemoteArguments::default().is_remote() || arguments.any(|word| is_remote_option(&word)))
+}
+
+/// True for an option of [`RemoteArguments`], which Sendmail's parser would ignore.
+fn is_remote_option(word: &OsStr) -> bool {
+    word.as_encoded_bytes().starts_with(b"--admin-")
+}
+
 /// Runs the command and returns its exit status.
 pub fn run(cli: Cli) -> ExitCode {
-    if let Command::Sendmail { arguments } = &cli.command {
-        return mailrook_sendmail::run(Some(&cli.global.config), arguments, mailq::run);
+    let output = Output::new(cli.global.json);
+    dispatch(cli, output).unwrap_or_else(|error| {
+        output.error(&error.to_string());
+        error.code()
+    })
+}
+
+fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
+    let context = Context::new(cli.global.config, output).with_remote(cli.global.remote)?;
+    if cli.command.is_local() {
+        context.require_local()?;
     }
-    let context = Context::new(cli.global.config, Output::new(cli.global.json));
-    let result = match cli.command {
+    match cli.command {
         Command::Serve(arguments) => context.config().and_then(|config| {
             if arguments.end_with_stdin {
                 crate::process::end_with_stdin();
@@ -157,17 +204,18 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Export(arguments) => mailrook_migrate_files::run_export(&arguments, &context),
         Command::Message(command) => mailrook_migrate_files::run_message(&command, &context),
         // Sendmail has its own exit codes.
-        Command::Sendmail { .. } => Ok(()),
+        Command::Sendmail { arguments } => {
+            if arguments.iter().any(|word| is_remote_option(word)) {
+                let text = "sendmail acts on the local machine, and takes no --admin-… options";
+                return Err(CliError::Usage(text.to_owned()));
+            }
+            let config = Some(context.config_path());
+            return Ok(mailrook_sendmail::run(config, &arguments, mailq::run));
+        }
         Command::Completion(arguments) => completion::run(&arguments, &context.output),
         Command::Man(arguments) => man::run(&arguments, &context.output),
-    };
-    match result.and_then(|()| all_printed(&context.output)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            context.output.error(&error.to_string());
-            error.code()
-        }
-    }
+    }?;
+    all_printed(&output).map(|()| ExitCode::SUCCESS)
 }
 
 /// Fails if the output could not be written, because it may contain the only copy of a generated

@@ -3,12 +3,14 @@
 
 use std::{env, ffi::OsString, process::ExitCode};
 
-use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind};
+use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind, parser::ValueSource};
 
 use super::{Cli, Output};
 
 /// Command names familiar from other programs, accepted as hidden aliases.
-const HABITS: [(&str, &[&str]); 14] = [
+const HABITS: [(&str, &[&str]); 16] = [
+    ("admin", &["admins", "administrator"]),
+    ("token", &["tokens"]),
     ("account", &["accounts", "user", "users"]),
     ("domain", &["domains"]),
     ("alias", &["aliases"]),
@@ -51,7 +53,15 @@ pub(super) fn read<T: Into<OsString> + Clone>(
 ) -> Result<Cli, clap::Error> {
     let mut command = with_habits(Cli::command());
     let mut matches = command.try_get_matches_from_mut(arguments)?;
-    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+    let has_config = matches.value_source("config") == Some(ValueSource::CommandLine);
+    let cli =
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+    if has_config && cli.global.remote.is_remote() {
+        let text = "--config selects a local server, and --admin-url or MAILROOK_ADMIN_URL a \
+             remote one; use only one of them";
+        return Err(command.error(ErrorKind::ArgumentConflict, text));
+    }
+    Ok(cli)
 }
 
 /// Adds the command aliases familiar from other programs, except where a subcommand of that name

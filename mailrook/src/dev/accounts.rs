@@ -34,7 +34,8 @@ pub enum RequestSender<'a> {
 }
 
 impl RequestSender<'_> {
-    async fn ask(&self, request: AdminRequest) -> Result<AdminReply, String> {
+    /// Sends one request.
+    pub async fn ask(&self, request: AdminRequest) -> Result<AdminReply, String> {
         match self {
             RequestSender::Server(server) => {
                 let reply = server.admin().handle(request).await;
@@ -108,6 +109,8 @@ async fn known(asker: &RequestSender<'_>) -> Result<BTreeSet<String>, String> {
         let request = AdminRequest::AccountList {
             domain: None,
             after,
+            prefix: None,
+            limit: None,
         };
         match asker.ask(request).await? {
             AdminReply::Accounts { accounts } => {

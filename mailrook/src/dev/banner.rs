@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::{DevArgs, ReadyLine};
 
 /// Services whose ports are shown for each node of a cluster.
-const CLUSTER_SERVICES: [&str; 7] = [
+const CLUSTER_SERVICES: [&str; 8] = [
     "smtp",
     "submission",
     "imaps",
@@ -13,6 +13,7 @@ const CLUSTER_SERVICES: [&str; 7] = [
     "managesieve",
     "http",
     "https",
+    "console",
 ];
 
 /// Command for invoking this program: its name if it is on the `PATH`, otherwise its full path.
@@ -53,6 +54,7 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
         ("managesieve", "Sieve editors, STARTTLS"),
         ("http", "/livez, /readyz, /metrics"),
         ("https", "webmail, JMAP, mail client autoconfiguration"),
+        ("console", "admin console and API"),
     ] {
         if let Some(port) = port(service) {
             text += &format!("  {service:<12} localhost:{port:<6} {what}\n");
@@ -74,6 +76,7 @@ pub fn text(ready: &ReadyLine, program: &Path, arguments: &DevArgs, temporary: b
     text += "\nTry, in another terminal:\n";
     text += &commands(ready, program, &port);
     text += &webmail(ready);
+    text += &console(ready);
     text += if temporary {
         "\nCtrl-C stops the server and removes all its data.\n"
     } else {
@@ -126,6 +129,7 @@ pub fn cluster_text(
         let config = quoted(&config.display().to_string());
         text += &format!("  {program} --config {config} status --watch\n");
         text += &webmail(ready);
+        text += &console(ready);
         text += &format!(
             "\nTo test failover, kill a node while sending and reading mail on the others. Their \
              clients should not notice;\nclients of the killed node must reconnect to another \
@@ -160,6 +164,18 @@ fn webmail(ready: &ReadyLine) -> String {
     port.filter(|port| **port != 0).map_or_else(String::new, |port| {
         format!("\nWebmail: https://localhost:{port}/ (expect a browser warning: this server's CA is not trusted)\n")
     })
+}
+
+/// Address of the first node's admin console, and the token to sign in with.
+fn console(ready: &ReadyLine) -> String {
+    let port = (ready.nodes.first()).and_then(|node| node.ports.get("console"));
+    match (port, &ready.administrator) {
+        (Some(port), Some(administrator)) => format!(
+            "Admin console: https://localhost:{port}/\n  Sign in with this token: {}\n",
+            administrator.token.reveal()
+        ),
+        _ => String::new(),
+    }
 }
 
 fn commands(ready: &ReadyLine, program: &Path, port: &dyn Fn(&str) -> Option<u16>) -> String {
@@ -227,8 +243,10 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_admin_api::Secret;
+
     use super::*;
-    use crate::dev::{NodeInfo, accounts::Account};
+    use crate::dev::{Administrator, NodeInfo, accounts::Account};
 
     #[test]
     fn shows_only_what_is_there() {
@@ -241,6 +259,7 @@ mod tests {
                     ("imaps", 0),
                     ("http", 8025),
                     ("https", 8443),
+                    ("console", 9443),
                 ]
                 .into(),
             }],
@@ -251,6 +270,10 @@ mod tests {
                 user: "user1@example.test".to_owned(),
                 password: "p-w".to_owned(),
             }],
+            administrator: Some(Administrator {
+                token: Secret::new("t-1".to_owned()),
+                token_file: "FILE".into(),
+            }),
         };
         let shown = text(
             &ready,
@@ -261,6 +284,8 @@ mod tests {
         let of_cluster = cluster_text(&ready, Path::new("mailrook"), &DevArgs::default(), true);
         for text in [&shown, &of_cluster] {
             assert!(text.contains("Webmail: https://localhost:8443/"), "{text}");
+            let console = "https://localhost:9443/\n  Sign in with this token: t-1\n";
+            assert!(text.contains(console), "{text}");
         }
         assert!(
             shown.contains("swaks -4 --server localhost:2525")
@@ -287,6 +312,7 @@ mod tests {
                 user: "user1@example.test".to_owned(),
                 password: "…".to_owned(),
             }],
+            administrator: None,
         };
         assert_eq!(
             serde_json::to_string(&ready).unwrap(),

@@ -28,8 +28,8 @@ use tokio::{
 };
 
 use super::{
-    DOMAIN, DevArgs, DevDirectory, NodeInfo, PORT_ATTEMPTS, ReadyLine, accounts, banner,
-    config_text, free_ports, levels, managesieve_port,
+    DOMAIN, DevArgs, DevDirectory, NodeInfo, PORT_ATTEMPTS, ReadyLine, SERVER_PORTS, accounts,
+    administrator, banner, config_text, free_ports, levels, ports_outside_range,
 };
 use crate::{process, server::member};
 
@@ -49,12 +49,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const STOP_MAX: Duration = Duration::from_secs(60);
 /// Name of the configuration file in a node's directory.
 const CONFIG: &str = "mailrook.toml";
-/// Number of ports per node: one for each service, plus the port for traffic between nodes.
-const NODE_PORTS: usize = SERVICES.len() + 1;
+/// Number of ports per node: those of a server, plus the port for traffic between nodes.
+const NODE_PORTS: usize = SERVER_PORTS + 1;
 /// Number of consecutive ports per node with `--base-port`. The HTTPS ports come after the ranges
-/// of all nodes, so that the other ports stay where scripts expect them. ManageSieve has a free
-/// port.
-const CONSECUTIVE_PORTS: usize = NODE_PORTS - 2;
+/// of all nodes, so that the other ports stay where scripts expect them. ManageSieve and the
+/// console have free ports.
+const CONSECUTIVE_PORTS: usize = NODE_PORTS - 3;
 /// Lifetime of the join token in seconds, which covers the start of the next node.
 const TOKEN_SECONDS: u64 = 600;
 
@@ -190,8 +190,10 @@ fn ports(arguments: &DevArgs, folder: &Path, number: u32) -> Result<Vec<u16>, St
     let ports: Result<Vec<u16>, String> = (first..own).chain([site, own]).map(port).collect();
     let mut ports = ports?;
     let range = (arguments.nodes + arguments.fronts) as usize * (CONSECUTIVE_PORTS + 1);
-    let managesieve = managesieve_port(&own_folder(folder, number).join(CONFIG), base, range)?;
+    let [managesieve, console] =
+        ports_outside_range(&own_folder(folder, number).join(CONFIG), base, range)?;
     ports.insert(SERVICES.len() - 1, managesieve);
+    ports.insert(SERVICES.len(), console);
     if let (Some(own), Some(kept)) = (ports.last_mut(), kept.as_ref().and_then(|all| all.last())) {
         *own = *kept;
     }
@@ -206,7 +208,7 @@ fn kept_ports(folder: &Path, number: u32) -> Option<Vec<u16>> {
     let lists = SERVICES
         .iter()
         .filter_map(list)
-        .chain([&config.cluster.listen]);
+        .chain([&config.admin.listen_tls, &config.cluster.listen]);
     let ports = lists.map(|list| match list.first() {
         Some(ListenAddress::Tcp(address)) => Some(address.port()),
         // A service that the earlier version did not have.
@@ -338,7 +340,10 @@ async fn until_answering(member: &mut ClusterProcess) -> Result<(), String> {
         START_MAX
     };
     // A request that involves no other node.
-    let anything = AdminRequest::DomainList { after: None };
+    let anything = AdminRequest::DomainList {
+        after: None,
+        limit: None,
+    };
     while begun.elapsed() < patience {
         if client(member).call(&anything).await.is_ok() {
             return Ok(());
@@ -394,11 +399,13 @@ async fn ready(
             .map(|member| member.config_path.clone())
             .collect(),
         accounts,
+        administrator: administrator::obtain(&asker, &place.folder).await,
     })
 }
 
 fn services(ports: &[u16]) -> BTreeMap<&'static str, u16> {
-    SERVICES.into_iter().zip(ports.iter().copied()).collect()
+    let names = SERVICES.into_iter().chain(["console"]);
+    names.zip(ports.iter().copied()).collect()
 }
 
 async fn cluster_status(members: &[ClusterProcess]) -> Option<ClusterStatus> {

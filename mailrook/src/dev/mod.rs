@@ -2,6 +2,7 @@
 //! this machine.
 
 mod accounts;
+mod administrator;
 mod banner;
 mod cluster;
 
@@ -14,6 +15,7 @@ use std::{
 };
 
 use accounts::Account;
+use administrator::Administrator;
 use clap::Args;
 use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::FaultInjection;
@@ -31,6 +33,8 @@ use crate::{
 
 /// Domain of a throwaway server, which is never registered (RFC 6761 §6.2).
 const DOMAIN: &str = "example.test";
+/// Number of ports of a server: one for each service, then the admin console's.
+const SERVER_PORTS: usize = SERVICES.len() + 1;
 /// Maximum number of accounts; more would take minutes to create.
 const ACCOUNTS_MAX: u32 = 10_000;
 /// Timeout for the server to become ready. Elections take a second or two; the rest is margin for a
@@ -61,8 +65,8 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub fronts: u32,
     /// First port of the range to use: ten ports, or eleven per cluster node (default: any free
-    /// ports; a restarted cluster reuses its previous ports). ManageSieve gets a free port outside
-    /// the range, and keeps it with --data
+    /// ports; a restarted cluster reuses its previous ports). ManageSieve and the admin console get
+    /// free ports outside the range, and keep them with --data
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_526))]
     pub base_port: Option<u16>,
     /// Data directory (default: a temporary directory, removed on exit)
@@ -87,6 +91,8 @@ struct ReadyLine {
     ca: PathBuf,
     config: Vec<PathBuf>,
     accounts: Vec<Account>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    administrator: Option<Administrator>,
 }
 
 #[derive(Debug, Serialize)]
@@ -181,7 +187,7 @@ async fn start(
             .map_err(|e| format!("cannot create certificates: {e}"))?;
     let config_path = folder.join("mailrook.toml");
     let mut attempt = 0;
-    let server = loop {
+    let (server, console) = loop {
         let ports = ports(arguments.base_port, &config_path)?;
         let text = config_text(folder, &certificates, &ports, arguments, level);
         fs::write(&config_path, text)
@@ -198,11 +204,13 @@ async fn start(
         })
         .await
         {
-            Ok(server) => break server,
+            Ok(server) => break (server, ports[SERVICES.len()]),
             // Another program took a port between the check and the start.
             Err(why)
                 if why.contains("cannot listen")
-                    && (arguments.base_port.is_none() || why.contains("listen.managesieve"))
+                    && (arguments.base_port.is_none()
+                        || why.contains("listen.managesieve")
+                        || why.contains("admin.listen_tls"))
                     && attempt < PORT_ATTEMPTS =>
             {
                 attempt += 1;
@@ -213,6 +221,7 @@ async fn start(
     let asker = accounts::RequestSender::Server(&server);
     let accounts = accounts::make(&asker, folder, DOMAIN, arguments.accounts).await?;
     wait_until_ready(&server).await?;
+    let administrator = administrator::obtain(&asker, folder).await;
     let port = |service: &str| {
         let mut addresses = server.addresses().into_iter();
         let found = addresses.find(|(name, _)| *name == service);
@@ -227,12 +236,14 @@ async fn start(
             ports: SERVICES
                 .into_iter()
                 .map(|service| (service, port(service)))
+                .chain([("console", console)])
                 .collect(),
         }],
         domain: DOMAIN.to_owned(),
         ca: certificates.ca,
         config: vec![config_path],
         accounts,
+        administrator,
     };
     Ok((server, ready))
 }
@@ -240,30 +251,42 @@ async fn start(
 /// Ports for the services: consecutive ones from `base`, or any that are free.
 fn ports(base: Option<u16>, config: &Path) -> Result<Vec<u16>, String> {
     let Some(base) = base else {
-        return free_ports(SERVICES.len());
+        return free_ports(SERVER_PORTS);
     };
     let mut ports: Vec<u16> = (base..=u16::MAX).take(SERVICES.len() - 1).collect();
-    ports.push(managesieve_port(config, base, ports.len())?);
+    ports.extend(ports_outside_range(config, base, ports.len())?);
     Ok(ports)
 }
 
-/// Chooses ManageSieve's port outside the `count` ports from `base`: the one in an earlier run's
-/// configuration, or any that is free. The range does not grow, as the next server's may follow it.
-fn managesieve_port(config: &Path, base: u16, count: usize) -> Result<u16, String> {
+/// Chooses the ports of ManageSieve and the console outside the `count` ports from `base`. The range
+/// does not grow, as the next server's may follow it.
+fn ports_outside_range(config: &Path, base: u16, count: usize) -> Result<[u16; 2], String> {
     let is_outside = |port: &u16| *port < base || usize::from(*port - base) >= count;
-    let earlier = Config::load(config).map(|config| config.listen.managesieve);
-    if let Ok([ListenAddress::Tcp(address)]) = earlier.as_deref()
-        && is_outside(&address.port())
+    let (managesieve, console) = Config::load(config)
+        .map(|earlier| (earlier.listen.managesieve, earlier.admin.listen_tls))
+        .unwrap_or_default();
+    let managesieve = earlier_or_free_port(&managesieve, is_outside)?;
+    let console = earlier_or_free_port(&console, |port| is_outside(port) && *port != managesieve)?;
+    Ok([managesieve, console])
+}
+
+/// Chooses an allowed port: that of an earlier run if it is free, or else any.
+fn earlier_or_free_port(
+    earlier: &[ListenAddress],
+    is_allowed: impl Fn(&u16) -> bool,
+) -> Result<u16, String> {
+    if let [ListenAddress::Tcp(address)] = earlier
+        && is_allowed(&address.port())
         && TcpListener::bind(address).is_ok()
     {
         return Ok(address.port());
     }
     for _ in 0..PORT_ATTEMPTS {
-        if let Some(port) = free_ports(1)?.into_iter().find(is_outside) {
+        if let Some(port) = free_ports(1)?.into_iter().find(&is_allowed) {
             return Ok(port);
         }
     }
-    Err("no free port for ManageSieve".to_owned())
+    Err("no free port outside the range of --base-port".to_owned())
 }
 
 /// Finds ports that are free.
@@ -312,15 +335,14 @@ fn config_text(
             relay.port()
         ),
     };
+    let console = ports[SERVICES.len()];
+    text += &format!("\n[admin]\nlisten_tls = [\"127.0.0.1:{console}\"]\n");
     let socket = folder.join("admin.sock");
     if socket.as_os_str().len() > 100 {
         // The kernel limits the length of socket paths, so a deeply nested directory gets its
         // socket in /tmp.
         let name = format!("mailrook-dev-{}.sock", std::process::id());
-        text += &format!(
-            "\n[admin]\nsocket = {}\n",
-            quoted(&std::env::temp_dir().join(name))
-        );
+        text += &format!("socket = {}\n", quoted(&std::env::temp_dir().join(name)));
     }
     text
 }
@@ -418,6 +440,6 @@ mod tests {
         }
         let free = ports(None, Path::new("")).unwrap();
         let different: std::collections::BTreeSet<_> = free.iter().collect();
-        assert_eq!(different.len(), SERVICES.len());
+        assert_eq!(different.len(), SERVER_PORTS);
     }
 }

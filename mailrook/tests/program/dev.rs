@@ -34,6 +34,7 @@ fn keeps_its_contract_and_leaves_nothing_behind() {
         "managesieve",
         "http",
         "https",
+        "console",
     ] {
         assert_ne!(dev.port(service), 0, "{service}");
     }
@@ -95,6 +96,9 @@ fn a_second_start_finds_everything_also_after_a_kill() {
     );
     let (port, managesieve) = (first.port("smtp"), first.port("managesieve"));
     assert!(!(port..port + 10).contains(&managesieve));
+    assert!(!(port..port + 10).contains(&first.port("console")));
+    let token = first.info["administrator"]["token"].clone();
+    assert!(token.is_string(), "{}", first.log());
     assert_eq!(first.end(Signal::KILL), None);
 
     let second = Dev::start(
@@ -102,6 +106,7 @@ fn a_second_start_finds_everything_also_after_a_kill() {
         &[],
     );
     assert_eq!(second.port("smtp"), port);
+    assert_eq!(second.info["administrator"]["token"], token);
     assert_eq!(second.port("http"), port + 8);
     assert_eq!(second.info["accounts"][0], accounts[0]);
     assert_eq!(second.info["accounts"][1], accounts[1]);
@@ -147,6 +152,9 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
     let second = Dev::start(&["--nodes", "3", "--data", data], &[]);
     assert_eq!(second.info["accounts"], accounts);
     assert_eq!(nodes(&second), addresses);
+    let token = second.info["administrator"]["token"].as_str().unwrap();
+    let (code, _, error) = outcome(&second.remote(2, token, &["status"]).output().unwrap());
+    assert_eq!(code, 0, "{error}");
     assert_eq!(second.port_of(0, "imaps"), ports[0]);
     assert_eq!(second.port_of(0, "managesieve"), managesieve);
     assert_ne!(second.port_of(1, "imaps"), ports[1]);

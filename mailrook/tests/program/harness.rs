@@ -24,6 +24,8 @@ pub fn mailrook(arguments: &[&str]) -> Command {
     command
         .args(arguments)
         .env_remove("MAILROOK_CONFIG")
+        .env_remove("MAILROOK_ADMIN_URL")
+        .env_remove("MAILROOK_ADMIN_TOKEN_FILE")
         .env_remove("MAILROOK_LOG")
         .env_remove("MAILROOK_PLANT")
         .env_remove("MAILROOK_FEATURE_LEVEL_MAX");
@@ -143,6 +145,17 @@ impl Dev {
                 .output()
                 .unwrap(),
         )
+    }
+
+    /// Admin command that reaches a node over TLS, with an API token.
+    pub fn remote(&self, node: usize, token: &str, arguments: &[&str]) -> Command {
+        let url = format!("https://localhost:{}", self.port_of(node, "console"));
+        let mut command = mailrook(arguments);
+        command
+            .env("MAILROOK_ADMIN_URL", url)
+            .env("MAILROOK_ADMIN_TOKEN", token)
+            .env("MAILROOK_ADMIN_CA_FILE", self.info["ca"].as_str().unwrap());
+        command
     }
 
     /// Runs an admin command with standard input.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
 mod account_import;
+mod admin_api;
 mod aliases;
 mod app_passwords;
 mod backup_damage;
@@ -30,11 +31,13 @@ mod lifecycle;
 mod load;
 mod mail;
 mod migrate_config;
+mod monitoring;
 mod package;
 mod quotas;
 mod recipes;
 mod released;
 mod reload;
+mod remote;
 mod removals;
 mod renumbering;
 mod rescue;

@@ -114,6 +114,7 @@ fn parse_return_after(text: &str) -> Result<TimeSpan, String> {
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
+    context.require_local()?;
     match command {
         Command::Config(arguments) => write_config(&arguments, context),
         Command::Check { ready } => check::run(ready, context),

@@ -1,0 +1,169 @@
+//! Connection to the admin listener of another machine: its URL, an API token, and the trusted CAs.
+
+use std::{fmt, io, time::Duration};
+
+use hyper::{
+    body::Bytes,
+    header::{self, HeaderValue},
+    http::request::Builder,
+};
+use mailrook_net::{HttpResponse, HttpUrl, Trust, send_http_request};
+use rustls::{CertificateError, pki_types::ServerName};
+use tokio::{net::TcpStream, time::timeout};
+
+use crate::Secret;
+
+/// Timeout of the TCP connection and of the TLS handshake, each. Covers three lost packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Advice for a URL that leads to another service, or to none.
+pub(crate) const PORT_ADVICE: &str = "use https and the port of admin.listen_tls, usually 8443";
+
+/// URL of an admin listener: `https` for any host, `http` only for loopback.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdminUrl(HttpUrl);
+
+impl AdminUrl {
+    /// Parses a URL, also without its scheme or as copied from the console's address bar.
+    ///
+    /// # Errors
+    /// Describes the expected form. The text is not repeated, because it may contain a secret.
+    pub fn parse(text: &str) -> Result<AdminUrl, String> {
+        const EXPECTED: &str = "expected a host and port, such as https://mail.example.org:8443";
+        let text = text.trim().to_ascii_lowercase();
+        let text = text.split('#').next().unwrap_or_default();
+        let (scheme, rest) = text.split_once("://").unwrap_or(("https", text));
+        let authority = rest.trim_end_matches('/');
+        if authority.contains(['/', '?', '@']) {
+            return Err(format!("{EXPECTED}, without a path or credentials"));
+        }
+        let url = HttpUrl::parse(&format!("https://{authority}")).map_err(|_| EXPECTED)?;
+        match scheme {
+            "https" => Ok(AdminUrl(url)),
+            "http" => {
+                // Without TLS, the resolver must not decide where the token goes.
+                let authority = match url.host() {
+                    "localhost" => authority.replace("localhost", "127.0.0.1"),
+                    _ => authority.to_owned(),
+                };
+                let url = HttpUrl::parse(&format!("http://{authority}"));
+                url.map(AdminUrl).map_err(|_| {
+                    format!("http would expose the token, and is only for loopback; {PORT_ADVICE}")
+                })
+            }
+            _ => Err(EXPECTED.to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for AdminUrl {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// An admin listener with the credentials for it. Clones share their TLS sessions.
+#[derive(Clone, Debug)]
+pub struct RemoteServer {
+    pub url: AdminUrl,
+    /// API token, sent only after the server's certificate is verified.
+    pub token: Secret,
+    /// Certificates that are accepted from the server.
+    pub trust: Trust,
+}
+
+impl RemoteServer {
+    /// Sends a request over a new connection. The error is the cause, with advice.
+    pub(crate) async fn send(&self, request: Builder, body: Bytes) -> Result<HttpResponse, String> {
+        let url = &self.url.0;
+        let mut bearer = HeaderValue::try_from(format!("Bearer {}", self.token.reveal()))
+            .map_err(|_| "the token contains control characters")?;
+        bearer.set_sensitive(true);
+        let request = request
+            .header(header::HOST, url.host_header())
+            .header(header::AUTHORIZATION, bearer);
+        let stream = connect(TcpStream::connect((url.host(), url.port()))).await?;
+        stream
+            .set_nodelay(true)
+            .map_err(|error| error.to_string())?;
+        let response = if url.is_tls() {
+            let name = ServerName::try_from(url.host().to_owned());
+            let name = name.map_err(|error| error.to_string())?;
+            let stream = connect(self.trust.connector().connect(name, stream)).await?;
+            send_http_request(stream, request, body).await
+        } else {
+            send_http_request(stream, request, body).await
+        };
+        response.map_err(|error| {
+            format!(
+                "no valid response ({error}); either the connection broke and the request may \
+                 have taken effect, or this is another service: {PORT_ADVICE}"
+            )
+        })
+    }
+}
+
+/// Runs one step of connecting, with its timeout.
+async fn connect<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
+    match timeout(CONNECT_TIMEOUT, step).await {
+        Ok(result) => result.map_err(|error| explain(&error)),
+        Err(_) => Err("the connection timed out; does a firewall block the port?".to_owned()),
+    }
+}
+
+fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => "its certificate is not from a trusted CA; specify the CA with --admin-ca-file"
+            .to_owned(),
+        Some(rustls::Error::InvalidCertificate(cause)) => {
+            format!("its certificate is invalid: {cause}")
+        }
+        Some(cause) => format!("the TLS handshake failed ({cause}); {PORT_ADVICE}"),
+        None if error.kind() == io::ErrorKind::ConnectionRefused => {
+            "connection refused; is the server running, with this port in admin.listen_tls?"
+                .to_owned()
+        }
+        None => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_accepted_as_typed_or_pasted() {
+        for (text, url) in [
+            ("mail.test:8443", "https://mail.test:8443"),
+            (
+                " HTTPS://Mail.test:8443/#/queue\r",
+                "https://mail.test:8443",
+            ),
+            ("https://[2001:db8::1]/", "https://[2001:db8::1]"),
+            ("http://localhost:8026", "http://127.0.0.1:8026"),
+            ("http://[::1]:8026", "http://[::1]:8026"),
+        ] {
+            assert_eq!(AdminUrl::parse(text).unwrap().to_string(), url);
+        }
+    }
+
+    #[test]
+    fn unsafe_urls_are_refused_without_repeating_them() {
+        for (text, cause) in [
+            ("http://mail.test:8443", "only for loopback"),
+            ("http://localhost.mail.test", "only for loopback"),
+            ("http://192.0.2.1", "only for loopback"),
+            ("https://ann:secret@mail.test", "credentials"),
+            ("https://mail.test/?token=secret", "without a path"),
+            ("imaps://mail.test", "expected"),
+            ("mail.test:99999", "expected"),
+            ("", "expected"),
+        ] {
+            let error = AdminUrl::parse(text).unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}

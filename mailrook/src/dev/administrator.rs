@@ -1,0 +1,73 @@
+//! Console login of a throwaway server: an API token with the site role, which needs no
+//! authenticator app. It is stored beside the data, so that it survives a restart.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use mailrook_admin_api::{
+    AdminReply, AdminRequest, AdministratorReply, AdministratorRequest, RoleGrant, Secret,
+};
+use mailrook_privileges::write_secret;
+use serde::Serialize;
+
+use super::accounts::RequestSender;
+
+/// Name of the token in `mailrook admin token list` and in the audit log.
+const TOKEN_NAME: &str = "dev";
+
+/// Credentials for the console and the admin API.
+#[derive(Debug, Serialize)]
+pub struct Administrator {
+    /// API token with the site role.
+    pub token: Secret,
+    /// File with the token, for `--admin-token-file`.
+    pub token_file: PathBuf,
+}
+
+/// Returns the token of an earlier run, or a new one. A failure is only logged, because data of an
+/// older feature level cannot hold tokens.
+pub async fn obtain(sender: &RequestSender<'_>, folder: &Path) -> Option<Administrator> {
+    let token_file = folder.join("console.token");
+    match stored_or_new_token(sender, &token_file).await {
+        Ok(token) => Some(Administrator { token, token_file }),
+        Err(error) => {
+            tracing::warn!(%error, "cannot create a token for the admin console");
+            None
+        }
+    }
+}
+
+async fn stored_or_new_token(sender: &RequestSender<'_>, file: &Path) -> Result<Secret, String> {
+    let listed = ask(sender, AdministratorRequest::TokenList).await?;
+    if listed.tokens.iter().any(|token| token.name == TOKEN_NAME) {
+        if let Ok(text) = fs::read_to_string(file) {
+            return Ok(Secret::new(text.trim().to_owned()));
+        }
+        let name = TOKEN_NAME.to_owned();
+        ask(sender, AdministratorRequest::TokenRemove { name }).await?;
+    }
+    let request = AdministratorRequest::TokenAdd {
+        name: TOKEN_NAME.to_owned(),
+        grant: RoleGrant::SITE,
+        lifetime_seconds: None,
+    };
+    let token = ask(sender, request).await?.token;
+    let token = token.ok_or("the response has no token")?;
+    write_secret(file, format!("{}\n", token.reveal()).as_bytes(), None)
+        .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    Ok(token)
+}
+
+async fn ask(
+    sender: &RequestSender<'_>,
+    request: AdministratorRequest,
+) -> Result<AdministratorReply, String> {
+    match sender.ask(AdminRequest::Administrator(request)).await? {
+        AdminReply::Administrator {
+            administrator_reply,
+        } => Ok(*administrator_reply),
+        other => Err(format!("unexpected response: {other:?}")),
+    }
+}
