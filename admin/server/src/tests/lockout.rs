@@ -23,6 +23,10 @@ async fn server_with_user() -> Server {
 
 /// Front end that has cached nothing.
 fn site(server: &Server) -> Arc<BrowserLogins> {
+    browser_logins(&server.twin)
+}
+
+pub(super) fn browser_logins(store: &MemoryCluster) -> Arc<BrowserLogins> {
     let services = LoginServices {
         cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),
         fake_salts: FakeSaltKey::new([7; 32]),
@@ -35,7 +39,7 @@ fn site(server: &Server) -> Arc<BrowserLogins> {
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };
-    let twin = Arc::new(server.twin.clone());
+    let twin = Arc::new(store.clone());
     BrowserLogins::new(services, Arc::clone(&twin) as _, twin, Arc::default())
 }
 
