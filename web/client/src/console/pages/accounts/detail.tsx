@@ -1,0 +1,140 @@
+/** One account, in tabs. */
+import type { AccountInfo, AccountSieveInfo, FailedLoginInfo, LoginInfo } from "../../api-types.ts";
+import {
+  ActionButton,
+  Badge,
+  Card,
+  type Column,
+  call,
+  can,
+  Facts,
+  formatTime,
+  href,
+  Loaded,
+  PageHeader,
+  plural,
+  Table,
+  Tabs,
+  useLoad,
+} from "../../kit/index.ts";
+import { ConnectionsCard } from "../connections.tsx";
+import { badgeColumn, timeColumn } from "../parts/columns.tsx";
+import { AccountSending } from "../policies/sending.tsx";
+import { offboardAccount, removeAccount, renameAccount, setLoginEnabled } from "./lifecycle.tsx";
+import { MailHandling, vacationState } from "./mail-handling.tsx";
+import { StorageCard } from "./quota.tsx";
+import { lockOut, resetPassword, SecurityTab } from "./security.tsx";
+import { SharingTab } from "./sharing.tsx";
+
+const TABS = [
+  ["", "Summary"],
+  ["security", "Security"],
+  ["mail", "Vacation and forwarding"],
+  ["sharing", "Sharing"],
+  ["sending", "Sending"],
+  ["connections", "Connections"],
+] as const;
+
+export function AccountDetail({ address, tab = "" }: { address: string; tab?: string }) {
+  const load = useLoad(() => call("account-show", { address }), [address]);
+  return (
+    <>
+      <PageHeader title={address} parent={["Accounts", href(["accounts"])]}>
+        <ActionButton label="Reset password" needs="password-set" action={() => resetPassword(address)} />
+        <ActionButton label="Rename" needs="lifecycle/account-rename" action={() => renameAccount(address)} />
+        <ActionButton label="Lock out intruder" needs="account-lockout" danger action={() => lockOut(address)} />
+        <ActionButton
+          label="Offboard"
+          needs="lifecycle/account-offboard"
+          danger
+          action={() => offboardAccount(address)}
+        />
+        <ActionButton label="Remove account" needs="account-remove" danger action={() => removeAccount(address)} />
+      </PageHeader>
+      <Tabs
+        label="Account"
+        items={TABS.map(([path, title]) => [title, href(["accounts", address, path].filter(Boolean)), path === tab])}
+      />
+      <Loaded load={load}>
+        {({ account, usage, sieve }) => {
+          if (tab === "security") return <SecurityTab account={account} />;
+          if (tab === "mail") return <MailHandling address={account.user} sieve={sieve} />;
+          if (tab === "sharing") return <SharingTab address={account.user} />;
+          if (tab === "sending") return <AccountSending address={account.user} />;
+          if (tab === "connections") return <ConnectionsCard filter={{ user: account.user }} />;
+          return (
+            <>
+              <div class="columns">
+                <Summary account={account} sieve={sieve} />
+                <StorageCard account={account} usage={usage} />
+              </div>
+              {can("trace/logins") && <Logins address={account.user} />}
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}
+
+function Summary({ account, sieve }: { account: AccountInfo; sieve?: AccountSieveInfo | null }) {
+  const { user, enabled } = account;
+  return (
+    <Card
+      title="Account"
+      actions={
+        <ActionButton
+          label={enabled ? "Disable login" : "Enable login"}
+          needs="account-enable"
+          action={() => setLoginEnabled(user, !enabled)}
+        />
+      }
+    >
+      <Facts
+        items={[
+          [
+            "Login",
+            <Badge key="login" tone={enabled ? "good" : "warn"}>
+              {enabled ? "enabled" : "disabled"}
+            </Badge>,
+          ],
+          ["Second factor", account.second_factor ? "on" : "off"],
+          ["Vacation reply", sieve ? vacationState(sieve.vacation) : "unknown"],
+          ["Forwarding", sieve ? sieve.forwarding.targets.join(", ") || "off" : "unknown"],
+          [account.ldap_id ? "Synced from LDAP since" : "Created", formatTime(account.created)],
+        ]}
+      />
+      <div class="row">
+        {can("trace/search") && <a href={href(["trace"], { q: user })}>Trace its mail</a>}
+        {can("queue-list") && <a href={href(["queue", "jobs"], { user })}>Queued mail</a>}
+        {can("rule/list") && <a href={href(["rules"], { scope: user })}>Its rules</a>}
+        {can("trace/audit") && <a href={href(["audit"], { q: user })}>Change history</a>}
+      </div>
+    </Card>
+  );
+}
+
+const LOGIN_COLUMNS: Column<LoginInfo | FailedLoginInfo>[] = [
+  timeColumn("Time", (row) => row.at),
+  badgeColumn("Result", (row) => ("cause" in row ? "failed" : "succeeded"), { failed: "bad", succeeded: "good" }),
+  { title: "Protocol", value: (row) => row.protocol },
+  { title: "Client", value: (row) => row.client },
+  {
+    title: "Detail",
+    value: (row) => ("cause" in row ? `${row.cause} (${plural(row.count, "time")})` : row.credential),
+  },
+];
+
+function Logins({ address }: { address: string }) {
+  const load = useLoad(async () => {
+    const { last, failed } = (await call("trace/logins", { address })).trace_reply.logins;
+    return [...failed, ...last].sort((a, b) => Date.parse(b.at) - Date.parse(a.at));
+  }, [address]);
+  return (
+    <Card title="Last logins and failures">
+      <Loaded load={load}>
+        {(rows) => <Table label="Logins" empty="No login is recorded." columns={LOGIN_COLUMNS} rows={rows} />}
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,149 @@
+/** Default quotas, and the expiry of Trash and Junk. */
+import type { AutoexpungeInfo, DefaultQuotaInfo, LimitSetting } from "../../api-types.ts";
+import {
+  type Action,
+  ActionButton,
+  Card,
+  type Column,
+  call,
+  formatCount,
+  formatSize,
+  Loaded,
+  option,
+  plan,
+  plural,
+  Table,
+  useLoad,
+} from "../../kit/index.ts";
+import { limitText, QUOTA_FIELDS, readQuota } from "../accounts/quota.tsx";
+import { Outcome } from "../parts/notices.tsx";
+import { parseScope, scopeField, scopeName, scopeOptions } from "../parts/scope.ts";
+
+const DAYS_PER_UNIT: Record<string, number> = { w: 7, y: 365 };
+
+const QUOTA_COLUMNS: Column<DefaultQuotaInfo>[] = [
+  { title: "Applies to", value: scopeName },
+  { title: "Storage", value: (row) => limitText(row.bytes, formatSize) },
+  { title: "Messages", value: (row) => limitText(row.messages, formatCount) },
+];
+
+const EXPIRY_COLUMNS: Column<AutoexpungeInfo>[] = [
+  { title: "Applies to", value: scopeName },
+  { title: "Trash", value: (row) => ageText(row.trash_days) },
+  { title: "Junk", value: (row) => ageText(row.junk_days) },
+];
+
+export function StoragePolicies() {
+  const quotas = useLoad(() => call("quota/default-list", {}), []);
+  const ages = useLoad(() => call("quota/autoexpunge-list", {}), []);
+  return (
+    <>
+      <Card
+        title="Default quotas"
+        actions={<ActionButton label="Set default quota" needs="quota/default-set" action={setDefaultQuota} />}
+      >
+        <p class="muted">An account's own quota overrides its domain's default, which overrides the site's.</p>
+        <Loaded load={quotas}>
+          {(reply) => <Table label="Quotas" columns={QUOTA_COLUMNS} rows={reply.quota_reply.defaults} />}
+        </Loaded>
+      </Card>
+      <Card
+        title="Autoexpunge"
+        actions={<ActionButton label="Set autoexpunge" needs="quota/autoexpunge-set" action={setAutoexpunge} />}
+      >
+        <Loaded load={ages}>
+          {(reply) => (
+            <Table
+              label="Ages"
+              empty="Mail in Trash and Junk never expires."
+              columns={EXPIRY_COLUMNS}
+              rows={reply.quota_reply.autoexpunge}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function setDefaultQuota(): Action {
+  return {
+    title: "Set a default quota",
+    confirm: "Set default",
+    fields: [
+      ...QUOTA_FIELDS,
+      { name: "domain", label: "Domain", optional: true, hint: "Leave it empty for the whole site." },
+    ],
+    plan: (form) => {
+      const { bytes, messages, text, options } = readQuota(form);
+      const domain = form.optional("domain");
+      return plan({
+        effect: `Sets the default quota of ${scopeName({ domain })}: ${text}. An account over its quota cannot receive mail.`,
+        command: ["quota", "default", option("--domain", domain), options],
+        run: async () => {
+          await call("quota/default-set", { domain, bytes, messages });
+          // One page covers a small site at once. The server reaches the other accounts by itself.
+          return (await call("quota/apply", { domain })).quota_reply.usage;
+        },
+        result: ({ accounts, next }) => {
+          const checked = accounts.filter(({ usage_error }) => !usage_error);
+          const over = checked.filter(({ used_percent }) => (used_percent ?? 0) >= 100).length;
+          return (
+            <Outcome
+              text={`The default is set. Checked ${plural(checked.length, "account")}: ${over || "none"} over quota.`}
+              warnings={[
+                (next || checked.length < accounts.length) && "It reaches the other accounts in the background.",
+              ]}
+            />
+          );
+        },
+      });
+    },
+  };
+}
+
+function ageText(setting: LimitSetting | undefined): string {
+  return setting === "none" ? "never" : limitText(setting, (days) => `after ${plural(days, "day")}`);
+}
+
+/** Shorter units than days are refused, because `6m` may be meant as months. */
+function parseAge(text: string): LimitSetting | undefined {
+  if (text === "") return undefined;
+  if (text === "never") return "none";
+  if (text === "default") return text;
+  const [, count, unit = ""] = /^([1-9]\d{0,5}) *([dwy]?)$/.exec(text) ?? [];
+  if (!count) throw new Error(`“${text}” is not an age such as 30d, 2w or 1y, “never” or “default”.`);
+  return Number(count) * (DAYS_PER_UNIT[unit] ?? 1);
+}
+
+function setAutoexpunge(): Action {
+  const hint = "An age such as 30d or 2w, “never” or “default”. Empty leaves it unchanged.";
+  return {
+    title: "Set autoexpunge",
+    danger: true,
+    fields: [
+      { name: "trash", label: "Trash", optional: true, hint },
+      { name: "junk", label: "Junk", optional: true, hint },
+      scopeField(),
+    ],
+    plan: (form) => {
+      const [scope, trash_days, junk_days] = [
+        parseScope(form.optional("scope")),
+        parseAge(form.text("trash")),
+        parseAge(form.text("junk")),
+      ];
+      if (!trash_days && !junk_days) throw new Error("Enter an age for Trash or Junk.");
+      return plan({
+        effect: `Sets the expiry for ${scopeName(scope)}: Trash ${ageText(trash_days)}, Junk ${ageText(junk_days)}. Older mail is deleted permanently, starting now.`,
+        command: [
+          "autoexpunge",
+          "set",
+          scopeOptions(scope),
+          option("--trash", form.text("trash")),
+          option("--junk", form.text("junk")),
+        ],
+        run: () => call("quota/autoexpunge-set", { ...scope, trash_days, junk_days }),
+      });
+    },
+  };
+}

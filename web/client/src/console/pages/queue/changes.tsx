@@ -1,0 +1,153 @@
+/** Actions on one queued job, or on all that match a filter. */
+import type { QueueAction, QueuedJobInfo, QueueFilter, UnreachedShard } from "../../api-types.ts";
+import { type Action, ActionButton, call, formatCount, option, plan, plural } from "../../kit/index.ts";
+import { queryText } from "../parts/lists.ts";
+import { Outcome, unreachedText } from "../parts/notices.tsx";
+import { hasRole } from "../parts/scope.ts";
+import { queueFilter, queueOptions } from "./filter.ts";
+
+/** Most jobs that `queue-change` accepts at once. */
+const JOBS_PER_REQUEST = 1000;
+
+/** Only journal reports stay queued for fifty years or more. */
+const REPORT_LIFETIME_MS_MIN = 50 * 365 * 86_400_000;
+
+const CHANGES = {
+  retry: {
+    label: "Retry",
+    done: "Retrying",
+    effect: "Attempts delivery now, even to a destination in backoff. Held mail is skipped.",
+  },
+  hold: { label: "Hold", done: "Held", effect: "Suspends delivery and expiry until the mail is released." },
+  release: {
+    label: "Release",
+    done: "Released",
+    effect: "Delivers held mail. Mail of an account on hold is held again: release that account instead.",
+  },
+  delete: { label: "Delete", done: "Deleted", effect: "Permanently deletes the mail without notifying its sender." },
+  bounce: { label: "Bounce", done: "Bounced", effect: "Permanently deletes the mail, and sends its sender a bounce." },
+};
+
+export interface JobSelection {
+  jobs: QueuedJobInfo[];
+  unreached: UnreachedShard[];
+}
+
+/** Reads the jobs that match any of the filters. */
+export async function selectJobs(...filters: QueueFilter[]): Promise<JobSelection> {
+  const jobs = new Map<string, QueuedJobInfo>();
+  const unreached: UnreachedShard[] = [];
+  for (const filter of filters) {
+    let after: string | null | undefined;
+    do {
+      const page = await call("queue-list", { filter, after });
+      for (const job of page.queued) jobs.set(job.id, job);
+      unreached.push(...(page.unreached ?? []));
+      after = page.next;
+    } while (after);
+  }
+  return { jobs: [...jobs.values()], unreached };
+}
+
+/** Applies a change in batches, and describes the result. */
+export async function changeJobs(selection: JobSelection, change: QueueAction) {
+  const { jobs } = selection;
+  const unreached = [...selection.unreached];
+  let [changed, notBounced] = [0, 0];
+  for (let start = 0; start < jobs.length; start += JOBS_PER_REQUEST) {
+    const reply = await call("queue-change", {
+      jobs: jobs.slice(start, start + JOBS_PER_REQUEST).map(({ id }) => id),
+      change,
+    });
+    changed += reply.changed_jobs;
+    notBounced += reply.under_way_jobs ?? 0;
+    unreached.push(...(reply.unreached ?? []));
+  }
+  const inFlight = jobs.filter(({ state }) => state === "sending").length;
+  const warnings = [
+    unreachedText(unreached),
+    inFlight > 0 && `${plural(inFlight, "job")} in flight may still be delivered.`,
+    notBounced > 0 && `Held ${plural(notBounced, "job")} in flight instead. Repeat the action to bounce the rest.`,
+  ];
+  return {
+    text: `${CHANGES[change].done} ${formatCount(changed)} of ${plural(jobs.length, "job")}.`,
+    warnings,
+    unreached,
+  };
+}
+
+type Target = { job: QueuedJobInfo } | { query: URLSearchParams };
+
+/** Buttons for the changes that suit the target and the administrator's role. */
+export function QueueButtons(target: Target) {
+  const state = "job" in target ? target.job.state : queryText(target.query, "state");
+  const isOffered: [QueueAction, boolean][] = [
+    ["retry", state !== "held"],
+    ["hold", state !== "held" && hasRole("site", "domain")],
+    ["release", (!state || state === "held") && hasRole("site")],
+    ["delete", hasRole("site", "domain")],
+  ];
+  return (
+    <>
+      {isOffered.map(
+        ([change, offered]) =>
+          offered && (
+            <ActionButton
+              key={change}
+              label={CHANGES[change].label + ("job" in target ? "" : " all")}
+              needs="queue-change"
+              danger={change === "delete"}
+              action={() => queueAction(change, target)}
+            />
+          ),
+      )}
+    </>
+  );
+}
+
+function queueAction(verb: QueueAction, target: Target): Action {
+  return {
+    title: `${CHANGES[verb].label} ${"job" in target ? `job ${target.job.id} to ${target.job.destination}` : "all matching mail"}`,
+    confirm: CHANGES[verb].label,
+    fields: verb === "delete" ? [{ name: "bounce", label: "Notify the sender with a bounce", type: "checkbox" }] : [],
+    plan: (form) => {
+      const change = form.flag("bounce") ? "bounce" : verb;
+      const filter = "query" in target ? queueFilter(target.query) : undefined;
+      let selection: JobSelection = { jobs: "job" in target ? [target.job] : [], unreached: [] };
+      return plan({
+        effect: CHANGES[change].effect,
+        command: [
+          "queue",
+          verb,
+          "job" in target ? target.job.id : queueOptions(target.query),
+          option("--bounce", change === "bounce"),
+        ],
+        dryRun:
+          filter &&
+          (async () => {
+            const { jobs, unreached } = await selectJobs(filter);
+            // Journal reports look like unwanted bounces, and nobody would learn of their loss.
+            const sparesReports = verb === "delete" && !/.@/.test(filter.to ?? "");
+            selection = { jobs: jobs.filter((job) => !(sparesReports && isJournalReport(job))), unreached };
+            const spared = jobs.length - selection.jobs.length;
+            return (
+              <Outcome
+                text={`This applies to ${plural(selection.jobs.length, "job")}.`}
+                warnings={[
+                  unreachedText(unreached),
+                  spared > 0 &&
+                    `Left out ${plural(spared, "journal report")}. To delete reports, filter by their recipient's address.`,
+                ]}
+              />
+            );
+          }),
+        run: () => changeJobs(selection, change),
+        result: (outcome) => <Outcome {...outcome} />,
+      });
+    },
+  };
+}
+
+function isJournalReport({ sender, received, expires }: QueuedJobInfo): boolean {
+  return !sender && Date.parse(expires) - Date.parse(received) >= REPORT_LIFETIME_MS_MIN;
+}

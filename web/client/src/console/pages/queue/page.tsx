@@ -1,0 +1,236 @@
+/** The queue: its summary by destination and sender, and its jobs. */
+import type { DestinationBacklog, QueuedJobInfo, QueueOverview, SenderBacklog } from "../../api-types.ts";
+import {
+  type Action,
+  ActionButton,
+  Card,
+  type Column,
+  call,
+  Facts,
+  FilterBar,
+  formatCount,
+  formatDuration,
+  formatSize,
+  formatTime,
+  href,
+  Loaded,
+  PagedTable,
+  PageHeader,
+  type PageProps,
+  plan,
+  plural,
+  Table,
+  Tabs,
+  useLoad,
+} from "../../kit/index.ts";
+import { toBytes } from "../messages/formats.ts";
+import { accountColumn, badgeColumn, countColumn, linkColumn, timeColumn } from "../parts/columns.tsx";
+import { PAGE_ROWS } from "../parts/lists.ts";
+import { omittedText, unreachedText, Warnings } from "../parts/notices.tsx";
+import { QueueButtons } from "./changes.tsx";
+import { QUEUE_FILTERS, queueFilter } from "./filter.ts";
+
+/** Jobs that the first, quick summary reads. */
+const QUICK_SUMMARY_JOBS = 200;
+
+const jobsBy = (name: string) => (value: string) => href(["queue", "jobs"], { [name]: value });
+const formatAge = (ms: number) => formatDuration(Math.round(ms / 1000));
+
+const DESTINATION_COLUMNS: Column<DestinationBacklog>[] = [
+  linkColumn("Destination", (row) => row.destination, jobsBy("to")),
+  countColumn("Jobs", (row) => row.jobs),
+  countColumn("Sending", (row) => row.sending),
+  countColumn("Oldest", (row) => row.oldest_age_ms, formatAge),
+  timeColumn("Backoff until", (row) => row.rests_until),
+  { title: "Last response", value: (row) => row.last },
+];
+
+const SENDER_COLUMNS: Column<SenderBacklog>[] = [
+  linkColumn("Sender", (row) => row.sender ?? "<>", jobsBy("from")),
+  accountColumn((row) => row.user),
+  countColumn("Jobs", (row) => row.jobs),
+  countColumn("Recipients", (row) => row.recipients),
+  countColumn("Held", (row) => row.held),
+  countColumn("Oldest", (row) => row.oldest_age_ms, formatAge),
+];
+
+const JOB_COLUMNS: Column<QueuedJobInfo>[] = [
+  {
+    title: "Job",
+    value: (row) => row.id,
+    cell: (row) => <a href={href(["queue", "message", row.id.replace(/\.\d+$/, "")])}>{row.id}</a>,
+  },
+  badgeColumn("State", (row) => row.state, { held: "warn", sending: "good" }),
+  { title: "Sender", value: (row) => row.sender ?? "<>" },
+  { title: "Recipients", value: (row) => row.recipients.map(({ address }) => address).join(", ") },
+  countColumn("Age", (row) => row.age_ms, formatAge),
+  { title: "Last response", value: (row) => [...new Set(row.recipients.flatMap(({ last }) => last ?? []))].join("; ") },
+];
+
+export function QueuePageView({ args: [tab, id], query }: PageProps) {
+  if (id) return <QueuedMessage id={id} />;
+  const showsJobs = tab === "jobs" || query.size > 0;
+  const showsHeld = query.get("state") === "held";
+  return (
+    <>
+      <PageHeader title="Queue" summary="Mail that waits for delivery. A job is one message to one destination." />
+      <Tabs
+        label="Queue views"
+        items={[
+          ["Summary", href(["queue"]), !showsJobs],
+          ["Jobs", href(["queue", "jobs"]), showsJobs && !showsHeld],
+          ["Held mail", jobsBy("state")("held"), showsHeld],
+        ]}
+      />
+      {showsJobs ? (
+        <>
+          <FilterBar fields={QUEUE_FILTERS} />
+          <Card title="Matching jobs" actions={<QueueButtons query={query} />}>
+            <JobTable query={query} />
+          </Card>
+        </>
+      ) : (
+        <QuickSummary />
+      )}
+    </>
+  );
+}
+
+export function JobTable({ query }: { query: URLSearchParams }) {
+  const fetchPage = async (after?: string) => {
+    const { queued, next, unreached } = await call("queue-list", {
+      filter: queueFilter(query),
+      after,
+      limit: PAGE_ROWS,
+    });
+    return { rows: queued, next, incomplete: unreachedText(unreached) };
+  };
+  return (
+    <PagedTable
+      label="Jobs"
+      csv="queue"
+      empty="No matching mail is queued."
+      columns={JOB_COLUMNS}
+      deps={[query.toString()]}
+      fetchPage={fetchPage}
+      actions={(job) => <QueueButtons job={job} />}
+    />
+  );
+}
+
+function QuickSummary() {
+  const load = useLoad(() => call("queue-summary", { limit: QUICK_SUMMARY_JOBS }), []);
+  return <Loaded load={load}>{(quick) => <Summary quick={quick} />}</Loaded>;
+}
+
+/** Shows the quick summary until the full one arrives, which is too costly to poll. */
+function Summary({ quick }: { quick: QueueOverview }) {
+  const full = useLoad(() => call("queue-summary", {}), []);
+  const { queued_messages, jobs, held, bytes, destinations, senders, unreached } = full.data ?? quick;
+  const unlisted = jobs - destinations.reduce((sum, row) => sum + row.jobs, 0);
+  return (
+    <>
+      <div class="row">
+        <p class="space">
+          <strong>{plural(queued_messages, "message")}</strong> ({formatSize(bytes)}) in {plural(jobs, "job")},{" "}
+          {formatCount(held)} held.
+        </p>
+        <button type="button" disabled={full.loading} onClick={full.reload}>
+          Refresh
+        </button>
+      </div>
+      <Warnings lines={[unreachedText(unreached), full.error && `The details could not be updated: ${full.error}`]} />
+      <Card title="By destination">
+        <Table
+          label="Destinations"
+          empty="No destination has mail waiting."
+          columns={DESTINATION_COLUMNS}
+          rows={destinations}
+        />
+        {unlisted > 0 && (
+          <p class="muted">Not listed here: {plural(unlisted, "job")}, held or for other destinations.</p>
+        )}
+      </Card>
+      {senders && (
+        <Card title="By sender">
+          <Warnings
+            lines={[
+              senders.counted_jobs < jobs &&
+                `Only ${plural(senders.counted_jobs, "job")} counted${full.loading ? " so far" : ""}.`,
+              omittedText(senders.distinct - senders.top.length),
+            ]}
+          />
+          <Table label="Senders" empty="No sender has mail waiting." columns={SENDER_COLUMNS} rows={senders.top} />
+        </Card>
+      )}
+    </>
+  );
+}
+
+function QueuedMessage({ id }: { id: string }) {
+  const load = useLoad(() => call("queue-show", { id }), [id]);
+  return (
+    <>
+      <PageHeader title={`Queued message ${id}`} parent={["Queue", href(["queue", "jobs"])]}>
+        <ActionButton label="Show content" needs="queue-read" action={() => showContent(id)} />
+      </PageHeader>
+      <Loaded load={load}>
+        {({ queued_message: message }) => (
+          <>
+            <Card title="Envelope" actions={<a href={href(["trace"], { q: message.log_id })}>Trace this message</a>}>
+              <Facts
+                items={[
+                  ["Sender", message.sender ?? "<>"],
+                  ["Account", message.user],
+                  ["Origin", message.origin],
+                  ["Size", formatSize(message.bytes)],
+                  ["Received", formatTime(message.received)],
+                  ["Expires", formatTime(message.expires)],
+                ]}
+              />
+            </Card>
+            <Table
+              label="Jobs"
+              columns={[
+                ...JOB_COLUMNS,
+                countColumn("Attempts", (row: QueuedJobInfo) => row.tries),
+                timeColumn("Next attempt", (row: QueuedJobInfo) => row.next_try),
+              ]}
+              rows={message.jobs}
+              actions={(job) => <QueueButtons job={job} />}
+            />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+/** Bytes of a queued message that are shown. */
+const CONTENT_BYTES_MAX = 64 * 1024;
+
+function showContent(id: string): Action {
+  return {
+    title: `Show the content of ${id}`,
+    confirm: "Show",
+    plan: () =>
+      plan({
+        effect: "Shows the message's source as plain text. Nothing is changed.",
+        command: ["queue", "export", id],
+        run: async () => {
+          let [source, isWhole] = ["", false];
+          for (let piece = 0; !isWhole && source.length <= CONTENT_BYTES_MAX; piece++) {
+            const { octets, ends } = await call("queue-read", { id, piece });
+            [source, isWhole] = [source + atob(octets), ends];
+          }
+          return source;
+        },
+        result: (source) => (
+          <>
+            <Warnings lines={[source.length > CONTENT_BYTES_MAX && "Only the start of the message is shown."]} />
+            <pre class="mono multiline">{new TextDecoder().decode(toBytes(source.slice(0, CONTENT_BYTES_MAX)))}</pre>
+          </>
+        ),
+      }),
+  };
+}
