@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::{
     BackupError, BackupTarget, SnapshotSummary, Verified, VerifyDepth, rate::RateLimit,
-    repository::Repository, storage, verify::verify,
+    repository::Repository, storage, verification_mark, verify::verify,
 };
 
 /// Lists backups and verifies their integrity.
@@ -35,6 +35,11 @@ impl BackupCatalog {
     /// Lists snapshots, oldest first.
     pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
         Ok(self.repository.snapshots(&HashMap::new())?.0)
+    }
+
+    /// Records a successful verification, for the status of the server that writes the repository.
+    pub fn record_verification(&self, time_ms: i64) -> Result<(), BackupError> {
+        verification_mark::replace(&self.repository, time_ms)
     }
 
     /// Checks the repository, as [`BackupWriter::verify`](crate::BackupWriter::verify) does.

@@ -462,6 +462,18 @@ fn stored_samples_are_read() {
 }
 
 #[test]
+fn verification_mark_replaces_the_previous_one() {
+    let site = Site::new();
+    let writer = site.create();
+    fs::write(site.folder().join("removed/verified.900"), "").unwrap();
+    assert_eq!(writer.last_verification(900).unwrap(), Some(900));
+    assert_eq!(writer.last_verification(899).unwrap(), None);
+    let catalog = crate::BackupCatalog::open(&site.target).unwrap();
+    catalog.record_verification(7).unwrap();
+    assert_eq!(writer.last_verification(900).unwrap(), Some(7));
+}
+
+#[test]
 fn a_fully_pruned_log_resumes_at_the_newest_snapshot() {
     let Archive { site, states, .. } = Archive::new(&mut Numbers(1));
     back_up(&site, &states, 120);

@@ -52,6 +52,7 @@ mod storage;
 mod support;
 mod target;
 mod upload;
+mod verification_mark;
 mod verify;
 mod writer;
 

@@ -64,6 +64,9 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         false => affected::find(source, target_time, context),
     };
     let problems: Vec<&String> = verified.problems.iter().chain(&staleness).collect();
+    // Verification must also work without write access.
+    let is_recorded =
+        problems.is_empty() && catalog.record_verification(Timestamp::now().0).is_ok();
     let reply = json!({
         "snapshots": verified.snapshots,
         "newest": newest.map(|time| time.rfc3339()),
@@ -73,6 +76,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
         "affected_error": affected.as_ref().err().map(ToString::to_string),
         "losses": verified.losses,
         "gaps": verified.gaps,
+        "recorded": is_recorded,
     });
     context.output.print(&reply, || {
         let mut lines: Vec<String> = problems.iter().map(ToString::to_string).collect();

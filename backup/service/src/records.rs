@@ -65,12 +65,20 @@ pub struct BackupRecords {
     /// Time of the last successful verification, in Unix milliseconds.
     #[serde(default)]
     pub verified_ms: Option<i64>,
+    /// Time of the last successful `backup verify`, as recorded in the repository.
+    #[serde(default)]
+    pub manually_verified_ms: Option<i64>,
     /// Reason why the last prune of the configured repository failed.
     #[serde(default)]
     pub prune_failure: Option<String>,
 }
 
 impl BackupRecords {
+    /// Time of the last successful verification, scheduled or manual.
+    pub fn last_verified_ms(&self) -> Option<i64> {
+        self.verified_ms.max(self.manually_verified_ms)
+    }
+
     /// Records a snapshot in the configured repository, and discards results for any other
     /// repository.
     pub fn set_last(&mut self, made: SnapshotRecord) {
@@ -79,6 +87,7 @@ impl BackupRecords {
         };
         if self.last.as_ref().is_some_and(is_elsewhere) {
             self.verified_ms = None;
+            self.manually_verified_ms = None;
             self.prune_failure = None;
         }
         self.last = Some(made);

@@ -67,17 +67,30 @@ pub fn verify(job: &BackupJob) -> Result<(), String> {
     summary(job, &problems).map_or(Ok(()), Err)
 }
 
+/// Result of a periodic check.
+pub struct RepositoryCheck {
+    /// Damage that a new snapshot would repair.
+    pub damage: Option<String>,
+    /// Time of the last successful `backup verify`, in Unix milliseconds.
+    pub verified_ms: Option<i64>,
+}
+
 /// Checks for damage that a new snapshot would repair. `last` is the most recent snapshot. Blocks.
 ///
 /// # Errors
 /// Fails if the repository cannot be read.
-pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<Option<String>, String> {
-    let mut health = job.open()?.health().map_err(|error| error.to_string())?;
+pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<RepositoryCheck, String> {
+    let writer = job.open()?;
+    let mut health = writer.health().map_err(|error| error.to_string())?;
     if !health.snapshots.iter().any(|id| id.to_string() == last.id) {
         let lost = format!("the last backup, {}, is missing or damaged", last.id);
         health.problems.insert(0, lost);
     }
-    Ok(summary(job, &health.problems))
+    let verified_ms = writer.last_verification(Timestamp::now().0);
+    Ok(RepositoryCheck {
+        damage: summary(job, &health.problems),
+        verified_ms: verified_ms.map_err(|error| error.to_string())?,
+    })
 }
 
 /// One-line summary of a repository's problems; `None` if there are none.

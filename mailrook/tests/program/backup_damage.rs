@@ -347,6 +347,18 @@ fn recorded_damage_is_in_the_next_status() {
         .contains("verification found");
     assert!(is_shown || status["last"] != last, "{status}");
     site.wait_for_snapshot_after(&last);
+
+    assert_eq!(site.status()["verified"], Value::Null);
+    site.node().done(&["backup", "verify"]);
+    // A new snapshot makes the server check the repository at once.
+    site.node().done(&["backup", "create"]);
+    until("the successful verification in the status", || {
+        let status = site.status();
+        status["verified"]
+            .as_str()
+            .map(drop)
+            .ok_or(status.to_string())
+    });
 }
 
 #[test]

@@ -164,6 +164,27 @@ impl BackupService {
         self.records.lock().prune_failure = failure;
     }
 
+    /// Shares the time of a `backup verify` with all nodes, if `snapshot` is still the last one. A
+    /// newer snapshot may be in another repository.
+    async fn record_manual_verification(&self, snapshot: &str, time_ms: i64) {
+        if self.records.lock().manually_verified_ms == Some(time_ms) {
+            return;
+        }
+        let update = |records: &mut BackupRecords| {
+            if records
+                .last
+                .as_ref()
+                .is_some_and(|last| last.id == snapshot)
+            {
+                records.manually_verified_ms = Some(time_ms);
+            }
+        };
+        match self.shared().update(update).await {
+            Ok(()) => update(&mut self.records.lock()),
+            Err(error) => warn!(%error, "the time of the last verification cannot be recorded"),
+        }
+    }
+
     async fn check(self: Arc<Self>, job: BackupJob, last: SnapshotRecord) {
         let (begun, id) = (Instant::now(), last.id.clone());
         let least = match job.to.starts_with("s3://") {
@@ -172,6 +193,10 @@ impl BackupService {
         };
         let checked = tokio::task::spawn_blocking(move || repository_tasks::check(&job, &last));
         let checked = checked.await.map_err(|error| error.to_string()).flatten();
+        if let Some(time_ms) = checked.as_ref().ok().and_then(|check| check.verified_ms) {
+            self.record_manual_verification(&id, time_ms).await;
+        }
+        let checked = checked.map(|check| check.damage);
         let is_outdated = (self.records.lock().last.as_ref()).is_none_or(|last| last.id != id);
         let mut state = self.maintenance.lock();
         if is_outdated {

@@ -61,19 +61,16 @@ impl BackupService {
             return;
         };
         let records = self.records.lock().clone();
+        let verified_ms = records.last_verified_ms();
         let last = records.last.filter(|last| last.to == to);
         let status = self.own_status(to);
-        metrics::add_metrics(
-            page,
-            &status,
-            last.map(|last| last.time_ms),
-            records.verified_ms,
-        );
+        metrics::add_metrics(page, &status, last.map(|last| last.time_ms), verified_ms);
     }
 
     /// Status based on this node's local state.
     fn own_status(&self, to: String) -> BackupStatus {
         let records = self.records.lock().clone();
+        let verified_ms = records.last_verified_ms();
         // Keys that cannot be parsed are reported by the archive.
         let recipients = job::recipients(&self.config.read().recipients).ok();
         let change = recipients.and_then(|recipients| records.unapplied_change(&to, &recipients));
@@ -117,7 +114,7 @@ impl BackupService {
             last: last.as_ref().map(snapshot_info),
             archived_until: archive.until.map(|until| until.rfc3339()),
             lag_seconds: archive.until.map(|until| since(until.0)),
-            verified: records.verified_ms.map(|ms| Timestamp(ms).rfc3339()),
+            verified: verified_ms.map(|ms| Timestamp(ms).rfc3339()),
             run: run.map(|run| run.to_info()),
             every_seconds: self.config.read().every.0.as_secs(),
             troubles,
