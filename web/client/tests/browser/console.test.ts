@@ -74,6 +74,29 @@ const drainAndMove: Step = async (_, fixture) => {
   assert.equal(await shardOf(), target);
 };
 
+const lostConnection: Step = async (t, fixture) => {
+  const { page } = fixture;
+  await fixture.open("cluster");
+  t.after(() => page.context().setOffline(false));
+  await page.context().setOffline(true);
+  await assert.rejects(fixture.act("Pause"), /may or may not have been applied/);
+  await page.keyboard.press("Escape");
+  await page.getByRole("link", { name: "Status unknown" }).waitFor();
+  await page.getByText("Not updated since").first().waitFor();
+  await page.context().setOffline(false);
+  await page.getByText("Not updated since").first().waitFor({ state: "detached" });
+  assert.equal((await fixture.api("move-list", {})).paused, false);
+};
+
+const foreignText: Step = async (_, fixture) => {
+  await fixture.open(`migrations/${encodeURIComponent("<b>a\u202eb")}`);
+  assert.equal(await fixture.page.locator("h1").innerText(), "<b>a<U+202E>b");
+  await assert.rejects(
+    fixture.page.evaluate(() => document.body.insertAdjacentHTML("beforeend", "<b>")),
+    /TrustedHTML/,
+  );
+};
+
 const accessiblePages: Step = async (_, fixture) => {
   const { page } = fixture;
   await visitPages(fixture, async (route) => {
@@ -136,6 +159,8 @@ const STEPS: Record<string, Step> = {
   "a new administrator signs in with a password and a code": signInWithCode,
   "a node is drained, and an account moved": drainAndMove,
   "a deleted folder is restored once, and the key is not stored": restoreTasks,
+  "a lost connection marks data as stale, and a change as unknown": lostConnection,
+  "foreign text stays text": foreignText,
   "every page is accessible, and fits a phone": accessiblePages,
   "a killed node is shown, and changes still work": nodeFailures,
   "limited roles meet no errors, and a revoked token is signed out": limitedRoles,

@@ -94,6 +94,7 @@ export class Cluster {
     // A single node is the starter itself. Once killed, it no longer removes its temporary directory.
     const [only] = this.backs;
     if (only && this.starter.signalCode) return rm(dirname(only.config), { recursive: true, maxRetries: 5 });
+    if (this.starter.exitCode !== null) return;
     const ended = once(this.starter, "exit");
     this.starter.kill();
     await ended;

@@ -20,11 +20,15 @@ export interface Scenario {
   impact: NodeLossImpact | ZoneLossImpact;
 }
 
+const NAME_ORDER = new Intl.Collator("en", { numeric: true });
 const ALTERNATIVES = new Intl.ListFormat("en", { type: "disjunction" });
 
 export const isDown = (node: ClusterNodeStatus) => !node.reachable && !node.reached_by;
 export const isDrained = (node: ClusterNodeStatus) => node.state === "draining" || Boolean(node.client_drain);
-export const membersOf = (cluster: ClusterStatus) => cluster.nodes.filter((node) => node.state !== "removed");
+export const membersOf = (cluster: ClusterStatus) =>
+  cluster.nodes
+    .filter((node) => node.state !== "removed")
+    .sort((one, other) => NAME_ORDER.compare(one.name, other.name));
 export const zoneName = (zone: string) => (zone ? `zone ${zone}` : "the unnamed zone");
 
 export function nodeState(node: ClusterNodeStatus): State {
