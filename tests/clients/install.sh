@@ -12,6 +12,9 @@ fi
 if ! "$dir/venv/bin/python" -c 'import jmapc' 2>/dev/null; then
     "$dir/venv/bin/pip" install --quiet 'jmapc==0.4.0'
 fi
+if [ ! -x "$dir/venv/bin/schemathesis" ]; then
+    "$dir/venv/bin/pip" install --quiet 'schemathesis==4.32.5'
+fi
 if [ ! -d "$dir/node_modules/imapflow" ]; then
     (cd "$dir" && npm install --silent --no-audit --no-fund --prefix "$dir" 'imapflow@1.0.171' >/dev/null)
 fi

@@ -44,6 +44,6 @@ pub struct SignInRequest {
 pub struct SignInRefusal {
     pub error: String,
     /// True if the password is correct, and the request must be repeated with a valid code.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_code: bool,
 }

@@ -91,6 +91,7 @@ pub enum SendingReply {
 /// One value for each hourly limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "PerLimit_{T}")]
 pub struct PerLimit<T> {
     /// Messages above which submission is deferred.
     pub messages: T,

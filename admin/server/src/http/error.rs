@@ -58,9 +58,19 @@ impl IntoResponse for HttpError {
         // RFC 9110 §15.5.2
         let challenge =
             (status == StatusCode::UNAUTHORIZED).then_some([(header::WWW_AUTHENTICATE, "Bearer")]);
+        // These can leave the body unread, and hyper then closes the connection. Without notice, the
+        // client's next request would fail (RFC 9110 §10.1.1).
+        let close = matches!(status.as_u16(), 401 | 403..=405 | 408 | 413 | 503)
+            .then_some([(header::CONNECTION, "close")]);
         match needs_code {
-            true => (status, challenge, Json(SignInRefusal { error, needs_code })).into_response(),
-            false => (status, challenge, Json(ErrorBody { error })).into_response(),
+            true => (
+                status,
+                challenge,
+                close,
+                Json(SignInRefusal { error, needs_code }),
+            )
+                .into_response(),
+            false => (status, challenge, close, Json(ErrorBody { error })).into_response(),
         }
     }
 }

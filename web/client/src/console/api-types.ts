@@ -6,6 +6,7 @@ export interface Operations {
   "domain-remove": { request: { domain: Domain }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
   "domain-catch-all": { request: { domain: Domain; target?: Address | null }; reply: { done: boolean }; read_only: false };
   "domain-dns": { request: { domain: Domain }; reply: { records: Array<DnsRecord> }; read_only: true };
+  "domain-dns-check": { request: { domain: Domain }; reply: { dns_check: DnsCheck }; read_only: true };
   "lifecycle/domain-alias-add": { request: { alias: Domain; domain: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
   "lifecycle/domain-alias-remove": { request: { alias: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
   "lifecycle/domain-rename-plan": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename_plan: DomainRenamePlan } }; read_only: true };
@@ -83,7 +84,7 @@ export interface Operations {
   "queue-read": { request: { id: QueuedMessageName; piece: number }; reply: { ends: boolean; octets: string }; read_only: true };
   "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName> }; reply: { changed_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
   "queue-summary": { request: { limit?: number | null }; reply: QueueOverview; read_only: true };
-  "sending/limits": { request: { changes?: PerLimitInput; owner: ScriptOwner }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; limits: PerLimit; owner: ScriptOwner } }; read_only: false };
+  "sending/limits": { request: { changes?: PerLimit_Nullable_LimitChange; owner: ScriptOwner }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } }; read_only: false };
   "sending/limit-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; owners: Array<OwnerLimits> } }; read_only: true };
   "sending/hold": { request: { address: Address; reason?: string }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
   "sending/hold-show": { request: { address: Address }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: true };
@@ -170,6 +171,8 @@ export interface Operations {
   "administrator/token-remove": { request: { name: string }; reply: { administrator_reply: AdministratorReply }; read_only: false };
   "status": { request: Record<string, never>; reply: ServerStatus; read_only: true };
   "health": { request: Record<string, never>; reply: { health: ServerHealth }; read_only: true };
+  "overview": { request: Record<string, never>; reply: { overview: Overview }; read_only: true };
+  "metric-history": { request: { range?: HistoryRange }; reply: { metric_history: MetricHistory }; read_only: true };
   "doctor": { request: { domain?: Domain | null; try_out?: Domain | null }; reply: { findings: Array<Finding> }; read_only: true };
   "certificate-renew": { request: { name?: Domain | null; new_key?: boolean }; reply: { done: boolean; note: string }; read_only: false };
   "reload": { request: Record<string, never>; reply: ReloadResult; read_only: false };
@@ -180,6 +183,7 @@ export interface Operations {
 export const READ_OPERATIONS: readonly string[] = [
   "domain-list",
   "domain-dns",
+  "domain-dns-check",
   "lifecycle/domain-rename-plan",
   "lifecycle/domain-settings",
   "dkim-list",
@@ -244,6 +248,8 @@ export const READ_OPERATIONS: readonly string[] = [
   "administrator/token-list",
   "status",
   "health",
+  "overview",
+  "metric-history",
   "doctor",
 ];
 
@@ -302,6 +308,7 @@ export type BlobHash = Array<number>;
 export type BlockedReplicaMoves = { node: string; shards: Array<number>; why: string };
 export type BrowserSessionInfo = { device: string; id: string; last_used: string; peer: string | null; since: string; user: string };
 export type CertificateInfo = { expires: string; expires_in_seconds: number; lifetime_seconds?: number | null; name: string };
+export type CheckedDnsRecord = { expected: DnsRecord; note: string | null; published: Array<string>; verdict: DnsVerdict };
 export type ClientAddressMethod = "xclient" | "proxy-protocol" | "off";
 export type ClientDrainStatus = { sessions_until: string | null };
 export type ClusterCaStatus = { fingerprint: string; rotation: string | null };
@@ -320,7 +327,9 @@ export type DkimRotationReply = { changed: boolean; created: Array<string>; ever
 export type DkimRotationStep = { at: string; every_seconds: number; step: "rotate" } | { step: "await-successor" } | { overdue: boolean; step: "publish" } | { at: string; step: "activate" } | { step: "keep-record"; until: string } | { step: "delete-record" };
 export type DmarcSource = { dkim_aligned: number; domain: Domain; failed: number; messages: number; quarantined: number; rejected: number; reporters: Array<string>; source: string | null; spf_aligned: number };
 export type DmarcSummary = { failed: number; messages: number; omitted_rows: number; reports: number; since: string; sources: Array<DmarcSource>; unreadable: Array<UnreadableReportInfo>; unreadable_count: number };
+export type DnsCheck = { findings: Array<Finding>; records: Array<CheckedDnsRecord> };
 export type DnsRecord = { kind: string; name: string; purpose: string; value: string };
+export type DnsVerdict = "matches" | "differs" | "wrong" | "missing" | "unknown";
 export type Domain = string;
 export type DomainAliasChange = { alias: Domain; changed: boolean; domain: Domain; warnings: Array<string> };
 export type DomainInfo = { alias_of?: Domain | null; backend?: string | null; catch_all: Address | null; created: string; domain: Domain; renaming_from?: Domain | null };
@@ -345,6 +354,7 @@ export type ForwardingInfo = { keep_copy: boolean; targets: Array<Address> };
 export type FoundMessage = { account: Address; account_id: AccountId; bytes: number; date: string; from: string; mailbox: string; mailbox_id: MailboxId; message_id: string | null; read: boolean; subject: string; uid: Uid; uid_validity: UidValidity };
 export type Grant = { address: Address; grantee: Address; is_group: boolean; permission: GrantPermission };
 export type GrantPermission = "send-as" | "read" | "full";
+export type HistoryRange = "day" | "month";
 export type HoldInfo = { cause: string; reason: string; since: string; user: Address };
 export type ImportOutcome = { notes: Array<string>; result: ImportResult };
 export type ImportResult = "added" | "updated" | "unchanged" | "skipped" | "failed";
@@ -372,6 +382,8 @@ export type MessageCursorInput = { account?: Address | null; message?: [AccountI
 export type MessagePage = { messages: Array<FoundMessage>; next?: MessageCursor | null; searched_accounts: number; searched_mailboxes: number; unsearched: Array<UnsearchedMail> };
 export type MessageReply = { found: MessagePage } | { removed: UidSet } | { chunk: MessageChunk };
 export type MessageTrace = { events: Array<TraceEventInfo>; log_id: string };
+export type MetricHistory = { incomplete: Array<string>; points: Array<MetricPoint>; step_seconds: number };
+export type MetricPoint = { accept_latency_us: number | null; bounced: number | null; deferred: number | null; disk_free_bytes: number | null; nodes: number; queued: number | null; received: number | null; rejected: number | null; sent: number | null; spam: number | null; time: string };
 export type MigrationAccount = { login?: string | null; password?: Secret | null; user: Address };
 export type MigrationAction = { cutover: { force?: boolean; rollback_seconds: number } } | { rollback: { force?: boolean } } | "cancel" | { finish: { force?: boolean } };
 export type MigrationInfo = { aborted: string | null; backend: string; bytes: number; error: string | null; failed: number; failures: Array<string>; messages: number; messages_total: number; notes: Array<string>; pause_ms: number | null; pending: boolean; rollback_until: string | null; seconds_left: number | null; started: string; state: MigrationState; synced: string | null; user: Address };
@@ -385,13 +397,14 @@ export type NewSecondFactor = { key: Secret; recovery_codes: Array<Secret>; uri:
 export type NodeLossImpact = { elections: number; node: string; without_copy: Array<number>; without_quorum: Array<number>; without_room: Array<number> };
 export type Offboarding = { references: Array<string>; sessions: SessionsEnded; steps: Array<OffboardingStep>; user: Address };
 export type OffboardingStep = { detail: string; outcome: StepOutcome; step: string };
-export type OwnerLimits = { limits: PerLimit2; owner: ScriptOwner };
+export type Overview = { advice: Array<Finding>; age_ms: number; problems: Array<Finding>; severity: Severity; status: ServerStatus; verdict: string };
+export type OwnerLimits = { limits: PerLimit_Nullable_uint64; owner: ScriptOwner };
 export type PasswordInfo = { created: string; name: string; scopes: Array<PasswordScope> };
 export type PasswordScope = "imap" | "pop3" | "smtp" | "jmap" | "browser";
 export type PeerNodeStatus = { address: string; id: number; link: string; name: string; trouble: string | null };
-export type PerLimit = { hold_bounces: LimitInfo; hold_recipients: LimitInfo; messages: LimitInfo; recipients: LimitInfo };
-export type PerLimit2 = { hold_bounces: number | null; hold_recipients: number | null; messages: number | null; recipients: number | null };
-export type PerLimitInput = { hold_bounces?: LimitChange | null; hold_recipients?: LimitChange | null; messages?: LimitChange | null; recipients?: LimitChange | null };
+export type PerLimit_LimitInfo = { hold_bounces: LimitInfo; hold_recipients: LimitInfo; messages: LimitInfo; recipients: LimitInfo };
+export type PerLimit_Nullable_LimitChange = { hold_bounces?: LimitChange | null; hold_recipients?: LimitChange | null; messages?: LimitChange | null; recipients?: LimitChange | null };
+export type PerLimit_Nullable_uint64 = { hold_bounces: number | null; hold_recipients: number | null; messages: number | null; recipients: number | null };
 export type PolicyState = "unchanged" | "changed" | "missing" | "restored";
 export type QueueAction = "hold" | "release" | "retry" | "delete" | "bounce";
 export type QueueAddressFilter = string;
@@ -452,7 +465,7 @@ export type ScriptOwner = string;
 export type ScrubStatus = { damage: Array<ReplicaDamage>; every_seconds: number; last_pass: string | null; pending_replicas: number; read_bytes: number; repaired_chunks: number; replicas: number; unverified_seconds: number };
 export type Secret = string;
 export type SenderBacklog = { held: number; jobs: number; oldest_age_ms: number; recipients: number; sender: Address | null; user: string | null };
-export type SendingReply = { changed: boolean; hold: HoldInfo | null; limits: PerLimit; owner: ScriptOwner } | { omitted: number; owners: Array<OwnerLimits> } | { changed: boolean; hold: HoldInfo | null; user: Address } | { holds: Array<HoldInfo>; omitted: number } | { changed: boolean; relay: RelayInfo; warning?: string | null } | { omitted: number; relays: Array<RelayInfo> };
+export type SendingReply = { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } | { omitted: number; owners: Array<OwnerLimits> } | { changed: boolean; hold: HoldInfo | null; user: Address } | { holds: Array<HoldInfo>; omitted: number } | { changed: boolean; relay: RelayInfo; warning?: string | null } | { omitted: number; relays: Array<RelayInfo> };
 export type ServerHealth = { not_ready_because: Array<string>; ready: boolean; usable: boolean };
 export type ServerStatus = { account_sync?: AccountSyncStatus | null; backup?: BackupStatus | null; catch_ups?: Array<ReplicaCatchUp>; certificates: Array<CertificateInfo>; cluster: ClusterStatus | null; cluster_unreached: LocalClusterView | null; draining: boolean; failed_orders?: Array<FailedOrderInfo>; hostname: Domain; listeners: Array<ListenerInfo>; migrations?: MigrationSummary | null; node: unknown; not_ready_because: Array<string>; pid: number; queue: QueueOverview | null; ready: boolean; refuses: Array<string>; reported_problems?: Array<Finding>; scrub?: ScrubStatus | null; uptime_seconds: number; version: string };
 export type SessionDetail = { session: SessionInfo; stalls: Array<SessionStall> };
@@ -467,7 +480,7 @@ export type ShardVerification = { copies: Array<ReplicaDigest>; shard: number; v
 export type ShareGrantee = string;
 export type SieveScriptInfo = { active: boolean; bytes: number; digest: string; name: string };
 export type SignInOptions = { single_sign_on: boolean };
-export type SignInRefusal = { error: string; needs_code: boolean };
+export type SignInRefusal = { error: string; needs_code?: boolean };
 export type SignInRequest = { address: string; code?: Secret | null; password: Secret };
 export type StepOutcome = "changed" | "unchanged" | "failed" | "planned";
 export type StoredMessageInfo = { digest: string; id: string; uid: number };

@@ -1,0 +1,28 @@
+//! The admin API against its OpenAPI document, with requests that Schemathesis generates.
+
+use std::{env, path::PathBuf, process::Command};
+
+use crate::harness::outcome;
+
+#[test]
+fn generated_requests_get_documented_responses() {
+    assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
+    let default = || env::home_dir().unwrap().join(".cache/mailrook/clients");
+    let clients = env::var_os("MAILROOK_CLIENTS_DIR").map_or_else(default, PathBuf::from);
+    let folder = tempfile::tempdir().unwrap();
+    // The server can reach no other host, and ends with the script.
+    let output = Command::new("unshare")
+        .args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"])
+        .arg(clients.join("venv/bin/python"))
+        .arg("-B")
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/program/admin_api/conformance.py"
+        ))
+        .arg(env!("CARGO_BIN_EXE_mailrook"))
+        .current_dir(folder.path())
+        .env("TMPDIR", folder.path())
+        .output();
+    let (code, stdout, stderr) = outcome(&output.unwrap());
+    assert_eq!(code, 0, "{stdout}\n{stderr}");
+}
