@@ -30,8 +30,10 @@ impl AdminRequest {
             AdminRequest::DkimRotation(request) => request.is_audited(),
             AdminRequest::Quota(request) => request.is_audited(),
             AdminRequest::Sending(request) => request.is_audited(),
+            AdminRequest::Administrator(request) => request.is_audited(),
             AdminRequest::Journal(request) => request.is_audited(),
             AdminRequest::Message(request) => request.is_audited(),
+            AdminRequest::FolderRestore(request) => request.is_audited(),
             AdminRequest::Restore { step, .. } => !matches!(
                 step,
                 RestoreStep::List { .. }
@@ -47,6 +49,7 @@ impl AdminRequest {
             | AdminRequest::Rebalance { plan: dry_run } => !dry_run,
             AdminRequest::DomainList { .. }
             | AdminRequest::DomainDns { .. }
+            | AdminRequest::DomainDnsCheck { .. }
             | AdminRequest::BackendList
             | AdminRequest::BackendShow { .. }
             | AdminRequest::BackendCheck { user: None, .. }
@@ -72,11 +75,13 @@ impl AdminRequest {
             | AdminRequest::QueueList { .. }
             | AdminRequest::QueueShow { .. }
             | AdminRequest::QueueFind { .. }
-            | AdminRequest::QueueSummary
+            | AdminRequest::QueueSummary { .. }
             | AdminRequest::Doctor { .. }
             | AdminRequest::BackupRun { .. }
             | AdminRequest::Status
             | AdminRequest::Health
+            | AdminRequest::Overview
+            | AdminRequest::MetricHistory { .. }
             | AdminRequest::SieveShow { .. }
             | AdminRequest::SieveList { .. } => false,
             _ => true,
@@ -89,6 +94,7 @@ impl AdminRequest {
             self,
             AdminRequest::Restore { .. }
                 | AdminRequest::QueueRead { .. }
+                | AdminRequest::Message(crate::MessageRequest::Read { .. })
                 | AdminRequest::BayesLearn { .. }
                 | AdminRequest::BayesLearnMailbox { .. }
         )

@@ -1,29 +1,38 @@
 //! Requests and replies of `mailrook message`.
 
 use mailrook_types::{AccountId, Address, Domain, MailboxId, Timestamp, Uid, UidSet, UidValidity};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of messages that one request removes.
 pub const MESSAGES_REMOVED_MAX: usize = 1000;
 
 /// Request about the stored messages of many accounts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MessageRequest {
     /// Finds messages, in pages.
     Search(Box<MessageSearch>),
     /// Like `Search`, for messages that the client is going to export.
     Export(Box<MessageSearch>),
+    /// Reads at most 1 MiB of a message that a search has found, without marking it as read.
+    Read {
+        location: MailboxLocation,
+        uid: Uid,
+        /// Position in bytes: `next` from the previous chunk.
+        #[serde(default)]
+        offset: u32,
+    },
     /// Expunges messages that a search has found.
     Remove {
         location: MailboxLocation,
-        /// At most [`MESSAGES_REMOVED_MAX`] messages.
+        /// At most 1,000 messages.
         uids: UidSet,
     },
 }
 
 /// Search in a domain, in some accounts or, with neither, in all accounts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MessageSearch {
     pub domain: Option<Domain>,
@@ -46,7 +55,7 @@ pub struct MessageSearch {
 }
 
 /// Progress of a search.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageCursor {
     /// Last account that is finished.
     pub account: Option<Address>,
@@ -57,17 +66,28 @@ pub struct MessageCursor {
 }
 
 /// Reply to a [`MessageRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageReply {
     /// Page of a search.
     Found(MessagePage),
     /// Messages that were expunged. The others were no longer there.
     Removed(UidSet),
+    /// Part of a message.
+    Chunk(MessageChunk),
+}
+
+/// Part of a stored message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageChunk {
+    /// The bytes, in Base64.
+    pub octets: String,
+    /// Offset of the next chunk; `None` at the end of the message.
+    pub next: Option<u32>,
 }
 
 /// Results of a search, or a page of them. A page may be empty although more follow.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessagePage {
     pub messages: Vec<FoundMessage>,
     pub searched_accounts: u64,
@@ -78,7 +98,7 @@ pub struct MessagePage {
 }
 
 /// Mailbox with all that identifies it, so that a UID cannot come to mean another message.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct MailboxLocation {
     pub account: Address,
     pub account_id: AccountId,
@@ -88,7 +108,7 @@ pub struct MailboxLocation {
 }
 
 /// Message that matches a search.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FoundMessage {
     #[serde(flatten)]
     pub location: MailboxLocation,
@@ -106,7 +126,7 @@ pub struct FoundMessage {
 }
 
 /// Mail that a search had to leave out.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnsearchedMail {
     /// Address of the account, or `@domain` for users who have no account here.
     pub account: String,
@@ -119,14 +139,19 @@ impl MessageRequest {
         match self {
             MessageRequest::Search(_) => "message-search",
             MessageRequest::Export(_) => "message-export",
+            MessageRequest::Read { .. } => "message-read",
             MessageRequest::Remove { .. } => "message-remove",
         }
     }
 
-    /// Describes the search, or the messages to remove, for the log.
+    /// Describes the search, or the messages to read or remove, for the log.
     pub fn subject(&self) -> Option<String> {
         Some(match self {
             MessageRequest::Search(search) | MessageRequest::Export(search) => search.describe(),
+            MessageRequest::Read { location, uid, .. } => format!(
+                "{}, mailbox {:?}, UIDVALIDITY {}, UID {uid}",
+                location.account, location.mailbox, location.uid_validity
+            ),
             MessageRequest::Remove { location, uids } => format!(
                 "{}, mailbox {:?}, UIDVALIDITY {}, UIDs {uids}",
                 location.account, location.mailbox, location.uid_validity

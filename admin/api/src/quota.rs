@@ -3,6 +3,7 @@
 use std::fmt;
 
 use mailrook_types::{Address, Domain};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, AccountUsage};
@@ -12,7 +13,7 @@ use crate::{AccountInfo, AccountUsage};
 pub const QUOTA_UNLIMITED: u64 = u64::MAX;
 
 /// Request about quotas or autoexpunge. A setting that is left out stays as it is.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum QuotaRequest {
     /// Lists the default quotas of the site and of all domains, or of the site and one domain.
@@ -28,6 +29,13 @@ pub enum QuotaRequest {
     Usage {
         domain: Option<Domain>,
         after: Option<Address>,
+        /// Start of the address, in any case.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        prefix: Option<String>,
+        /// Maximum number of records, if fewer than a full page are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(range(min = 1))]
+        limit: Option<u32>,
     },
     /// Like `usage`, and makes the shards enforce the current quotas of these accounts.
     Apply {
@@ -96,7 +104,7 @@ impl QuotaRequest {
 }
 
 /// Reply to a [`QuotaRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaReply {
     /// Default quotas, the site's first.
@@ -121,7 +129,7 @@ pub enum QuotaReply {
 }
 
 /// Limit as set for an account, a domain or the site. In JSON: `"default"`, `"none"` or a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LimitSetting {
     /// The domain's or the site's value applies.
     #[serde(rename = "default")]
@@ -165,7 +173,7 @@ impl fmt::Display for LimitSetting {
 }
 
 /// Default quota of a domain, or of the site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DefaultQuotaInfo {
     pub domain: Option<Domain>,
     pub bytes: LimitSetting,
@@ -173,7 +181,7 @@ pub struct DefaultQuotaInfo {
 }
 
 /// Autoexpunge setting of an account, of a domain, or of the site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutoexpungeInfo {
     pub domain: Option<Domain>,
     pub account: Option<Address>,
@@ -182,14 +190,14 @@ pub struct AutoexpungeInfo {
 }
 
 /// Limits that apply to an account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EffectiveQuota {
     pub bytes: EffectiveLimit,
     pub messages: EffectiveLimit,
 }
 
 /// Limit that applies to an account, with its origin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EffectiveLimit {
     /// `None` is unlimited.
     pub limit: Option<u64>,
@@ -198,7 +206,7 @@ pub struct EffectiveLimit {
 }
 
 /// Level at which a limit is set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum QuotaSource {
     /// The account itself.
@@ -210,7 +218,7 @@ pub enum QuotaSource {
 }
 
 /// Account in a list with usage.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountWithUsage {
     #[serde(flatten)]
     pub account: AccountInfo,

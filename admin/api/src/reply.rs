@@ -1,6 +1,7 @@
 //! Replies of a server.
 
 use mailrook_types::Address;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
 };
 
 /// A reply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum AdminReply {
     /// Grants, and changes to them.
@@ -41,6 +42,14 @@ pub enum AdminReply {
     },
     /// Message traces, logins, or a page of the audit log.
     Trace { trace_reply: Box<crate::TraceReply> },
+    /// Snapshots, or the state of a folder restore.
+    FolderRestore {
+        folder_restore_reply: crate::FolderRestoreReply,
+    },
+    /// Administrators and API tokens.
+    Administrator {
+        administrator_reply: Box<crate::AdministratorReply>,
+    },
     /// Journals.
     Journal {
         journal_reply: Box<crate::JournalReply>,
@@ -236,6 +245,14 @@ pub enum AdminReply {
     Restored { restored: RestoreReply },
     /// Status of the server.
     Status(Box<ServerStatus>),
+    /// Summary of the site's health.
+    Overview { overview: Box<crate::Overview> },
+    /// Metrics over time.
+    MetricHistory {
+        metric_history: crate::MetricHistory,
+    },
+    /// Expected and published DNS records.
+    DnsCheck { dns_check: crate::DnsCheck },
     /// Result of a health check.
     Health { health: ServerHealth },
     /// The request succeeded, with a note for the administrator.
@@ -245,7 +262,7 @@ pub enum AdminReply {
 }
 
 /// Result of reloading the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReloadResult {
     /// Settings that were applied.
     pub reloaded: Vec<String>,
@@ -257,7 +274,7 @@ pub struct ReloadResult {
 }
 
 /// Body of an error response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     pub error: String,
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mailrook_types::{Address, Domain, TrainingLabel};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
 };
 
 /// A request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminRequest {
     /// Adds a domain.
@@ -26,6 +27,10 @@ pub enum AdminRequest {
     DomainList {
         #[serde(default)]
         after: Option<Domain>,
+        /// Maximum number of records, if fewer than a full page are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(range(min = 1))]
+        limit: Option<u32>,
     },
     /// Removes an empty domain.
     DomainRemove { domain: Domain },
@@ -76,6 +81,8 @@ pub enum AdminRequest {
     },
     /// Lists the DNS records that a domain should publish.
     DomainDns { domain: Domain },
+    /// Compares the DNS records that a domain should publish with the published ones.
+    DomainDnsCheck { domain: Domain },
     /// Generates DKIM keys for a domain.
     DkimCreate {
         domain: Domain,
@@ -119,6 +126,13 @@ pub enum AdminRequest {
         domain: Option<Domain>,
         #[serde(default)]
         after: Option<Address>,
+        /// Start of the address, in any case.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        prefix: Option<String>,
+        /// Maximum number of records, if fewer than a full page are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(range(min = 1))]
+        limit: Option<u32>,
     },
     /// Shows one account.
     AccountShow { address: Address },
@@ -131,7 +145,7 @@ pub enum AdminRequest {
     /// Locks an intruder out: ends all sessions, leaves `password` as the only credential, and holds queued mail.
     AccountLockout { address: Address, password: Secret },
     /// Sets an account's quota. `None` follows the default, and
-    /// [`QUOTA_UNLIMITED`](crate::QUOTA_UNLIMITED) is unlimited.
+    /// 18446744073709551615 (`QUOTA_UNLIMITED`) is unlimited.
     AccountQuota {
         address: Address,
         quota_bytes: Option<u64>,
@@ -179,6 +193,13 @@ pub enum AdminRequest {
         domain: Option<Domain>,
         #[serde(default)]
         after: Option<Address>,
+        /// Start of the address, in any case.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        prefix: Option<String>,
+        /// Maximum number of records, if fewer than a full page are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(range(min = 1))]
+        limit: Option<u32>,
     },
     /// Removes targets from an alias, or removes the whole alias.
     AliasRemove {
@@ -397,8 +418,12 @@ pub enum AdminRequest {
         /// Pagination cursor: `next` from the previous page.
         #[serde(default)]
         after: Option<QueueCursor>,
+        /// Maximum number of records, if fewer than a full page are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schemars(range(min = 1))]
+        limit: Option<u32>,
     },
-    /// One queued message.
+    /// Shows one queued message.
     QueueShow { id: QueuedMessageName },
     /// Finds queued messages by their log ID.
     QueueFind { log_id: String },
@@ -410,7 +435,12 @@ pub enum AdminRequest {
         change: QueueAction,
     },
     /// Summarizes the queue by destination.
-    QueueSummary,
+    QueueSummary {
+        /// Approximate number of jobs to count by sender, for a quick reply. With a limit, the
+        /// destinations have no age and no last error.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        limit: Option<u32>,
+    },
     /// Runs the `doctor` checks for a domain, or for this machine if no domain is given.
     Doctor {
         #[serde(default)]
@@ -443,6 +473,13 @@ pub enum AdminRequest {
     /// Reports whether the server can accept clients, from local state only. Health checks send
     /// this every second.
     Health,
+    /// Sums up whether mail flows and is safe, from a cached status. Suited to frequent polling.
+    Overview,
+    /// Returns the traffic, latency, spam, queue size and free disk space of the cluster over time.
+    MetricHistory {
+        #[serde(default)]
+        range: crate::HistoryRange,
+    },
     /// Renews the ACME certificate with this name now, or all certificates of the node.
     CertificateRenew {
         #[serde(default)]
@@ -512,8 +549,12 @@ pub enum AdminRequest {
     Trace(crate::TraceRequest),
     /// Manages journals.
     Journal(crate::JournalRequest),
+    /// Manages administrators and API tokens.
+    Administrator(crate::AdministratorRequest),
     /// Searches and removes messages across accounts.
     Message(crate::MessageRequest),
+    /// Restores a folder from the configured backup repository.
+    FolderRestore(crate::FolderRestoreRequest),
     /// Manages access rules, and the senders who may write to an alias.
     Rule(crate::RuleRequest),
     /// Syncs accounts from LDAP, explains a login, or unlinks accounts.
@@ -538,6 +579,7 @@ impl AdminRequest {
             AdminRequest::BackendRemove { .. } => "backend-remove",
             AdminRequest::AccountHome { .. } => "account-home",
             AdminRequest::DomainDns { .. } => "domain-dns",
+            AdminRequest::DomainDnsCheck { .. } => "domain-dns-check",
             AdminRequest::DkimCreate { .. } => "dkim-create",
             AdminRequest::DkimList { .. } => "dkim-list",
             AdminRequest::DkimActivate { .. } => "dkim-activate",
@@ -628,7 +670,7 @@ impl AdminRequest {
             AdminRequest::QueueFind { .. } => "queue-find",
             AdminRequest::QueueRead { .. } => "queue-read",
             AdminRequest::QueueChange { .. } => "queue-change",
-            AdminRequest::QueueSummary => "queue-summary",
+            AdminRequest::QueueSummary { .. } => "queue-summary",
             AdminRequest::Doctor { .. } => "doctor",
             AdminRequest::BackupCreate { .. } => "backup-create",
             AdminRequest::BackupRun { .. } => "backup-run",
@@ -637,13 +679,17 @@ impl AdminRequest {
             AdminRequest::Trace(request) => request.name(),
             AdminRequest::Status => "status",
             AdminRequest::Health => "health",
+            AdminRequest::Overview => "overview",
+            AdminRequest::MetricHistory { .. } => "metric-history",
             AdminRequest::CertificateRenew { .. } => "certificate-renew",
             AdminRequest::EraseDeleted { .. } => "erase-deleted",
             AdminRequest::Reload => "reload",
             AdminRequest::ClearErrors => "clear-errors",
             AdminRequest::Quota(request) => request.name(),
+            AdminRequest::Administrator(request) => request.name(),
             AdminRequest::Journal(request) => request.name(),
             AdminRequest::Message(request) => request.name(),
+            AdminRequest::FolderRestore(request) => request.name(),
             AdminRequest::Sending(request) => request.name(),
             AdminRequest::Stop => "stop",
         }

@@ -18,6 +18,7 @@ impl AdminRequest {
             AdminRequest::DomainAdd { domain, .. }
             | AdminRequest::DomainRemove { domain }
             | AdminRequest::DomainDns { domain }
+            | AdminRequest::DomainDnsCheck { domain }
             | AdminRequest::DkimCreate { domain, .. }
             | AdminRequest::DkimList { domain } => Some(domain.to_string()),
             AdminRequest::BackendAdd { name, .. }
@@ -174,8 +175,10 @@ impl AdminRequest {
                 .map(|destination| destination.to.clone()),
             AdminRequest::CertificateRenew { name, .. } => name.as_ref().map(ToString::to_string),
             AdminRequest::Quota(request) => request.subject(),
+            AdminRequest::Administrator(request) => request.subject(),
             AdminRequest::Journal(request) => request.subject(),
             AdminRequest::Message(request) => request.subject(),
+            AdminRequest::FolderRestore(request) => request.subject(),
             AdminRequest::Sending(request) => request.subject(),
             AdminRequest::Rule(request) => request.subject(),
             AdminRequest::AccountSync(request) => request.subject(),
@@ -200,9 +203,11 @@ impl AdminRequest {
             | AdminRequest::ClusterScrub
             | AdminRequest::SessionList { .. }
             | AdminRequest::QueueList { .. }
-            | AdminRequest::QueueSummary
+            | AdminRequest::QueueSummary { .. }
             | AdminRequest::Status
             | AdminRequest::Health
+            | AdminRequest::Overview
+            | AdminRequest::MetricHistory { .. }
             | AdminRequest::Reload
             | AdminRequest::EraseDeleted { .. }
             | AdminRequest::ClearErrors

@@ -408,6 +408,8 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Accou
                 .call(&AdminRequest::AccountList {
                     domain: domain.clone(),
                     after,
+                    prefix: None,
+                    limit: None,
                 })
                 .await?
             {

@@ -30,6 +30,8 @@ pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError>
     let request = |after| QuotaRequest::Usage {
         domain: arguments.domain.clone(),
         after,
+        prefix: None,
+        limit: None,
     };
     let mut accounts = Vec::new();
     match for_each_account(context, request, |listed| accounts.push(listed)) {

@@ -212,7 +212,12 @@ fn targets_of(alias: &Address, context: &Context) -> Result<Vec<Address>, CliErr
     let mut after = address_before(&wanted);
     loop {
         let domain = Some(wanted.domain.clone());
-        let page = match context.ask(&AdminRequest::AliasList { domain, after })? {
+        let page = match context.ask(&AdminRequest::AliasList {
+            domain,
+            after,
+            prefix: None,
+            limit: None,
+        })? {
             AdminReply::Aliases { aliases } => aliases,
             other => return Err(unexpected_reply(&other)),
         };
@@ -253,6 +258,8 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Alias
                 .call(&AdminRequest::AliasList {
                     domain: domain.clone(),
                     after,
+                    prefix: None,
+                    limit: None,
                 })
                 .await?
             {

@@ -175,7 +175,10 @@ pub fn all(context: &Context) -> Result<Vec<DomainInfo>, CliError> {
         let mut all: Vec<DomainInfo> = Vec::new();
         loop {
             let after = all.last().map(|last| last.domain.clone());
-            match client.call(&AdminRequest::DomainList { after }).await? {
+            match client
+                .call(&AdminRequest::DomainList { after, limit: None })
+                .await?
+            {
                 AdminReply::Domains { domains } => {
                     let is_last = domains.is_empty();
                     all.extend(domains);

@@ -391,6 +391,8 @@ pub(super) async fn accounts_of(
         let request = AdminRequest::AccountList {
             domain: Some(domain.clone()),
             after: all.last().cloned(),
+            prefix: None,
+            limit: None,
         };
         match client.call(&request).await? {
             AdminReply::Accounts { accounts } if accounts.is_empty() => return Ok(all),

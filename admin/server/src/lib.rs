@@ -1,16 +1,19 @@
 //! Server side of the admin API: JSON over HTTP on a Unix socket in the data directory that only
-//! the server's user can open, and optionally on a loopback port with token authentication.
+//! the server's user can open, and optionally on TCP ports, for tokens and console sessions.
 //!
 //! *Architecture Invariant:* requests are handled through the traits of the store and of the host
 //! process. This crate starts nothing and depends on no database.
 
+mod access;
 mod account_import;
 mod account_pins;
 mod account_sync;
 mod admin_listener;
 mod admin_service;
+mod administrators;
 mod app_passwords;
 mod audit;
+mod authenticator;
 mod auto_rebalance;
 mod backends;
 mod backup;
@@ -22,13 +25,17 @@ mod dkim;
 mod dkim_rotation;
 mod dkim_schedule;
 mod doctor;
+mod folder_restore;
+mod http;
 mod journal;
 mod lifecycle;
+mod listing;
 mod lockout;
 mod message;
 mod migration;
 mod moves;
 mod node_name;
+mod peer;
 mod queue;
 mod quota;
 mod rebalance;
@@ -53,10 +60,13 @@ mod trace;
 
 pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};
+pub use authenticator::{AdminAuthenticator, ConsoleSignOn};
 pub use auto_rebalance::{AUTO_REBALANCE_TICK, AutoRebalancer, fetch_auto_rebalance};
 pub use backup::BackupHost;
 pub use dkim_rotation::DKIM_ROTATION_TICK;
 pub use doctor::ExaminationInput;
+pub use folder_restore::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
+pub use http::{CONSOLE_SIGN_ON_CALLBACK_PATH, admin_router, serve_admin_connection};
 pub use journal::journal_backlog;
 pub use lifecycle::unfinished_renames;
 pub use migration::MigrationHost;

@@ -151,7 +151,11 @@ impl RequestHandler {
         loop {
             let filter = filter.clone();
             let page = match self
-                .handle_queue(AdminRequest::QueueList { filter, after })
+                .handle_queue(AdminRequest::QueueList {
+                    filter,
+                    after,
+                    limit: None,
+                })
                 .await?
             {
                 AdminReply::QueuePage(page) => page,

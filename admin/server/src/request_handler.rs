@@ -6,8 +6,9 @@ use futures::future::BoxFuture;
 use mailrook_account_sync::service::SyncService;
 use mailrook_admin_api::{
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
-    DomainInfo, ErasureReport, FIRST_PASSWORD, LocalClusterView, MailboxInfo, PasswordInfo,
-    PasswordScope, ReloadResult, Secret, ServerHealth, ServerStatus, ShardVerification,
+    DomainInfo, ErasureReport, FIRST_PASSWORD, HistoryRange, LocalClusterView, MailboxInfo,
+    MetricHistory, Overview, PasswordInfo, PasswordScope, ReloadResult, Secret, ServerHealth,
+    ServerStatus, ShardVerification,
 };
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
@@ -26,7 +27,11 @@ use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use thiserror::Error;
 
 use super::{
-    backup::BackupHost, doctor::ExaminationInput, records::PublicSite, sessions::SessionHost,
+    backup::BackupHost,
+    doctor::ExaminationInput,
+    listing::{AddressRange, page_size},
+    records::PublicSite,
+    sessions::SessionHost,
 };
 
 /// Maximum records per reply. Clients request the next page with `after`.
@@ -41,6 +46,14 @@ pub trait ServerHost: Send + Sync + 'static {
     /// Returns the status for frequent checks; the queue and backup parts may be cached.
     fn cached_status(&self) -> BoxFuture<'_, ServerStatus> {
         self.status()
+    }
+    /// Returns the summary of the status, for frequent polling.
+    fn overview(&self) -> BoxFuture<'_, Overview> {
+        Box::pin(async { mailrook_doctor::overview(self.cached_status().await) })
+    }
+    /// Reads the cluster's metric history; `None` once the store is closed.
+    fn metric_history(&self, _range: HistoryRange) -> BoxFuture<'_, Option<MetricHistory>> {
+        Box::pin(async { None })
     }
     /// Returns the server's health, from local state only.
     fn health(&self) -> ServerHealth;
@@ -111,6 +124,10 @@ pub trait ServerHost: Send + Sync + 'static {
     fn account_sync(&self) -> Option<Arc<SyncService>> {
         None
     }
+    /// Returns the reader of the backup repository; `None` if none is configured.
+    fn folder_restore(&self) -> Option<Arc<dyn crate::FolderRestoreHost>> {
+        None
+    }
     /// Returns the backup service; `None` once the store is closed.
     fn backups(&self) -> Option<Arc<dyn BackupHost>> {
         None
@@ -164,6 +181,9 @@ pub enum AdminError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The caller's role does not permit the request.
+    #[error("{0}")]
+    Forbidden(String),
     /// Temporary failure; the request can be retried.
     #[error("{0}")]
     Unavailable(String),
@@ -209,7 +229,7 @@ impl RequestHandler {
                 without_keys: true,
             } => self.change(MetaCommand::AddDomain(domain)).await,
             AdminRequest::DomainAdd { domain, .. } => self.add_domain(domain).await,
-            AdminRequest::DomainList { after } => self.domains(after).await,
+            AdminRequest::DomainList { after, limit } => self.domains(after, limit).await,
             AdminRequest::DomainRemove { domain } => {
                 Box::pin(self.retarget_forwardings(&domain)).await?;
                 self.remove_domain(domain).await
@@ -255,10 +275,26 @@ impl RequestHandler {
                 self.change(MetaCommand::RemoveAlias { address, targets })
                     .await
             }
-            AdminRequest::AliasList { domain, after } => self.aliases(domain, after).await,
+            AdminRequest::AliasList {
+                domain,
+                after,
+                prefix,
+                limit,
+            } => {
+                let range = AddressRange {
+                    domain,
+                    after,
+                    prefix,
+                    limit,
+                };
+                self.aliases(range).await
+            }
             AdminRequest::Lifecycle(request) => Box::pin(self.handle_lifecycle(request)).await,
             AdminRequest::Delegation(request) => Box::pin(self.handle_delegation(request)).await,
             AdminRequest::AccountSync(request) => Box::pin(self.handle_account_sync(request)).await,
+            AdminRequest::FolderRestore(request) => {
+                Box::pin(self.handle_folder_restore(request)).await
+            }
             AdminRequest::Rule(request) => Box::pin(self.handle_rule(request)).await,
             AdminRequest::MailboxList { address } => self.mailboxes(address).await,
             AdminRequest::MailboxWhere { address } => self.locate_account(address).await,
@@ -328,6 +364,14 @@ impl RequestHandler {
             | AdminRequest::VacationOff { .. }
             | AdminRequest::ForwardSet { .. } => self.handle_sieve(request).await,
             AdminRequest::Status => Ok(AdminReply::Status(Box::new(self.host.status().await))),
+            AdminRequest::Overview => Ok(AdminReply::Overview {
+                overview: Box::new(self.host.overview().await),
+            }),
+            AdminRequest::MetricHistory { range } => match self.host.metric_history(range).await {
+                Some(metric_history) => Ok(AdminReply::MetricHistory { metric_history }),
+                None => Err(AdminError::Unavailable("the server is stopping".to_owned())),
+            },
+            AdminRequest::DomainDnsCheck { domain } => Box::pin(self.check_dns(&domain)).await,
             AdminRequest::Health => Ok(AdminReply::Health {
                 health: self.host.health(),
             }),
@@ -339,7 +383,7 @@ impl RequestHandler {
             | AdminRequest::QueueFind { .. }
             | AdminRequest::QueueRead { .. }
             | AdminRequest::QueueChange { .. }
-            | AdminRequest::QueueSummary => self.handle_queue(request).await,
+            | AdminRequest::QueueSummary { .. } => self.handle_queue(request).await,
             AdminRequest::Trace(request) => Box::pin(self.handle_trace(request)).await,
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
@@ -372,6 +416,9 @@ impl RequestHandler {
                 Ok(DONE)
             }
             AdminRequest::Quota(request) => Box::pin(self.handle_quota(request)).await,
+            AdminRequest::Administrator(request) => {
+                Box::pin(self.handle_administrator(request)).await
+            }
             AdminRequest::Journal(request) => Box::pin(self.handle_journal(request)).await,
             AdminRequest::Message(request) => Box::pin(self.handle_message(request)).await,
             account @ (AdminRequest::AccountAdd { .. }
@@ -412,7 +459,20 @@ impl RequestHandler {
             AdminRequest::AccountImport { accounts, dry_run } => {
                 self.import_accounts(accounts, dry_run).await
             }
-            AdminRequest::AccountList { domain, after } => self.accounts(domain, after).await,
+            AdminRequest::AccountList {
+                domain,
+                after,
+                prefix,
+                limit,
+            } => {
+                let range = AddressRange {
+                    domain,
+                    after,
+                    prefix,
+                    limit,
+                };
+                self.accounts(range).await
+            }
             AdminRequest::AccountShow { address } => {
                 let record = self.known_account(&address).await?;
                 let usage = self.mailstore.quota(record.id).await?;
@@ -609,66 +669,38 @@ impl RequestHandler {
         (Some(alone.clone()), vec![alone])
     }
 
-    async fn domains(&self, after: Option<Domain>) -> AdminResult {
-        let info = |record: DomainRecord| DomainInfo {
-            domain: record.domain,
-            catch_all: record.catch_all,
-            backend: record.backend,
-            alias_of: record.alias_of,
-            renaming_from: record.renaming_from,
-            created: record.created.rfc3339(),
-        };
+    async fn domains(&self, after: Option<Domain>, limit: Option<u32>) -> AdminResult {
+        let limit = page_size(limit, PAGE)?;
         match self
             .directory
-            .query(MetaQuery::Domains { after, limit: PAGE })
+            .query(MetaQuery::Domains { after, limit })
             .await?
         {
             MetaAnswer::Domains(list) => Ok(AdminReply::Domains {
-                domains: list.into_iter().map(info).collect(),
+                domains: list.into_iter().map(domain_info).collect(),
             }),
             other => Err(unexpected_answer(&other)),
         }
     }
 
-    async fn aliases(&self, domain: Option<Domain>, after: Option<Address>) -> AdminResult {
+    async fn aliases(&self, range: AddressRange) -> AdminResult {
         let info = |record: AliasRecord| AliasInfo {
             alias: record.address,
             targets: record.targets,
             senders: None,
         };
-        match self
-            .directory
-            .query(MetaQuery::Aliases {
-                domain,
-                after,
-                limit: PAGE,
-            })
-            .await?
-        {
-            MetaAnswer::Aliases(list) => Ok(AdminReply::Aliases {
-                aliases: self
-                    .with_alias_senders(list.into_iter().map(info).collect())
-                    .await?,
-            }),
-            other => Err(unexpected_answer(&other)),
-        }
+        let records = range.aliases(&*self.directory, PAGE).await?;
+        let aliases = records.into_iter().map(info).collect();
+        Ok(AdminReply::Aliases {
+            aliases: self.with_alias_senders(aliases).await?,
+        })
     }
 
-    async fn accounts(&self, domain: Option<Domain>, after: Option<Address>) -> AdminResult {
-        match self
-            .directory
-            .query(MetaQuery::Accounts {
-                domain,
-                after,
-                limit: PAGE,
-            })
-            .await?
-        {
-            MetaAnswer::Accounts(list) => Ok(AdminReply::Accounts {
-                accounts: list.iter().map(account_info).collect(),
-            }),
-            other => Err(unexpected_answer(&other)),
-        }
+    async fn accounts(&self, range: AddressRange) -> AdminResult {
+        let records = range.accounts(&*self.directory, PAGE).await?;
+        Ok(AdminReply::Accounts {
+            accounts: records.iter().map(account_info).collect(),
+        })
     }
 
     pub(super) async fn known_account(
@@ -715,6 +747,17 @@ pub(super) fn unexpected_answer(answer: &dyn std::fmt::Debug) -> AdminError {
     AdminError::Internal(format!(
         "unexpected response from the directory: {answer:?}"
     ))
+}
+
+pub(super) fn domain_info(record: DomainRecord) -> DomainInfo {
+    DomainInfo {
+        domain: record.domain,
+        catch_all: record.catch_all,
+        backend: record.backend,
+        alias_of: record.alias_of,
+        renaming_from: record.renaming_from,
+        created: record.created.rfc3339(),
+    }
 }
 
 pub(super) fn account_info(record: &AccountRecord) -> AccountInfo {

@@ -1,5 +1,6 @@
 //! Admin commands over the socket, against the in-memory twin.
 
+mod access;
 mod account_sync;
 mod app_passwords;
 mod auto_rebalance;
@@ -7,7 +8,9 @@ mod backends;
 mod delegation;
 mod dkim;
 mod dkim_rotation;
+mod identity;
 mod lifecycle;
+mod listing;
 mod lockout;
 mod messages;
 
@@ -33,6 +36,7 @@ use super::{
 
 mod queue;
 mod quota;
+mod reply_schemas;
 mod restore;
 mod rules;
 mod sending;
@@ -289,7 +293,7 @@ impl Server {
     async fn ask(&self, request: Value) -> Value {
         let request: AdminRequest = serde_json::from_value(request).unwrap();
         match self.client.call(&request).await {
-            Ok(reply) => serde_json::to_value(&reply).unwrap(),
+            Ok(reply) => reply_schemas::checked_json(&request, &reply),
             Err(AdminClientError::Refused(text)) => json!({ "refused": text }),
             Err(AdminClientError::Unavailable(text)) => json!({ "unavailable": text }),
             Err(other) => panic!("{other}"),
@@ -310,7 +314,10 @@ async fn a_process_that_starts_says_what_it_waits_for() {
         panic!("no status");
     };
     assert_eq!(told.not_ready_because, ["it waits"]);
-    let list = AdminRequest::DomainList { after: None };
+    let list = AdminRequest::DomainList {
+        after: None,
+        limit: None,
+    };
     match client.call(&list).await {
         Err(AdminClientError::Unavailable(why)) => assert_eq!(why, "not ready: it waits"),
         other => panic!("{other:?}"),
@@ -668,7 +675,10 @@ async fn each_reply_is_read_as_what_it_is() {
     server
         .ask(json!({"command": "domain-add", "domain": "example.test"}))
         .await;
-    let list = AdminRequest::DomainList { after: None };
+    let list = AdminRequest::DomainList {
+        after: None,
+        limit: None,
+    };
     assert!(matches!(
         server.client.call(&list).await,
         Ok(AdminReply::Domains { .. })

@@ -17,7 +17,10 @@ pub enum AddOutcome {
 /// Returns the first local domain, and whether it has an account.
 pub async fn first_domain(client: &AdminClient) -> Result<Option<(Domain, bool)>, CliError> {
     let AdminReply::Domains { domains } = client
-        .call(&AdminRequest::DomainList { after: None })
+        .call(&AdminRequest::DomainList {
+            after: None,
+            limit: None,
+        })
         .await?
     else {
         return Err(misfit());
@@ -28,6 +31,8 @@ pub async fn first_domain(client: &AdminClient) -> Result<Option<(Domain, bool)>
     let accounts = AdminRequest::AccountList {
         domain: None,
         after: None,
+        prefix: None,
+        limit: None,
     };
     match client.call(&accounts).await? {
         AdminReply::Accounts { accounts } => {

@@ -5,6 +5,7 @@
 
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, counted};
+use mailrook_admin_server::RestoreMonitor;
 use mailrook_store_api::meta::{AccountRecord, PolicySubject};
 use mailrook_types::{Address, MailboxName, Timestamp};
 
@@ -62,6 +63,7 @@ pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Re
             into_folder: arguments.into_folder.as_ref(),
             dry_run: arguments.dry_run,
             context,
+            monitor: None,
         };
         let names = CurrentNames::load(directory, restore.live)?;
         let record = names.record(restore.find_record(arguments, &names)?);
@@ -116,6 +118,8 @@ pub(super) struct AccountRestore<'a> {
     pub(super) into_folder: Option<&'a MailboxName>,
     pub(super) dry_run: bool,
     pub(super) context: &'a Context,
+    /// Set if the restore runs inside a server.
+    pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
 impl AccountRestore<'_> {
@@ -169,7 +173,7 @@ impl AccountRestore<'_> {
         record: &AccountRecord,
         destination: Option<&Address>,
     ) -> Result<AccountReport, CliError> {
-        let progress = Progress::new(self.context);
+        let progress = Progress::new(self.context).or_monitor(self.monitor);
         progress.show(&format!("{}: reading the backup", record.address));
         let (place, since) = ((record.shard, record.id), self.selection.deleted_since);
         AccountState::salvage(self.source, place, since, |state| {
@@ -193,6 +197,7 @@ impl AccountRestore<'_> {
                 true => LiveAccount::stage(self.directory, self.live, record, self.context)?,
                 false => LiveAccount::new(address.clone(), self.context),
             };
+            target.monitor = self.monitor;
             let mut present = match destination {
                 Some(_) => target.list_messages(self.into_folder.map(MailboxName::as_str))?,
                 None => PresentMessages::default(),

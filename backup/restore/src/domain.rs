@@ -55,6 +55,7 @@ pub(super) fn run(arguments: &DomainArguments, context: &Context) -> Result<(), 
             into_folder: None,
             dry_run: arguments.dry_run,
             context,
+            monitor: None,
         };
         let result = restore_domain(&restore, arguments, &mut losses);
         let searched = match arguments.source.at {

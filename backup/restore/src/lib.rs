@@ -1,8 +1,8 @@
 //! The commands that read a backup: `mailrook restore`, and `mailrook backup list`, `browse` and `verify`.
 //!
-//! These commands open the repository directly, with the secret key that no server has. Accounts
+//! These commands open the repository directly, with the secret key that no server stores. Accounts
 //! and domains are restored through the admin API of a running server; a cluster is restored into a
-//! new data directory.
+//! new data directory. [`FolderRestorer`] runs the same code inside a server, for the admin console.
 //!
 //! *Architecture Invariant:* this crate starts no server and joins no Raft group. It does not know which user the server
 //! runs as.
@@ -22,6 +22,7 @@ mod contacts;
 mod current_names;
 mod deletions;
 mod domain;
+mod folder_restorer;
 mod live_account;
 mod live_directory;
 mod log_replay;
@@ -60,6 +61,7 @@ use mailrook_types::Timestamp;
 use zeroize::Zeroizing;
 
 pub use self::backup_command::{BackupCommand, run_backup};
+pub use self::folder_restorer::FolderRestorer;
 use self::repository::RepositorySource;
 
 /// Maximum size of a key file; enough for several keys and comments.

@@ -8,6 +8,7 @@ use mailrook_admin_api::{
     RestoreStep, RestoredPassword, RestoredSecondFactor, Secret,
 };
 use mailrook_admin_cli::{CliError, Context};
+use mailrook_admin_server::RestoreMonitor;
 use mailrook_store_api::meta::{
     AccountRecord, CredentialScope, MetaAnswer, MetaQuery, SecondFactor,
 };
@@ -30,6 +31,8 @@ pub(super) struct LiveAccount<'c> {
     /// The account's address, or a staging address while a removed account is being restored.
     pub(super) address: Address,
     pub(super) mailboxes: BTreeSet<String>,
+    /// Set if the restore runs inside a server.
+    pub(super) monitor: Option<&'c RestoreMonitor>,
 }
 
 impl<'c> LiveAccount<'c> {
@@ -39,6 +42,7 @@ impl<'c> LiveAccount<'c> {
             context,
             address,
             mailboxes: BTreeSet::new(),
+            monitor: None,
         }
     }
 
@@ -128,7 +132,17 @@ impl<'c> LiveAccount<'c> {
             .map(drop)
     }
 
+    /// Fails if another node may have begun a restore in place of this one.
+    pub(super) fn check_lease(&self) -> Result<(), CliError> {
+        if self.monitor.is_none_or(RestoreMonitor::holds_lease) {
+            return Ok(());
+        }
+        let text = "lost contact with the cluster. Start again: nothing is restored twice";
+        Err(CliError::Unreachable(text.to_owned()))
+    }
+
     pub(super) fn step(&self, step: RestoreStep) -> Result<RestoreReply, CliError> {
+        self.check_lease()?;
         let user = self.address.clone();
         match self.context.ask(&AdminRequest::Restore { user, step })? {
             AdminReply::Restored { restored } => Ok(restored),

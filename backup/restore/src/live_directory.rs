@@ -29,15 +29,22 @@ pub(super) struct LiveDirectory {
 impl LiveDirectory {
     pub(super) fn load(context: &Context) -> Result<LiveDirectory, CliError> {
         let mut live = LiveDirectory::default();
-        let mut request = Some(AdminRequest::DomainList { after: None });
+        let mut request = Some(AdminRequest::DomainList {
+            after: None,
+            limit: None,
+        });
         let mut rest = vec![
             AdminRequest::AccountList {
                 domain: None,
                 after: None,
+                prefix: None,
+                limit: None,
             },
             AdminRequest::AliasList {
                 domain: None,
                 after: None,
+                prefix: None,
+                limit: None,
             },
         ];
         while let Some(page) = request {
@@ -52,6 +59,23 @@ impl LiveDirectory {
         Ok(live)
     }
 
+    /// Creates a directory of one account, which suffices to restore its mail.
+    pub(super) fn of_account(info: AccountInfo) -> LiveDirectory {
+        let mut live = LiveDirectory::default();
+        live.add_account(info);
+        live
+    }
+
+    fn add_account(&mut self, info: AccountInfo) {
+        self.addresses
+            .insert(info.id.clone(), info.user.to_lowercase());
+        let entry = info.ldap_id.clone();
+        let entry = entry.filter(|_| !is_staging_address(&info.user));
+        self.synced
+            .extend(entry.map(|entry| (entry, info.id.clone())));
+        self.accounts.insert(info.user.to_lowercase(), info);
+    }
+
     /// Replaces an alias domain with its primary domain.
     pub(super) fn primary_domain<'a>(&'a self, domain: &'a Domain) -> &'a Domain {
         self.primaries.get(domain).unwrap_or(domain)
@@ -64,7 +88,7 @@ impl LiveDirectory {
             AdminReply::Domains { domains } => {
                 for info in domains {
                     let after = Some(info.domain.clone());
-                    next = Some(AdminRequest::DomainList { after });
+                    next = Some(AdminRequest::DomainList { after, limit: None });
                     let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
                     self.primaries.extend(primary);
                     self.domains.insert(info.domain, info.catch_all);
@@ -76,14 +100,10 @@ impl LiveDirectory {
                     next = Some(AdminRequest::AccountList {
                         domain: None,
                         after,
+                        prefix: None,
+                        limit: None,
                     });
-                    self.addresses
-                        .insert(info.id.clone(), info.user.to_lowercase());
-                    let entry = info.ldap_id.clone();
-                    let entry = entry.filter(|_| !is_staging_address(&info.user));
-                    self.synced
-                        .extend(entry.map(|entry| (entry, info.id.clone())));
-                    self.accounts.insert(info.user.to_lowercase(), info);
+                    self.add_account(info);
                 }
             }
             AdminReply::Aliases { aliases } => {
@@ -93,6 +113,8 @@ impl LiveDirectory {
                     next = Some(AdminRequest::AliasList {
                         domain: None,
                         after,
+                        prefix: None,
+                        limit: None,
                     });
                 }
             }

@@ -30,7 +30,7 @@ pub(super) struct MailTransfer<'a, 'c> {
     pub(super) target: &'a mut LiveAccount<'c>,
     /// True if the account is newly created and not yet in use.
     pub(super) is_staged: bool,
-    pub(super) progress: &'a Progress,
+    pub(super) progress: &'a Progress<'a>,
     pub(super) report: &'a mut AccountReport,
 }
 
@@ -204,11 +204,14 @@ impl MailTransfer<'_, '_> {
         to: &str,
         messages: &[&PastMessage],
     ) -> Result<(usize, Vec<String>), CliError> {
-        let context = self.target.context;
+        let target = &*self.target;
         thread::scope(|scope| {
             let (batches, to_send) = mpsc::sync_channel::<EncodedBatch>(BATCHES_AHEAD);
             let sending = scope.spawn(move || {
-                let sent = to_send.iter().map(|batch| batch.send(context));
+                let sent = to_send.iter().map(|batch| {
+                    target.check_lease()?;
+                    batch.send(target.context)
+                });
                 sent.sum::<Result<usize, CliError>>()
             });
             let read = self.read(info, to, messages, &batches);

@@ -116,7 +116,8 @@ impl RepositorySource {
         }
     }
 
-    fn read_by(
+    /// Like [`RepositorySource::open`], for a repository that is already open.
+    pub(super) fn read_by(
         reader: BackupReader,
         until: Option<Timestamp>,
     ) -> Result<RepositorySource, CliError> {
@@ -249,15 +250,17 @@ impl RepositorySource {
 
     /// Warns about the damaged files encountered, even if they caused no loss.
     pub(super) fn warn_of_damage(&self, context: &Context) {
+        for warning in self.damage_warnings() {
+            context.output.warn(&warning);
+        }
+    }
+
+    /// Texts of [`RepositorySource::warn_of_damage`].
+    pub(super) fn damage_warnings(&self) -> Vec<String> {
         let damage = self.damage.borrow();
-        for error in damage.iter().take(DAMAGE_SHOWN) {
-            context.output.warn(error);
-        }
-        if damage.len() > DAMAGE_SHOWN {
-            context
-                .output
-                .warn("more files are damaged: `mailrook backup verify` lists them all");
-        }
+        let more = "more files are damaged: `mailrook backup verify` lists them all";
+        let more = (damage.len() > DAMAGE_SHOWN).then(|| more.to_owned());
+        Vec::from_iter(damage.iter().take(DAMAGE_SHOWN).cloned().chain(more))
     }
 
     /// Classifies an error as damage, which is recorded, or as a failure that may be transient.
@@ -301,18 +304,25 @@ impl RepositorySource {
     /// Warns if the backup may be incomplete up to the target time, or if one group's log ends long
     /// before another's.
     pub(super) fn warn_if_short(&self, context: &Context) {
+        if let Some(warning) = self.shortfall() {
+            context.output.warn(&warning);
+        }
+    }
+
+    /// Text of [`RepositorySource::warn_if_short`].
+    pub(super) fn shortfall(&self) -> Option<String> {
         let is_short = match self.until {
             Some(until) => until > self.complete_until,
             None => {
                 Timestamp(self.reached_ms.get()).saturating_since(self.complete_until) > ROUND_MAX
             }
         };
-        if is_short {
-            context.output.warn(&format!(
+        is_short.then(|| {
+            format!(
                 "the backup is complete up to {}: later changes may be missing",
                 self.complete_until.rfc3339()
-            ));
-        }
+            )
+        })
     }
 
     /// Checks that every shard can be restored to the target time.

@@ -85,7 +85,11 @@ fn read_queue(config: PathBuf, take: impl Fn(Vec<QueuedJobInfo>)) -> Result<(), 
     let (mut after, mut is_complete) = (None, true);
     loop {
         let filter = QueueFilter::default();
-        let reply = context.ask(&AdminRequest::QueueList { filter, after });
+        let reply = context.ask(&AdminRequest::QueueList {
+            filter,
+            after,
+            limit: None,
+        });
         let AdminReply::QueuePage(page) = reply.map_err(|error| error.to_string())? else {
             return Err("unexpected reply from the server".to_owned());
         };

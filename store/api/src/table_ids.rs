@@ -77,3 +77,5 @@ pub const PUSH: SharedTableId = SharedTableId(40);
 pub const WEBSOCKET_TICKETS: SharedTableId = SharedTableId(41);
 /// Time series for the admin console's graphs: `admin/health`.
 pub const METRIC_HISTORY: SharedTableId = SharedTableId(42);
+/// Progress of folder restores, and the lease of the one that runs: `admin/server`.
+pub const FOLDER_RESTORES: SharedTableId = SharedTableId(45);

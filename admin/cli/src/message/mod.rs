@@ -118,7 +118,7 @@ pub fn find(
     loop {
         let page = match ask(request(Box::new(search.clone())), context)? {
             MessageReply::Found(page) => page,
-            MessageReply::Removed(_) => return Err(wrong_reply()),
+            _ => return Err(wrong_reply()),
         };
         all.messages.extend(page.messages);
         all.unsearched.extend(page.unsearched);

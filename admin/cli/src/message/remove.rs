@@ -146,7 +146,7 @@ fn remove_from(
         };
         match ask(request, context)? {
             MessageReply::Removed(removed) => *uids = uids.difference(&removed),
-            MessageReply::Found(_) => return Err(wrong_reply()),
+            _ => return Err(wrong_reply()),
         }
     }
     Ok(())

@@ -149,6 +149,7 @@ pub(super) async fn each_page(
         let request = AdminRequest::QueueList {
             filter: filter.clone(),
             after,
+            limit: None,
         };
         match client.call(&request).await? {
             AdminReply::QueuePage(page) => {

@@ -17,7 +17,7 @@ const ANSWER_CHARS_MAX: usize = 80;
 
 /// Shows the queued mail for each destination, and the top senders.
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
-    let overview = match context.ask(&AdminRequest::QueueSummary)? {
+    let overview = match context.ask(&AdminRequest::QueueSummary { limit: None })? {
         AdminReply::QueueOverview(overview) => overview,
         other => return Err(unexpected_reply(&other)),
     };

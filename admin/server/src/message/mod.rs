@@ -1,17 +1,19 @@
-//! Handlers that search and remove stored messages across accounts.
+//! Handlers that search, read and remove stored messages across accounts.
 
 mod criteria;
 mod scan;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminReply, MESSAGES_REMOVED_MAX, MailboxLocation, MessagePage, MessageReply, MessageRequest,
-    MessageSearch, UnsearchedMail,
+    AdminReply, MESSAGES_REMOVED_MAX, MailboxLocation, MessageChunk, MessagePage, MessageReply,
+    MessageRequest, MessageSearch, UnsearchedMail,
 };
 use mailrook_store_api::{
+    BODY_READ_MAX,
     meta::{AccountRecord, MetaAnswer, MetaQuery, MetaRefusal},
     shard::{AccountOperation, AccountOperationReply, MailboxRef},
 };
-use mailrook_types::{Address, Domain, UidSet};
+use mailrook_types::{Address, Domain, Uid, UidSet};
 
 use self::{criteria::Criteria, scan::Scan};
 use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer};
@@ -22,6 +24,11 @@ impl RequestHandler {
             MessageRequest::Search(search) | MessageRequest::Export(search) => {
                 MessageReply::Found(self.search_messages(&search).await?)
             }
+            MessageRequest::Read {
+                location,
+                uid,
+                offset,
+            } => MessageReply::Chunk(self.read_message(&location, uid, offset).await?),
             MessageRequest::Remove { location, uids } => {
                 MessageReply::Removed(self.remove_messages(&location, uids).await?)
             }
@@ -121,16 +128,8 @@ impl RequestHandler {
         }
     }
 
-    /// Expunges messages, and returns those that were still there.
-    async fn remove_messages(
-        &self,
-        location: &MailboxLocation,
-        uids: UidSet,
-    ) -> Result<UidSet, AdminError> {
-        if uids.len() > MESSAGES_REMOVED_MAX as u64 {
-            let text = format!("one request removes at most {MESSAGES_REMOVED_MAX} messages");
-            return Err(AdminError::Invalid(text));
-        }
+    /// Fails unless the address and the IDs still name the same mailbox.
+    async fn check_location(&self, location: &MailboxLocation) -> Result<(), AdminError> {
         let changed =
             |what: &str| AdminError::Refused(format!("the {what} has changed since the search"));
         let record = self.known_account(&location.account).await?;
@@ -142,10 +141,62 @@ impl RequestHandler {
         if status.is_none_or(|status| status.uid_validity != location.uid_validity) {
             return Err(changed("mailbox"));
         }
+        Ok(())
+    }
+
+    /// Reads a chunk of a message, which consists of its recipient's header fields and a shared body.
+    async fn read_message(
+        &self,
+        location: &MailboxLocation,
+        uid: Uid,
+        offset: u32,
+    ) -> Result<MessageChunk, AdminError> {
+        self.check_location(location).await?;
+        let (store, account) = (&*self.mailstore, location.account_id);
+        let uids = UidSet::from_range(uid..=uid);
+        let details = store.details(account, location.mailbox_id, uids, 1).await?;
+        let Some(detail) = details.unwrap_or_default().pop() else {
+            let text = "the message was moved or deleted since the search";
+            return Err(AdminError::Refused(text.to_owned()));
+        };
+        let prefix_len = detail.prefix.len() as u32;
+        let size = prefix_len.saturating_add(detail.body_size);
+        if offset > size {
+            let text = format!("offset must be at most {size}, the size of the message");
+            return Err(AdminError::Invalid(text));
+        }
+        let end = size.min(offset.saturating_add(BODY_READ_MAX));
+        let [from, to] = [offset, end].map(|at| at.min(prefix_len) as usize);
+        let mut octets = detail.prefix[from..to].to_vec();
+        let [from, to] = [offset, end].map(|at| at.saturating_sub(prefix_len));
+        if from < to {
+            octets.extend_from_slice(&store.read_body(account, detail.hash, from, to).await?);
+        }
+        if octets.len() != (end - offset) as usize {
+            return Err(AdminError::Internal("the body is incomplete".to_owned()));
+        }
+        Ok(MessageChunk {
+            octets: STANDARD.encode(octets),
+            next: (end < size).then_some(end),
+        })
+    }
+
+    /// Expunges messages, and returns those that were still there.
+    async fn remove_messages(
+        &self,
+        location: &MailboxLocation,
+        uids: UidSet,
+    ) -> Result<UidSet, AdminError> {
+        if uids.len() > MESSAGES_REMOVED_MAX as u64 {
+            let text = format!("one request removes at most {MESSAGES_REMOVED_MAX} messages");
+            return Err(AdminError::Invalid(text));
+        }
+        self.check_location(location).await?;
+        let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
         let mut sequence = store.open_operation_sequence().await?;
         let remove = AccountOperation::Remove { mailbox, uids };
         match store
-            .execute_operation(&mut sequence, record.id, remove)
+            .execute_operation(&mut sequence, location.account_id, remove)
             .await?
         {
             Ok(AccountOperationReply::Expunged { uids, .. }) => Ok(uids),

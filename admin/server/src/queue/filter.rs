@@ -27,6 +27,15 @@ impl Selection {
         }
     }
 
+    /// True if the filter has a condition that the shard cannot apply itself.
+    pub fn discards_jobs(&self) -> bool {
+        let by_shard = QueueFilter {
+            to: self.destination().map(QueueAddressFilter::Domain),
+            ..QueueFilter::default()
+        };
+        self.filter != by_shard
+    }
+
     /// True if the job matches the filter. The destination is checked elsewhere.
     pub fn takes(&self, job: &DeliveryJobInfo) -> bool {
         let QueueFilter {

@@ -32,6 +32,7 @@ use queue_info::{queued_job, queued_message};
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 pub use overview::{ShardQueueSummaries, queue_status};
+pub(crate) use senders::SENDERS_MAX;
 
 /// The store must accept as many jobs per change as the API allows.
 const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);
@@ -40,25 +41,35 @@ const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);
 /// a second.
 const READS_PER_PAGE: usize = 20;
 
+/// Full reads after which a page with a `limit` ends, unless it is still empty. The first matches of
+/// a filter then take no longer in a long queue than in a short one.
+const READS_PER_SHORT_PAGE: usize = 2;
+
 /// Number of 256 KiB chunks returned per read request (1 MiB).
 const CHUNKS_PER_PIECE: u32 = 4;
 
 impl RequestHandler {
     pub(super) async fn handle_queue(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::QueueList { filter, after } => self.queue_page(filter, after).await,
+            AdminRequest::QueueList {
+                filter,
+                after,
+                limit,
+            } => self.queue_page(filter, after, limit).await,
             AdminRequest::QueueShow { id } => self.show_queued(id).await,
             AdminRequest::QueueFind { log_id } => self.find_queued(&log_id).await,
             AdminRequest::QueueRead { id, piece } => self.read_queued(id, piece).await,
             AdminRequest::QueueChange { jobs, change } => self.change_queued(&jobs, change).await,
-            AdminRequest::QueueSummary => {
+            AdminRequest::QueueSummary { limit } => {
                 let (queue, now) = (&*self.queue, Timestamp::now());
                 let summaries = ShardQueueSummaries::of_all(queue).await;
                 let shards: Vec<ShardId> =
                     summaries.shards.iter().map(|(shard, _)| *shard).collect();
                 let mut overview = queue_overview(summaries, now);
-                add_oldest_failures(&mut overview, queue, &shards, now).await;
-                let senders = senders::top_senders(queue, &*self.directory, &shards, now);
+                if limit.is_none() {
+                    add_oldest_failures(&mut overview, queue, &shards, now).await;
+                }
+                let senders = senders::top_senders(queue, &*self.directory, &shards, limit, now);
                 overview.senders = Some(Box::pin(senders).await);
                 Ok(AdminReply::QueueOverview(overview))
             }
@@ -66,7 +77,14 @@ impl RequestHandler {
         }
     }
 
-    async fn queue_page(&self, filter: QueueFilter, from: Option<QueueCursor>) -> AdminResult {
+    async fn queue_page(
+        &self,
+        filter: QueueFilter,
+        from: Option<QueueCursor>,
+        limit: Option<u32>,
+    ) -> AdminResult {
+        let full_reads_max = limit.map_or(READS_PER_PAGE, |_| READS_PER_SHORT_PAGE);
+        let limit = crate::listing::page_size(limit, JOBS_LISTED_MAX)?;
         let account = match &filter.user {
             Some(user) => Some(self.known_account(user).await?.id),
             None => None,
@@ -81,29 +99,41 @@ impl RequestHandler {
         let first = from.map_or(ShardId(0), |place| place.shard);
         shards.retain(|shard| *shard >= first);
         let mut page = QueuePage::default();
-        let mut reads = 0;
+        let (mut reads, mut full_reads) = (0, 0);
         for shard in shards {
             let mut after = from
                 .filter(|place| place.shard == shard)
                 .and_then(|place| place.after);
             loop {
-                if reads >= READS_PER_PAGE || page.queued.len() >= JOBS_LISTED_MAX as usize {
+                let has_enough = full_reads >= full_reads_max && !page.queued.is_empty();
+                if has_enough || reads >= READS_PER_PAGE || page.queued.len() >= limit as usize {
                     page.next = Some(QueueCursor { shard, after });
                     return Ok(AdminReply::QueuePage(page));
                 }
                 reads += 1;
-                let room = JOBS_LISTED_MAX - page.queued.len() as u32;
+                let room = limit - page.queued.len() as u32;
+                // A filter may discard most jobs, so small reads would not get far.
+                let batch = if selection.discards_jobs() {
+                    JOBS_LISTED_MAX
+                } else {
+                    room
+                };
                 let list = self
                     .queue
-                    .list_jobs(shard, after, selection.destination(), room);
+                    .list_jobs(shard, after, selection.destination(), batch);
                 match with_timeout(list).await {
-                    Ok((mut jobs, next)) => {
+                    Ok((mut jobs, mut next)) => {
+                        full_reads += usize::from(next.is_some());
                         jobs.retain(|job| selection.takes(job));
                         if selection.filter.outbound {
                             retain_outbound(&*self.directory, &mut jobs).await?;
                         }
                         if let Some(wanted) = selection.filter.redirected {
                             retain_redirected(&*self.queue, shard, &mut jobs, wanted).await?;
+                        }
+                        if jobs.len() > room as usize {
+                            jobs.truncate(room as usize);
+                            next = jobs.last().map(|job| job.id);
                         }
                         let meant = jobs.into_iter();
                         let meant = meant.map(|job| queued_job(shard, job, selection.now));

@@ -25,7 +25,7 @@ const PAGES_MAX: usize = 100;
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Number of senders in the summary: one screenful.
-const SENDERS_MAX: usize = 20;
+pub(crate) const SENDERS_MAX: usize = 20;
 
 /// Envelope sender and authenticated account.
 type Sender = (Option<Address>, Option<AccountId>);
@@ -39,23 +39,33 @@ struct Tally {
 }
 
 /// Counts the jobs of these shards by sender, and returns the senders with the most recipients.
+/// With a `limit`, reads one page of each shard, and about that many jobs in all.
 pub(super) async fn top_senders(
     queue: &dyn MailQueue,
     directory: &dyn AccountDirectory,
     shards: &[ShardId],
+    limit: Option<u32>,
     now: Timestamp,
 ) -> QueueSenders {
     let mut tallies = BTreeMap::new();
     let mut cursors: Vec<(ShardId, Option<DeliveryJobId>)> =
         shards.iter().map(|shard| (*shard, None)).collect();
-    let (mut pages_left, deadline) = (PAGES_MAX, Instant::now() + READ_WITHIN);
+    let (mut pages_left, page_size) = match limit {
+        None => (PAGES_MAX, JOBS_LISTED_MAX),
+        Some(limit) => {
+            let pages = shards.len().min(PAGES_MAX).min(limit as usize);
+            let page_size = limit.div_ceil(pages.max(1) as u32);
+            (pages, page_size.min(JOBS_LISTED_MAX))
+        }
+    };
+    let deadline = Instant::now() + READ_WITHIN;
     // The shards take turns, so that a partial count is not that of one shard.
     while !cursors.is_empty() && pages_left > 0 && Instant::now() < deadline {
         cursors.truncate(pages_left);
         pages_left -= cursors.len();
         let mut reads = Vec::new();
         for (shard, after) in &cursors {
-            let page = queue.list_jobs(*shard, *after, None, JOBS_LISTED_MAX);
+            let page = queue.list_jobs(*shard, *after, None, page_size);
             reads.push(with_timeout(page));
         }
         let pages = join_all(reads).await;

@@ -24,7 +24,10 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub(crate) use usage::{ShardTask, run_on_shards};
 
-use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+use crate::{
+    listing::AddressRange,
+    request_handler::{AdminError, AdminResult, RequestHandler},
+};
 
 /// Attempts at a change that races with other changes of the same setting.
 const ATTEMPTS_MAX: usize = 5;
@@ -41,8 +44,28 @@ impl RequestHandler {
                 bytes,
                 messages,
             } => self.set_default_quota(domain, bytes, messages).await?,
-            QuotaRequest::Usage { domain, after } => self.usage_page(domain, after, false).await?,
-            QuotaRequest::Apply { domain, after } => self.usage_page(domain, after, true).await?,
+            QuotaRequest::Usage {
+                domain,
+                after,
+                prefix,
+                limit,
+            } => {
+                let range = AddressRange {
+                    domain,
+                    after,
+                    prefix,
+                    limit,
+                };
+                self.usage_page(range, false).await?
+            }
+            QuotaRequest::Apply { domain, after } => {
+                let range = AddressRange {
+                    domain,
+                    after,
+                    ..AddressRange::default()
+                };
+                self.usage_page(range, true).await?
+            }
             QuotaRequest::AutoexpungeList => self.list_autoexpunge().await?,
             QuotaRequest::AutoexpungeSet {
                 domain,

@@ -26,7 +26,10 @@ use super::{
     usage::{ShardTask, run_on_shards, used_percent},
     warnings::NEARLY_FULL_PERCENT,
 };
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{
+    listing::AddressRange,
+    request_handler::{AdminError, RequestHandler},
+};
 
 /// Interval at which to call [`QuotaSweeper::tick`]: at most 100 accounts per second are visited.
 pub const QUOTA_SWEEP_TICK: Duration = Duration::from_secs(5);
@@ -188,7 +191,11 @@ impl QuotaSweeper {
         now: Timestamp,
     ) -> Result<(), AdminError> {
         // In this order: rules from before a rename would miss the accounts under the new name.
-        let page = admin.quota_page(None, pass.after.clone()).await?;
+        let range = AddressRange {
+            after: pass.after.clone(),
+            ..AddressRange::default()
+        };
+        let page = admin.quota_page(range).await?;
         let rules = self.rules.get(&*admin.directory).await?;
         let clock = match rules.is_empty() {
             true => ExpiryClock::stop(&*admin.tables).await.map(|()| None)?,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::{StreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{AccountUsage, AccountWithUsage, QuotaReply};
 use mailrook_store_api::{
-    meta::{AccountRecord, MetaAnswer, MetaQuery},
+    meta::AccountRecord,
     quota::{QuotaDefaults, effective_limit},
     shard::{AccountAdminOperation, AccountOperation, CommandRefusal, QuotaLimit, QuotaUsage},
 };
@@ -13,7 +13,10 @@ use mailrook_types::{AccountId, Address, Domain, ShardId};
 use tokio::time::timeout;
 
 use super::{ATTEMPTS_MAX, CONCURRENCY, contended, defaults::effective_quota};
-use crate::request_handler::{AdminError, RequestHandler, account_info, unexpected_answer};
+use crate::{
+    listing::AddressRange,
+    request_handler::{AdminError, RequestHandler, account_info},
+};
 
 /// Accounts per page.
 const PAGE_ACCOUNTS: u32 = 500;
@@ -38,11 +41,10 @@ impl RequestHandler {
     /// Lists a page of accounts with their usage. With `repairs`, also corrects their limits.
     pub(super) async fn usage_page(
         &self,
-        domain: Option<Domain>,
-        after: Option<Address>,
+        range: AddressRange,
         repairs: bool,
     ) -> Result<QuotaReply, AdminError> {
-        let page = self.quota_page(domain, after).await?;
+        let page = self.quota_page(range).await?;
         let mut reads: Vec<ShardTask<'_, Option<QuotaUsage>>> = Vec::new();
         for record in &page.records {
             let (account, limit) = (record.id, page.defaults.limit(record));
@@ -62,14 +64,12 @@ impl RequestHandler {
         Ok(QuotaReply::Usage { accounts, next })
     }
 
-    pub(super) async fn quota_page(
-        &self,
-        domain: Option<Domain>,
-        after: Option<Address>,
-    ) -> Result<AccountPage, AdminError> {
-        let records = (self.account_records(domain.clone(), after, PAGE_ACCOUNTS)).await?;
+    pub(super) async fn quota_page(&self, range: AddressRange) -> Result<AccountPage, AdminError> {
+        let records = range.accounts(&*self.directory, PAGE_ACCOUNTS).await?;
         let mut next = records.last().map(|last| last.address.clone());
-        if next.is_some() && (self.account_records(domain, next.clone(), 1).await?).is_empty() {
+        let after = next.clone();
+        let rest = AddressRange { after, ..range };
+        if next.is_some() && rest.accounts(&*self.directory, 1).await?.is_empty() {
             next = None;
         }
         let domains = records.iter().map(|of| of.address.domain.clone()).collect();
@@ -86,15 +86,12 @@ impl RequestHandler {
         after: Option<Address>,
         limit: u32,
     ) -> Result<Vec<AccountRecord>, AdminError> {
-        let query = MetaQuery::Accounts {
+        let range = AddressRange {
             domain,
             after,
-            limit,
+            ..AddressRange::default()
         };
-        match self.directory.query(query).await? {
-            MetaAnswer::Accounts(records) => Ok(records),
-            other => Err(unexpected_answer(&other)),
-        }
+        range.accounts(&*self.directory, limit).await
     }
 
     /// Returns an account's usage, and corrects its shard's limits unless they are as `expected`.

@@ -166,6 +166,40 @@ async fn accounts_on_an_unreachable_shard_are_named() {
 }
 
 #[tokio::test]
+async fn a_found_message_is_read_in_chunks() {
+    use base64::{Engine, engine::general_purpose::STANDARD};
+
+    let server = site().await;
+    let text = format!("Subject: big\r\n\r\n{}", "a line\r\n".repeat(140_000));
+    deliver(&server, (ANN, "INBOX"), 100, "X-Added: 1\r\n", &text).await;
+    let FoundMessage {
+        mut location, uid, ..
+    } = found(&server, json!({})).await.remove(0);
+    let read = |location, offset| MessageRequest::Read {
+        location,
+        uid,
+        offset,
+    };
+    let (mut chunks, mut next) = (Vec::new(), Some(0));
+    while let Some(offset) = next {
+        let reply = call(&server, read(location.clone(), offset)).await;
+        let Ok(MessageReply::Chunk(chunk)) = reply else {
+            panic!("{reply:?}");
+        };
+        chunks.push(STANDARD.decode(chunk.octets).unwrap());
+        next = chunk.next;
+    }
+    assert_eq!(chunks.len(), 2);
+    assert!(chunks.concat() == format!("X-Added: 1\r\n{text}").as_bytes());
+    let beyond = call(&server, read(location.clone(), u32::MAX)).await;
+    assert!(beyond.unwrap_err().contains("offset must be at most"));
+    // The audit log names the address, so the IDs must belong to it.
+    location.account = Address::parse(BOB).unwrap();
+    let mislabelled = call(&server, read(location, 0)).await;
+    assert!(mislabelled.unwrap_err().contains("account has changed"));
+}
+
+#[tokio::test]
 async fn removal_takes_only_the_messages_that_were_found() {
     let server = site().await;
     let text = "Subject: phish\r\n\r\ntext\r\n";

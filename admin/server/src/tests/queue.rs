@@ -321,6 +321,7 @@ async fn a_shard_that_does_not_answer_is_named_and_the_others_are_shown() {
     let list = AdminRequest::QueueList {
         filter: QueueFilter::default(),
         after: None,
+        limit: None,
     };
     let Ok(AdminReply::QueuePage(page)) = admin.handle(list).await else {
         panic!("no page");

@@ -1,0 +1,152 @@
+//! Restore of a folder by the server, for clients that cannot read the backup repository.
+
+use mailrook_types::{Address, Timestamp};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Secret;
+
+/// Request to read the configured backup repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum FolderRestoreRequest {
+    /// Lists the snapshots, newest first. Needs no key.
+    Snapshots,
+    /// Starts a dry run, which lists an account's folders at a point in time and counts the
+    /// messages that are missing now.
+    Preview {
+        /// Text of the secret key file. It is kept in memory until the job ends.
+        key: Secret,
+        selection: FolderSelection,
+    },
+    /// Starts to restore the missing messages. A cluster runs one such job at a time, and
+    /// repeating it restores nothing twice.
+    Start {
+        /// Text of the secret key file. It is kept in memory until the job ends.
+        key: Secret,
+        selection: FolderSelection,
+    },
+    /// Shows a job, on any node, until an hour after its end.
+    Progress { id: String },
+}
+
+/// Mail to compare or restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FolderSelection {
+    /// Current address of an existing account.
+    pub account: Address,
+    /// Point in time, in milliseconds since 1970.
+    pub at: Timestamp,
+    /// Full name of a folder, which includes its subfolders. Optional only in a preview.
+    #[serde(default)]
+    pub folder: Option<String>,
+    /// Folder under which to restore a copy, separate from existing mail.
+    #[serde(default)]
+    pub into_folder: Option<String>,
+}
+
+/// Reply to a [`FolderRestoreRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FolderRestoreReply {
+    /// Reply to `snapshots`.
+    Snapshots(Vec<RecoveryPoint>),
+    /// Reply to the other operations.
+    Job(Box<FolderRestoreJob>),
+}
+
+/// Snapshot to restore from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecoveryPoint {
+    /// Name of the snapshot.
+    pub id: String,
+    /// Point in time that selects it, in milliseconds since 1970.
+    pub at: Timestamp,
+}
+
+/// Running or finished preview or restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FolderRestoreJob {
+    pub id: String,
+    /// Node that runs the job.
+    pub node: String,
+    pub selection: FolderSelection,
+    pub dry_run: bool,
+    pub state: FolderRestoreState,
+}
+
+/// State of a [`FolderRestoreJob`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FolderRestoreState {
+    /// Description of the current step.
+    Running(String),
+    /// The job has ended. It is incomplete if the report lists losses.
+    Finished(FolderRestoreReport),
+    /// Cause of the failure. The job can be repeated.
+    Failed(String),
+}
+
+/// Result of a preview or restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FolderRestoreReport {
+    pub folders: Vec<RestoredFolder>,
+    pub warnings: Vec<String>,
+    /// Data that is damaged or missing in the backup.
+    pub losses: Vec<String>,
+    /// Number of folders, warnings and losses that did not fit into the report.
+    pub omitted: u64,
+}
+
+/// Message counts of one folder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestoredFolder {
+    /// Full name of the folder that receives the messages.
+    pub name: String,
+    /// Messages at the point in time.
+    pub messages: u64,
+    /// Messages that are in another folder now, and are not restored.
+    pub moved: u64,
+    /// Messages that were restored, or would be in a preview.
+    pub restored: u64,
+}
+
+impl FolderRestoreRequest {
+    /// Command name for the log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            FolderRestoreRequest::Snapshots => "folder-restore-snapshots",
+            FolderRestoreRequest::Preview { .. } => "folder-restore-preview",
+            FolderRestoreRequest::Start { .. } => "folder-restore-start",
+            FolderRestoreRequest::Progress { .. } => "folder-restore-progress",
+        }
+    }
+
+    /// Describes the selection for the log.
+    pub fn subject(&self) -> Option<String> {
+        let selection = self.selection()?;
+        let mut text = format!("{} at {}", selection.account, selection.at.rfc3339());
+        let FolderSelection {
+            folder,
+            into_folder,
+            ..
+        } = selection;
+        text.extend(folder.iter().map(|name| format!(", folder {name:?}")));
+        text.extend(into_folder.iter().map(|name| format!(", into {name:?}")));
+        Some(text)
+    }
+
+    /// True if the request uses the secret key.
+    pub fn is_audited(&self) -> bool {
+        self.selection().is_some()
+    }
+
+    fn selection(&self) -> Option<&FolderSelection> {
+        match self {
+            FolderRestoreRequest::Preview { selection, .. }
+            | FolderRestoreRequest::Start { selection, .. } => Some(selection),
+            FolderRestoreRequest::Snapshots | FolderRestoreRequest::Progress { .. } => None,
+        }
+    }
+}

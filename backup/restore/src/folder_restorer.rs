@@ -1,0 +1,146 @@
+//! Restore of a folder inside a server, on behalf of the admin API.
+//!
+//! This is `mailrook restore account --folder` without its output. Like that command, it writes
+//! through the server's admin socket, and creates no files.
+
+use std::cmp::Reverse;
+
+use mailrook_admin_api::{FolderRestoreReport, RecoveryPoint, RestoredFolder};
+use mailrook_admin_cli::{CliError, Context};
+use mailrook_admin_server::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
+use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
+use mailrook_backup_service::{cache_dir, configured_access};
+use mailrook_config::Config;
+use mailrook_store_api::meta::{AccountRecord, MetaAnswer, MetaQuery};
+use mailrook_types::Timestamp;
+
+use super::{
+    account::AccountRestore,
+    account_report::MailboxResult,
+    account_state::DirectoryState,
+    backup_command::refused,
+    live_directory::{LiveDirectory, is_same_account},
+    losses::Losses,
+    repository::RepositorySource,
+    selection::Selection,
+};
+
+/// Reader of a server's configured backup repository.
+pub struct FolderRestorer {
+    repository: String,
+    config: Config,
+}
+
+impl FolderRestorer {
+    /// Returns `None` if no repository is configured.
+    pub fn new(config: &Config) -> Option<FolderRestorer> {
+        Some(FolderRestorer {
+            repository: config.backup.to.clone()?,
+            config: config.clone(),
+        })
+    }
+
+    fn target(&self) -> Result<BackupTarget, String> {
+        mailrook_backup_service::target(&self.repository, &configured_access(&self.config.backup)?)
+    }
+
+    fn open(&self, task: &FolderRestoreTask) -> Result<RepositorySource, CliError> {
+        let identity = Identity::parse(task.key.reveal()).map_err(refused)?;
+        let target = self.target().map_err(refused)?;
+        let reader = BackupReader::open_with_copies(&target, &identity, &cache_dir(&self.config));
+        RepositorySource::read_by(reader.map_err(refused)?, Some(task.at))
+    }
+
+    fn restore(
+        &self,
+        task: &FolderRestoreTask,
+        monitor: &RestoreMonitor,
+    ) -> Result<FolderRestoreReport, CliError> {
+        let source = self.open(task)?;
+        DirectoryState::salvage(&source, |directory| {
+            let mut losses = Losses::default();
+            directory.report(&mut losses)?;
+            let restore = AccountRestore {
+                source: &source,
+                directory,
+                live: &LiveDirectory::of_account(task.account.clone()),
+                selection: &Selection {
+                    folder: task.folder.as_ref().map(ToString::to_string),
+                    ..Selection::default()
+                },
+                into_folder: task.into_folder.as_ref(),
+                dry_run: task.dry_run,
+                context: &Context::for_socket(self.config.admin.socket.clone()),
+                monitor: Some(monitor),
+            };
+            let record = find_record(&restore, task)?;
+            let report = restore.run(&record, Some(&task.account.user))?;
+            let losses = losses.into_map().into_values().flatten();
+            let mut warnings = source.damage_warnings();
+            warnings.extend(source.shortfall());
+            Ok(FolderRestoreReport {
+                folders: report.mailboxes.into_iter().map(folder).collect(),
+                warnings,
+                losses: losses.chain(report.losses).collect(),
+                omitted: 0,
+            })
+        })
+    }
+}
+
+impl FolderRestoreHost for FolderRestorer {
+    fn node(&self) -> String {
+        self.config.cluster.name.to_string()
+    }
+
+    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, String> {
+        let listed = BackupCatalog::open(&self.target()?).and_then(|catalog| catalog.snapshots());
+        let snapshots = listed.map_err(|error| error.to_string())?;
+        let mut points = Vec::from_iter(snapshots.iter().map(|snapshot| RecoveryPoint {
+            id: snapshot.id.to_string(),
+            at: Timestamp(snapshot.recovery_point_ms()),
+        }));
+        points.sort_by_key(|point| Reverse(point.at));
+        Ok(points)
+    }
+
+    fn run(
+        &self,
+        task: FolderRestoreTask,
+        monitor: &RestoreMonitor,
+    ) -> Result<FolderRestoreReport, String> {
+        (self.restore(&task, monitor)).map_err(|error| error.to_string())
+    }
+}
+
+/// Finds the live account in the backup, even if it was renamed or restored since.
+fn find_record(
+    restore: &AccountRestore<'_>,
+    task: &FolderRestoreTask,
+) -> Result<Box<AccountRecord>, CliError> {
+    let (directory, address) = (restore.directory, &task.account.user);
+    let by_id = directory.ask(&MetaQuery::AccountById(task.account_id))?;
+    if let MetaAnswer::Account(Some(record)) = by_id
+        && is_same_account(&task.account, &record)
+    {
+        return Ok(record);
+    }
+    let time = restore.source.target_time_text();
+    let Some(record) = directory.account(address)? else {
+        return Err(refused(format!(
+            "the backup has no account {address} {time}: choose another time"
+        )));
+    };
+    // Fails if the address had another owner then.
+    restore.live.locate(&record, restore.context)?;
+    Ok(record)
+}
+
+fn folder(result: MailboxResult) -> RestoredFolder {
+    RestoredFolder {
+        name: result.name,
+        messages: result.had as u64,
+        moved: result.moved as u64,
+        restored: (result.missing - result.lost) as u64,
+    }
+}
