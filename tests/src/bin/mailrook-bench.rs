@@ -85,6 +85,8 @@ messages, cold and warm, changes and flags (3 rounds; some ten minutes).
 `backup` backs up a gigabyte of mail beside restic over Dovecot's maildir, first all of it and then what has changed (`mail`), brings an
 account of 10,000 messages back beside `doveadm backup` (`account`), and delivers meanwhile (`deliveries`): 3 rounds each, in ten minutes.
 `./mailrook-dev bench webmail [MESSAGES]` measures the webmail in Chromium, with an inbox of 100,000 messages.
+`./mailrook-dev bench console [ACCOUNTS QUEUED [SECONDS]]` measures the admin console with 1,000 accounts and queued messages, and with
+1,000,000 and 100,000, or as many as load in SECONDS.
 
 The program to measure is MAILROOK_BIN, or target/release/mailrook. Root is needed for the peer. With MAILROOK_BENCH_PROFILE=FILE,
 `perf record` writes a profile of the server there while the clock runs (its figures are then not worth keeping).

@@ -46,6 +46,16 @@ export async function timeOfEvent(page: Page, begin: () => Promise<unknown>, sig
   return shown - begun;
 }
 
+/** Time from a change of the URL's fragment to a sight. */
+export function timeOfRoute(page: Page, hash: string, sight: Sight): Promise<number> {
+  return page.evaluate(`(async () => {
+    const begun = performance.now();
+    location.hash = ${JSON.stringify(hash)};
+    await new Promise((resolve) => addEventListener("hashchange", () => setTimeout(resolve), { once: true }));
+    return (await (${whenShown})(${JSON.stringify({ ...sight, timeoutMs: TIMEOUT_MS })})) - begun;
+  })()`);
+}
+
 /** Time from the beginning of a visit, before its connection, to a sight. */
 export async function timeOfVisit(page: Page, address: string, sight: Sight): Promise<number> {
   await page.addInitScript(`window.shown = (${whenShown})(${JSON.stringify({ ...sight, timeoutMs: TIMEOUT_MS })})`);
