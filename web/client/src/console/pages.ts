@@ -2,6 +2,7 @@
 import type { Page } from "./kit/index.ts";
 import { AdministratorsPage } from "./pages/administrators.tsx";
 import { ClusterPage } from "./pages/cluster.tsx";
+import { EVERYDAY_PAGES } from "./pages/everyday.ts";
 import { GraphsPage } from "./pages/graphs.tsx";
 import { MigrationsPage } from "./pages/migrations.tsx";
 import { OverviewPage } from "./pages/overview.tsx";
@@ -20,4 +21,5 @@ export const PAGES: Page[] = [
     view: AdministratorsPage,
   },
   { path: "restore", title: "Restore", group: "Site", needs: "folder-restore/start", view: RestorePage },
+  ...EVERYDAY_PAGES,
 ];
