@@ -53,7 +53,7 @@ const CONDITIONS: Field[] = [
     name: "sender",
     label: "Sender",
     optional: true,
-    placeholder: "ann@example.com, or example.com with its subdomains",
+    placeholder: "address, or domain with subdomains",
   },
   { name: "client", label: "Client network", optional: true, placeholder: "203.0.113.0/24" },
   { name: "recipient", label: "Recipient", optional: true },

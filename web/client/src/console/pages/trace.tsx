@@ -21,7 +21,7 @@ import { queryText, queryTime } from "./parts/lists.ts";
 import { Warnings } from "./parts/notices.tsx";
 
 const FILTERS: Field[] = [
-  { name: "q", label: "Address, domain, ID or IP address" },
+  { name: "q", label: "Address, domain or ID" },
   { name: "since", label: "Since", optional: true, placeholder: "2d or 2026-12-01" },
   { name: "until", label: "Until", optional: true, placeholder: "now" },
   {

@@ -107,7 +107,7 @@ export function QueueButtons(target: Target) {
 
 function queueAction(verb: QueueAction, target: Target): Action {
   return {
-    title: `${CHANGES[verb].label} ${"job" in target ? `job ${target.job.id} to ${target.job.destination}` : "all matching mail"}`,
+    title: `${CHANGES[verb].label} ${"job" in target ? `job ${target.job.id} to ${target.job.destination}` : target.query.size > 0 ? "all matching mail" : "all mail in the queue"}`,
     confirm: CHANGES[verb].label,
     fields: verb === "delete" ? [{ name: "bounce", label: "Notify the sender with a bounce", type: "checkbox" }] : [],
     plan: (form) => {

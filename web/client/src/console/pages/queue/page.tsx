@@ -58,7 +58,11 @@ const JOB_COLUMNS: Column<QueuedJobInfo>[] = [
   {
     title: "Job",
     value: (row) => row.id,
-    cell: (row) => <a href={href(["queue", "message", row.id.replace(/\.\d+$/, "")])}>{row.id}</a>,
+    cell: (row) => (
+      <a class="job-id" href={href(["queue", "message", row.id.replace(/\.\d+$/, "")])}>
+        {row.id}
+      </a>
+    ),
   },
   badgeColumn("State", (row) => row.state, { held: "warn", sending: "good" }),
   { title: "Sender", value: (row) => row.sender ?? "<>" },
@@ -147,9 +151,7 @@ function Summary({ quick }: { quick: QueueOverview }) {
           columns={DESTINATION_COLUMNS}
           rows={destinations}
         />
-        {unlisted > 0 && (
-          <p class="muted">Not listed here: {plural(unlisted, "job")}, held or for other destinations.</p>
-        )}
+        {unlisted > 0 && <p class="muted">Not listed here: {plural(unlisted, "job")} for other destinations.</p>}
       </Card>
       {senders && (
         <Card title="By sender">
