@@ -4,6 +4,7 @@ import { type TestContext, test } from "node:test";
 import type { RoleGrant } from "../../src/console/api-types.ts";
 import { ConsoleFixture } from "../server/console.ts";
 import { restoreTasks } from "./console-restore.ts";
+import { consoleTasks, EVERYDAY_VIEWS } from "./console-tasks.ts";
 
 const program = process.env.MAILROOK_BIN;
 const FAILURE_SHOWN_MS_MAX = 5000;
@@ -146,6 +147,7 @@ const limitedRoles: Step = async (_, fixture) => {
     await fixture.button("Sign out").click();
     await fixture.signInWithToken(administrator_reply.token ?? "");
     const routes = await visitPages(fixture);
+    for (const view of EVERYDAY_VIEWS) await fixture.open(view);
     assert.equal(routes.includes("cluster"), !grant.domains);
     await fixture.open("accounts");
     assert.equal(await fixture.button("Add account").isVisible(), grant.role === "domain");
@@ -161,6 +163,7 @@ const STEPS: Record<string, Step> = {
   "a deleted folder is restored once, and the key is not stored": restoreTasks,
   "a lost connection marks data as stale, and a change as unknown": lostConnection,
   "foreign text stays text": foreignText,
+  "the everyday tasks are done in the console": consoleTasks,
   "every page is accessible, and fits a phone": accessiblePages,
   "a killed node is shown, and changes still work": nodeFailures,
   "limited roles meet no errors, and a revoked token is signed out": limitedRoles,

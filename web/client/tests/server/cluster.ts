@@ -19,7 +19,7 @@ export interface Account {
 
 interface Node {
   pid: number;
-  ports: { http: number; https: number; imaps: number; smtp: number; submission: number; console: number };
+  ports: { http: number; https: number; imaps: number; smtp: number; submissions: number; console: number };
   config: string;
 }
 
