@@ -23,6 +23,7 @@ use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_transport::JoinToken;
 use mailrook_types::NodeRole;
 use tokio::{
+    net::UnixStream,
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
 };
@@ -42,9 +43,6 @@ const START_MAX: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Delay before restarting a node that exited; long enough to observe the cluster without it.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(20);
-/// Timeout for a node to report its identity. A node that cannot reach the directory first tries
-/// for two seconds.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Timeout for the nodes to stop.
 const STOP_MAX: Duration = Duration::from_secs(60);
 /// Name of the configuration file in a node's directory.
@@ -490,14 +488,13 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
     }
 }
 
-/// Process ID of a node, even if another program started it.
+/// Process ID of a node, even if another program started it. The kernel tells it also while the
+/// node is too busy to answer a request.
 async fn process_of(member: &ClusterProcess) -> Option<u32> {
-    let client = client(member);
-    let reply = tokio::time::timeout(ANSWER_MAX, client.call(&AdminRequest::Status));
-    match reply.await {
-        Ok(Ok(AdminReply::Status(status))) => Some(status.pid),
-        _ => None,
-    }
+    let socket = UnixStream::connect(&member.config.admin.socket)
+        .await
+        .ok()?;
+    socket.peer_cred().ok()?.pid()?.try_into().ok()
 }
 
 /// Stops all nodes at once. Stopped one by one, each would transfer leadership to the next.
