@@ -4,6 +4,7 @@ import type { Page } from "playwright-core";
 
 /** Asserts that axe-core finds nothing in `selector`, or else in the page. Messages' frames are the senders' work. */
 export async function expectAccessible(page: Page, selector = "html"): Promise<void> {
+  await page.locator(selector).first().waitFor({ state: "attached" });
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   const found = await page.evaluate(async (selector) => {
     const context = { include: [[selector]], exclude: [["iframe"]] };
