@@ -2,9 +2,9 @@
 
 use std::{
     io::{self, BufRead, IsTerminal, Read, Write},
-    sync::mpsc,
+    os::fd::AsFd,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use mailrook_admin_cli::CliError;
@@ -21,6 +21,9 @@ const ATTEMPTS_MAX: usize = 20;
 
 /// Time after which an unanswered offer counts as declined.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Interval at which an offer checks for an answer.
+const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// True if standard input and standard error are terminals.
 pub fn can_ask() -> bool {
@@ -106,25 +109,52 @@ pub fn new_password(account: &Address) -> Result<Option<Zeroizing<String>>, CliE
 
 /// Asks a yes/no question that defaults to no.
 pub fn agrees(question: &str) -> bool {
-    let check = |text: &str| Ok(matches!(text.to_lowercase().as_str(), "y" | "yes"));
-    ask(question, Some("no".to_owned()), check).unwrap_or(false)
+    ask(question, Some("no".to_owned()), |text| Ok(is_yes(text))).unwrap_or(false)
+}
+
+fn is_yes(answer: &str) -> bool {
+    matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
 /// Asks a yes/no question with a timeout, so that scripts that answer only the required prompts
-/// still finish. It must be the last prompt: after a timeout, its thread keeps reading the terminal.
+/// still finish.
 pub fn accepts_offer(question: &str) -> bool {
-    let (sender, answer) = mpsc::channel();
-    let question = question.to_owned();
-    thread::spawn(move || sender.send(agrees(&question)));
-    answer.recv_timeout(OFFER_TIMEOUT).unwrap_or_else(|_| {
+    let _ = write!(io::stderr(), "{question} [no]: ");
+    if !wait_for_input(&io::stdin(), OFFER_TIMEOUT) {
         let _ = writeln!(io::stderr(), "no (timed out)");
-        false
-    })
+        return false;
+    }
+    let mut line = String::new();
+    let mut input = io::stdin().lock().take(ANSWER_BYTES_MAX);
+    input.read_line(&mut line).is_ok() && is_yes(&line)
+}
+
+/// True if input arrives in time. Reads nothing, because a pending read would take the answer to
+/// the next prompt. A terminal counts only complete lines.
+fn wait_for_input(input: &impl AsFd, timeout: Duration) -> bool {
+    let begun = Instant::now();
+    while rustix::io::ioctl_fionread(input) == Ok(0) {
+        if begun.elapsed() >= timeout {
+            return false;
+        }
+        thread::sleep(INPUT_POLL_INTERVAL);
+    }
+    true
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn input_after_a_timeout_is_left_for_the_next_prompt() {
+        let (input, mut keyboard) = io::pipe().unwrap();
+        assert!(!wait_for_input(&input, Duration::ZERO));
+        keyboard.write_all(b"yes\n").unwrap();
+        drop(keyboard);
+        assert!(wait_for_input(&input, Duration::ZERO));
+        assert_eq!(io::read_to_string(input).unwrap(), "yes\n");
+    }
 
     fn talk(typed: &str, proposal: Option<&str>) -> (Result<String, CliError>, String) {
         let mut said = Vec::new();
