@@ -5,6 +5,7 @@ use std::{
     fs,
     ops::{ControlFlow, RangeInclusive},
     path::{Path, PathBuf},
+    time::{Duration, SystemTime},
 };
 
 use mailrook_kv::KeySpace;
@@ -15,6 +16,7 @@ use crate::{
     archive::LogEnd,
     damage::DamageMarks,
     inventory::Inventory,
+    removal,
     support::{DAY_MS, Numbers, Site, State},
 };
 
@@ -471,6 +473,18 @@ fn verification_mark_replaces_the_previous_one() {
     let catalog = crate::BackupCatalog::open(&site.target).unwrap();
     catalog.record_verification(7).unwrap();
     assert_eq!(writer.last_verification(900).unwrap(), Some(7));
+}
+
+#[test]
+fn verification_mark_does_not_advance_the_storage_clock() {
+    let site = Site::new();
+    let writer = site.create();
+    let now_ms = || removal::marks(&writer.shared.repository).unwrap().now_ms;
+    let before_ms = now_ms();
+    let mark = fs::File::create(site.folder().join("removed/verified.900")).unwrap();
+    let next_week = SystemTime::now() + Duration::from_secs(7 * 24 * 3600);
+    mark.set_modified(next_week).unwrap();
+    assert!(now_ms() - before_ms < DAY_MS);
 }
 
 #[test]

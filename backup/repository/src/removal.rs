@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::{
     BackupError, damage::DamageMarks, pack::PackId, repository::Repository, snapshot::PackUses,
+    verification_mark,
 };
 
 /// Grace period between marking a pack and removing it.
@@ -33,7 +34,9 @@ pub(crate) struct Marks {
 /// Reads the removal marks.
 pub(crate) fn marks(repository: &Repository) -> Result<Marks, BackupError> {
     let is_full = is_full(repository.storage.write(CLOCK, Bytes::new()))?;
-    let files = repository.storage.list("removed", "")?;
+    let mut files = repository.storage.list("removed", "")?;
+    // A disk may have been verified on another machine, whose clock is ahead.
+    files.retain(|file| !file.name.starts_with(verification_mark::PREFIX));
     // On a full disk this is the time of an earlier run, so ages are never overestimated.
     let now_ms = files.iter().map(|file| file.modified_ms).max();
     let now_ms = now_ms.or(is_full.then_some(0));

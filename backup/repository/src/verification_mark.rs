@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::{BackupError, BackupWriter, repository::Repository};
 
-const PREFIX: &str = "verified.";
+/// Start of a mark's file name.
+pub(crate) const PREFIX: &str = "verified.";
 
 impl BackupWriter {
     /// Time of the last recorded verification up to `now_ms`, in Unix milliseconds.
