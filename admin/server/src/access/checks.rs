@@ -105,6 +105,9 @@ impl ScopedHandler<'_> {
                 return Ok(Some("is a subaddress of an administrator"));
             }
         }
+        if self.has_too_many_groups(&address).await? {
+            return Ok(Some("is a target of too many aliases"));
+        }
         let subject = match directory.account_by_address(&address).await? {
             Some(record) => PolicySubject::Account(record.id),
             // An unused address may already be a member of a group.

@@ -8,6 +8,7 @@
 
 mod audit;
 mod checks;
+mod groups;
 mod lists;
 mod permission;
 mod queue;

@@ -59,6 +59,13 @@ impl DomainScope {
         self.0.iter().flat_map(BTreeMap::values)
     }
 
+    /// Returns the primary domain of an alias domain in a limited scope, or else the domain itself.
+    pub(super) fn primary_domain(&self, domain: &Domain) -> Domain {
+        let record = self.0.as_ref().and_then(|all| all.get(domain));
+        let primary = record.and_then(|record| record.alias_of.as_ref());
+        primary.unwrap_or(domain).clone()
+    }
+
     /// True for a local domain outside the scope.
     pub(super) async fn is_foreign(
         &self,

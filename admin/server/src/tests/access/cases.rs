@@ -174,6 +174,22 @@ async fn own_addresses_give_no_indirect_access() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn many_aliases_do_not_hide_a_delegate() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    for n in 0..1000 {
+        let alias = json!({"address": format!("a{n}@own.test"), "targets": ["plain@own.test"]});
+        caller.site.run("alias-add", alias).await;
+    }
+    let reset = json!({"address": "plain@own.test", "name": "main", "password": "x"});
+    caller
+        .assert_denied("password-set", reset, "too many aliases")
+        .await;
+    caller
+        .get("vacation-off", json!({"address": "user@own.test"}))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn sessions_of_other_domains_look_like_missing_ones() {
     let caller = Caller::new(&own(Role::Domain)).await;
     let address = mailrook_types::Address::parse("user@other.test").unwrap();

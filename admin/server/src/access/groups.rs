@@ -1,0 +1,64 @@
+//! Detects addresses that are in too many groups for their rights to be known.
+//!
+//! The directory ignores the grants to a member's groups beyond the first thousand. By adding
+//! aliases, a domain's administrator could hide a delegate's rights while taking over the account.
+
+use std::collections::HashMap;
+
+use mailrook_types::{Address, Domain};
+
+use super::ScopedHandler;
+use crate::{
+    listing::AddressRange,
+    request_handler::{AdminError, PAGE},
+};
+
+/// Maximum number of memberships in the scope's aliases, nested ones included. It leaves half of
+/// the directory's limit for the aliases of other domains.
+const MEMBERSHIPS_MAX: usize = 500;
+
+/// Lowercase local part without its subaddress, and primary domain.
+type Member = (String, Domain);
+
+impl ScopedHandler<'_> {
+    /// Always false for a site-wide scope, whose roles cannot add aliases.
+    pub(super) async fn has_too_many_groups(&self, address: &Address) -> Result<bool, AdminError> {
+        let mut groups = self.groups_by_member().await?;
+        let (mut pending, mut memberships) = (vec![self.member(address)], 0);
+        while let Some(member) = pending.pop() {
+            let found = groups.remove(&member).unwrap_or_default();
+            memberships += found.len();
+            pending.extend(found);
+        }
+        Ok(memberships > MEMBERSHIPS_MAX)
+    }
+
+    async fn groups_by_member(&self) -> Result<HashMap<Member, Vec<Member>>, AdminError> {
+        let mut groups: HashMap<Member, Vec<Member>> = HashMap::new();
+        let domains = Vec::from_iter(self.scope.records().map(|of| of.domain.clone()));
+        for domain in domains {
+            let mut range = AddressRange {
+                domain: Some(domain),
+                ..AddressRange::default()
+            };
+            loop {
+                let page = range.aliases(&*self.handler.directory, PAGE).await?;
+                let Some(last) = page.last() else { break };
+                range.after = Some(last.address.clone());
+                for alias in &page {
+                    for target in &alias.targets {
+                        let of_target = groups.entry(self.member(target)).or_default();
+                        of_target.push(self.member(&alias.address));
+                    }
+                }
+            }
+        }
+        Ok(groups)
+    }
+
+    fn member(&self, address: &Address) -> Member {
+        let local = address.local.to_lowercase();
+        let user = local.as_str().split('+').next().unwrap_or_default();
+        (user.to_owned(), self.scope.primary_domain(&address.domain))
+    }
+}
