@@ -36,8 +36,14 @@ pub(super) async fn command(
     authentication: Authentication,
     request: Request,
 ) -> Reply {
-    let request = body::parse_json(request, body::COMMAND).await?;
-    answer(&entry_point, authentication, request).await
+    match body::parse_json(request, body::COMMAND).await {
+        Ok(request) => answer(&entry_point, authentication, request).await,
+        // Released clients of this route expect 400.
+        Err(error) if error.status == StatusCode::PAYLOAD_TOO_LARGE => {
+            Err(HttpError::bad_request(error.text))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 pub(super) async fn operation(

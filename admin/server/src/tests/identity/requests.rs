@@ -102,7 +102,8 @@ async fn errors_are_json_and_precede_the_body() {
         ("/v1/command", "{".into(), 400, "JSON"),
         ("/v1/session", endless(), 408, "did not arrive"),
         ("/v1/session", vec![0; 9 << 10].into(), 413, "exceeds"),
-        ("/v1/command", vec![0; 3 << 20].into(), 413, "exceeds"),
+        ("/v1/commands/stop", vec![0; 3 << 20].into(), 413, "exceeds"),
+        ("/v1/command", vec![0; 3 << 20].into(), 400, "exceeds"),
     ] {
         node.send(post(path), body).await.assert_error(status, text);
     }
