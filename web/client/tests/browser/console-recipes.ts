@@ -18,6 +18,7 @@ export const RECIPES: Record<string, Task> = {
   "Has Alice's mail left?": async (site) => {
     await site.send(ALICE, "buyer@far.example", { user: ALICE });
     await eventually(() => site.api("trace/search", { query: ALICE, limit: 5 }), "deferred");
+    await eventually(() => site.queuedStates(ALICE), "waiting");
     await site.open("accounts", ALICE, "Queued mail");
     await site.sees("buyer@far.example", "waiting");
     await site.open(`accounts/${ALICE}`, "Trace its mail");
@@ -57,10 +58,8 @@ export const RECIPES: Record<string, Task> = {
     await site.open(`accounts/${BOB}`, "Its rules");
     await site.act("Add rule", { Sender: "news@shop.example", Action: "junk" });
     await site.send("news@shop.example", ALL, { subject: "News" });
-    assert.deepEqual(
-      [await site.mailboxesWith(BOB, "News"), await site.mailboxesWith(ALICE, "News")],
-      [["Junk"], ["INBOX"]],
-    );
+    await eventually(() => site.mailboxesWith(BOB, "News"), '["Junk"]');
+    await eventually(() => site.mailboxesWith(ALICE, "News"), '["INBOX"]');
   },
   "Never treat a partner's mail as spam": async (site) => {
     await site.open("rules/test");
@@ -120,7 +119,7 @@ export const RECIPES: Record<string, Task> = {
     await site.open("aliases", ALL);
     await site.act("Add targets", { "Deliver to": user });
     await site.send(user, ALL, { user, password, subject: "First day" });
-    assert.deepEqual(await site.mailboxesWith(user, "First day"), ["INBOX"]);
+    await eventually(() => site.mailboxesWith(user, "First day"), '["INBOX"]');
   },
   "An employee has a new name": async (site) => {
     await site.open(`accounts/${ERIN}`);
@@ -179,7 +178,7 @@ export const RECIPES: Record<string, Task> = {
     await site.open(`accounts/${DAVE}`, "Sending");
     const { password } = await site.act("Lock out intruder");
     await site.sees("victim@spam.example");
-    assert.deepEqual(await site.queuedStates(DAVE), ["held"]);
+    await eventually(() => site.queuedStates(DAVE), '["held"]');
     await site.act("Release or delete held mail", { "Delete the held mail instead of delivering it": true });
     assert.deepEqual(await site.queuedStates(DAVE), []);
     await site.send(DAVE, ALICE, { user: DAVE, password });
@@ -200,6 +199,8 @@ export const RECIPES: Record<string, Task> = {
   },
   "Remove a phishing mail from all mailboxes": async (site) => {
     for (const subject of ["Reset", "Reset now"]) await site.send("it@phish.example", SALES, { subject });
+    for (const account of [ALICE, BOB])
+      await eventually(() => site.mailboxesWith(account, "Reset"), '["INBOX","INBOX"]');
     await site.open("messages");
     await site.search({ From: "@phish.example", Since: "2d" });
     await site.sees(ALICE, BOB, "unread");

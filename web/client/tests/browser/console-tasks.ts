@@ -74,12 +74,16 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.open("policies/journal");
     await site.act("Add journal", { "Archive address": "intake@vault.example", "Applies to": ALICE });
     await site.send("ann@far.example", ALICE, { subject: "Evidence" });
-    await eventually(() => site.mailboxesWith("archive@example.org", "Evidence"), "INBOX");
+    for (const account of [ALICE, "archive@example.org"])
+      await eventually(() => site.mailboxesWith(account, "Evidence"), "INBOX");
     await site.open("messages?text=Evidence");
     assert.match((await site.act("Remove all")).result, /Removed 1 of 1/);
     assert.deepEqual(await site.mailboxesWith("archive@example.org", "Evidence"), ["INBOX"]);
     await site.open("policies/journal");
-    for (const archive of ["intake@", "archive@"]) await site.act(site.inRow(archive, "Stop"));
+    for (const archive of ["intake@", "archive@"]) {
+      await site.act(site.inRow(archive, "Stop"));
+      await site.inRow(archive, "Stop").waitFor({ state: "detached" });
+    }
     await site.sees("No mail is copied");
     await site.open("queue/jobs?to=vault.example");
     assert.match((await site.act("Delete all")).preview, /0 jobs.*Left out 1 journal report/s);
@@ -102,7 +106,9 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.sees("-it's spam");
     await site.act("Release or delete held mail");
     await eventually(() => site.queuedStates(ALICE), "waiting");
-    await site.act(site.inRow("buyer@", "Delete"), { "Notify the sender with a bounce": true });
+    // The release starts a delivery attempt, during which the job cannot be bounced.
+    const bounce = () => site.act(site.inRow("buyer@", "Delete"), { "Notify the sender with a bounce": true });
+    await eventually(async () => (await bounce()).result.includes("Repeat the action"), "false");
     assert.deepEqual(await site.queuedStates(ALICE), []);
   },
   "a connection is listed and closed": async (site) => {

@@ -70,7 +70,7 @@ const drainAndMove: Step = async (_, fixture) => {
   await rowOf(fixture, "Planned moves", "will move").waitFor();
   await fixture.checkAccessibility();
   assert.notEqual(await shardOf(), target);
-  await fixture.page.keyboard.press("Enter");
+  await fixture.page.locator("dialog [type=submit]").press("Enter");
   await fixture.page.getByText("1 of 1 move ended").waitFor();
   assert.equal(await shardOf(), target);
 };

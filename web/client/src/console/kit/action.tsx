@@ -153,6 +153,11 @@ function ActionDialog({ action }: { action: Action }) {
   );
 }
 
+/** Keeps a held Enter key from confirming a preview as soon as it arrives. */
+function ignoreHeldEnter(event: KeyboardEvent): void {
+  if (event.repeat && event.key === "Enter" && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+}
+
 function ActionForm({
   action,
   run,
@@ -183,7 +188,7 @@ function ActionForm({
   };
   const confirm = failure instanceof UnknownOutcome ? "Send again" : (action.confirm ?? action.title);
   return (
-    <form class="stack" onSubmit={submit} aria-busy={isBusy}>
+    <form class="stack" onSubmit={submit} onKeyDown={ignoreHeldEnter} aria-busy={isBusy}>
       {controls}
       <Notice tone={invalid || (steps && action.danger) ? "warn" : "plain"}>
         <p id="action-effect" class={invalid ? "invalid" : "effect"}>

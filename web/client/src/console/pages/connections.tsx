@@ -92,8 +92,8 @@ export function ConnectionsCard({ filter }: { filter: Operations["session-list"]
         columns={COLUMNS}
         deps={[JSON.stringify(filter), refreshes]}
         fetchPage={fetchPage}
-        actions={({ id }) => (
-          <ActionButton label="Disconnect" needs="session-kill" danger action={() => disconnect({ id })} />
+        actions={(session) => (
+          <ActionButton label="Disconnect" needs="session-kill" danger action={() => disconnect({ session })} />
         )}
       />
     </Card>
@@ -105,14 +105,15 @@ function activity({ ended, command, mailbox, lasting_ms }: SessionInfo): string 
   return `${command ?? "idle"}${mailbox ? ` in ${mailbox}` : ""} for ${formatDuration(lasting_ms / 1000)}`;
 }
 
-function disconnect({ id, user }: { id?: string; user?: string }): Action {
+function disconnect({ session, user }: { session?: Connection; user?: string }): Action {
+  const id = session?.id;
   return {
     title: "Disconnect",
     confirm: "Disconnect",
     danger: true,
     plan: () =>
       plan({
-        effect: `Closes ${user ? `all sessions of ${user}, including browser logins` : `the session ${id}`}. Clients may log in again.`,
+        effect: `Closes ${user ? `all sessions of ${user}, including browser logins` : `the session ${id} of ${session?.user ?? "a client that has not logged in"}`}. Clients may log in again.`,
         command: ["session", "kill", id, option("--user", user)],
         run: () => call("session-kill", { id, user }),
         result: sessionsClosed,

@@ -4,7 +4,7 @@ import { type Action, ActionButton, call, formatCount, option, plan, plural } fr
 import { queryText } from "../parts/lists.ts";
 import { Outcome, unreachedText } from "../parts/notices.tsx";
 import { hasRole } from "../parts/scope.ts";
-import { queueFilter, queueOptions } from "./filter.ts";
+import { QUEUE_FILTERS, queueFilter, queueOptions } from "./filter.ts";
 
 /** Most jobs that `queue-change` accepts at once. */
 const JOBS_PER_REQUEST = 1000;
@@ -105,9 +105,15 @@ export function QueueButtons(target: Target) {
   );
 }
 
+function targetName(target: Target): string {
+  if ("job" in target) return `job ${target.job.id} to ${target.job.destination}`;
+  const isFiltered = QUEUE_FILTERS.some(({ name }) => queryText(target.query, name));
+  return isFiltered ? "all matching mail" : "all mail in the queue";
+}
+
 function queueAction(verb: QueueAction, target: Target): Action {
   return {
-    title: `${CHANGES[verb].label} ${"job" in target ? `job ${target.job.id} to ${target.job.destination}` : target.query.size > 0 ? "all matching mail" : "all mail in the queue"}`,
+    title: `${CHANGES[verb].label} ${targetName(target)}`,
     confirm: CHANGES[verb].label,
     fields: verb === "delete" ? [{ name: "bounce", label: "Notify the sender with a bounce", type: "checkbox" }] : [],
     plan: (form) => {
