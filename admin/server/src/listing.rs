@@ -92,7 +92,7 @@ impl AddressRange {
     ) -> Result<Vec<T>, AdminError> {
         let (limit, mut after) = (page_size(self.limit, max)?, self.after.clone());
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        let prefix = prefix.trim().to_lowercase();
+        let prefix = stored_form(prefix);
         if prefix.is_empty() {
             return fetch(after, limit).await;
         }
@@ -109,6 +109,18 @@ impl AddressRange {
         found.truncate(limit as usize);
         Ok(found)
     }
+}
+
+/// Converts a prefix to lower case, and an internationalised domain in it to A-labels.
+fn stored_form(prefix: &str) -> String {
+    let prefix = prefix.trim().to_lowercase();
+    if let Some((local, domain)) = prefix.rsplit_once('@')
+        && !domain.is_ascii()
+        && let Ok(domain) = Domain::parse(domain)
+    {
+        return format!("{local}@{domain}");
+    }
+    prefix
 }
 
 fn starts_with(address: &Address, prefix: &str) -> bool {
@@ -187,5 +199,11 @@ mod tests {
             assert_eq!(found.len(), matches, "{prefix}: {found:?}");
             assert!(queries.get() <= 5, "{prefix}: {queries:?}");
         }
+    }
+
+    #[test]
+    fn a_unicode_domain_is_searched_by_its_a_labels() {
+        assert_eq!(stored_form(" Zed@Bücher.test"), "zed@xn--bcher-kva.test");
+        assert_eq!(stored_form("zoë@example."), "zoë@example.");
     }
 }

@@ -226,10 +226,12 @@ async fn forbid(
     subject: Option<String>,
     why: String,
 ) -> HttpError {
+    let error = AdminError::Forbidden(why.clone());
+    log(name, subject.as_deref(), &caller.peer, Some(&error));
     entry_point
         .audit_refusal(&caller.peer, name, subject, &why)
         .await;
-    AdminError::Forbidden(why).into()
+    error.into()
 }
 
 /// Logs the outcome of a request, but never the request itself: it may contain a password.
