@@ -172,6 +172,8 @@ function ActionForm({
   const [preview, setPreview] = useState<{ of: Plan; content: ComponentChildren }>();
   const [failure, setFailure] = useState<unknown>();
   const [isBusy, setBusy] = useState(false);
+  // An edit may have corrected the error, but an unknown outcome stays unknown.
+  useLayoutEffect(() => setFailure(failure instanceof UnknownOutcome ? failure : undefined), [entered]);
   const needsPreview = steps?.dryRun && preview?.of !== steps;
   const submit = async (event: Event) => {
     event.preventDefault();

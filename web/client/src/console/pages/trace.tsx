@@ -40,7 +40,6 @@ const FILTERS: Field[] = [
 const DEFAULT_LIMIT = 20;
 
 const STEP_TONES: Record<string, Tone> = {
-  accepted: "good",
   stored: "good",
   delivered: "good",
   deferred: "warn",
