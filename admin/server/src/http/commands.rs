@@ -1,5 +1,7 @@
 //! Routes that run admin commands, and record them in the audit log and the server log.
 
+use std::sync::Arc;
+
 use axum::{
     Json,
     extract::{Path, Request, State, rejection::PathRejection},
@@ -142,7 +144,7 @@ async fn require_site_role(
 }
 
 async fn answer(
-    entry_point: &AdminEntryPoint,
+    entry_point: &Arc<AdminEntryPoint>,
     authentication: Authentication,
     request: AdminRequest,
 ) -> Reply {
@@ -150,10 +152,18 @@ async fn answer(
         "status" | "overview" => authentication.for_monitoring(),
         _ => authentication.confirmed(entry_point).await?,
     };
-    match request.is_audited() {
-        true => run_audited(entry_point, &caller, request).await,
-        false => run_read(entry_point, &caller, request).await,
+    if !request.is_audited() {
+        return run_read(entry_point, &caller, request).await;
     }
+    // Disconnecting is the only way to stop a request without a deadline.
+    if request.deadline().is_none() {
+        return run_audited(entry_point, &caller, request).await;
+    }
+    // This future is dropped if the client disconnects, which must not leave a change half done.
+    let entry_point = Arc::clone(entry_point);
+    let change = tokio::spawn(async move { run_audited(&entry_point, &caller, request).await });
+    let failed = |_| AdminError::Internal("the request failed; see the server log".to_owned());
+    change.await.map_err(failed)?
 }
 
 async fn run_audited(

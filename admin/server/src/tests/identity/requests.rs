@@ -153,3 +153,26 @@ async fn without_quorum_recent_credentials_only_monitor() {
     advance(OUTAGE_GRACE).await;
     assert_eq!(node.get("/v1/status", &cookie).await.status, 503);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lockout_completes_after_its_client_disconnects() {
+    let node = Node::with_administrator().await;
+    let token = node.add_token("ops", json!({"role": "site"})).await;
+    let account = json!({"address": "bob@a.test"});
+    node.root("account-add", account.clone()).await;
+    let is_enabled =
+        async || node.root("account-show", account.clone()).await["account"]["enabled"] == true;
+    let disabled = async {
+        // Yielding keeps the paused clock from advancing while the password is hashed.
+        while is_enabled().await {
+            tokio::task::yield_now().await;
+        }
+    };
+    let lockout = json!({"address": "bob@a.test", "password": "a new password"});
+    tokio::select! {
+        reply = node.call("account-lockout", lockout, &token) => panic!("{}", reply.body),
+        () = disabled => {}
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    assert!(is_enabled().await);
+}
