@@ -85,6 +85,13 @@ function isRead(id: OperationId, body: object): boolean {
   return READ_OPERATIONS.includes(id) || dry_run === true || plan === true;
 }
 
+/** Adopts a role that has changed since the sign-in. */
+async function refreshSession(known: ConsoleSession): Promise<void> {
+  const current = await send<ConsoleSession>("GET", "session").catch(() => known);
+  const hasChanged = JSON.stringify(current.grant) !== JSON.stringify(known.grant);
+  if (hasChanged && session.peek() === known) session.value = current;
+}
+
 /** Calls an operation. Throws {@link ApiError}; status 401 also returns to the sign-in page. */
 export async function call<Id extends OperationId>(
   id: Id,
@@ -98,6 +105,7 @@ export async function call<Id extends OperationId>(
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.status === 401 && session.peek() === caller) session.value = null;
+    if (error.status === 403 && caller) void refreshSession(caller);
     throw !isRead(id, body) && (error.status === 0 || error.status >= 500) ? new UnknownOutcome(error) : error;
   }
 }

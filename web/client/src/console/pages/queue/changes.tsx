@@ -18,7 +18,11 @@ const CHANGES = {
     done: "Retrying",
     effect: "Attempts delivery now, even to a destination in backoff. Held mail is skipped.",
   },
-  hold: { label: "Hold", done: "Held", effect: "Suspends delivery and expiry until the mail is released." },
+  hold: {
+    label: "Hold",
+    done: "Held",
+    effect: "Suspends delivery and expiry until a site administrator releases the mail.",
+  },
   release: {
     label: "Release",
     done: "Released",
