@@ -37,7 +37,8 @@ test("console: a change with an unknown outcome is reported, not repeated", asyn
 
 test("console: status 401 signs out, and 403 does not", async (t) => {
   session.value = { name: "ci", grant: { role: "site", domains: null }, operations: [], node: "node1" };
-  respondWith(t, 403, 401);
+  // A refusal makes the console read its role again, and that request is lost here.
+  respondWith(t, 403, 0, 401);
   await assert.rejects(call("domain-list", {}));
   assert.ok(session.peek());
   await assert.rejects(call("domain-list", {}));
