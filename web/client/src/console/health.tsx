@@ -15,8 +15,9 @@ const Health = createContext<Load<Overview | null>>({ loading: true, reload: () 
 /** Roles that may not see the overview only learn whether the server responds. */
 async function readHealth(): Promise<Overview | null> {
   if (can("overview")) return (await call("overview", {}, ATTEMPT_TIMEOUT_MS)).overview;
+  const caller = session.peek();
   await withRetries(() => send("GET", "session")).catch((error) => {
-    if (error instanceof ApiError && error.status === 401) session.value = null;
+    if (error instanceof ApiError && error.status === 401 && session.peek() === caller) session.value = null;
     throw error;
   });
   return null;

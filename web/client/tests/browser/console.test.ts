@@ -174,7 +174,11 @@ test("admin console", { skip: !program && "MAILROOK_BIN names no program" }, asy
   for (const [name, step] of Object.entries(STEPS)) {
     await t.test(name, async (t) => {
       await fixture.open("overview");
-      await step(t, fixture);
+      await step(t, fixture).catch(async (error) => {
+        const shown = await fixture.page.locator("body").innerText();
+        t.diagnostic(JSON.stringify({ url: fixture.page.url(), errors: fixture.errors, shown: shown.slice(0, 600) }));
+        throw error;
+      });
       assert.deepEqual(fixture.errors.splice(0), []);
     });
   }
