@@ -2,7 +2,7 @@
 import { type ComponentChildren, createContext } from "preact";
 import { useContext } from "preact/hooks";
 import type { Overview } from "./api-types.ts";
-import { ApiError, call, can, href, type Load, plural, send, session, useLoad, withRetries } from "./kit/index.ts";
+import { call, can, href, type Load, plural, refreshSession, useLoad, withRetries } from "./kit/index.ts";
 import { isDown, membersOf, type State } from "./pages/cluster-model.ts";
 
 const POLL_MS = 2000;
@@ -15,11 +15,7 @@ const Health = createContext<Load<Overview | null>>({ loading: true, reload: () 
 /** Roles that may not see the overview only learn whether the server responds. */
 async function readHealth(): Promise<Overview | null> {
   if (can("overview")) return (await call("overview", {}, ATTEMPT_TIMEOUT_MS)).overview;
-  const caller = session.peek();
-  await withRetries(() => send("GET", "session")).catch((error) => {
-    if (error instanceof ApiError && error.status === 401 && session.peek() === caller) session.value = null;
-    throw error;
-  });
+  await withRetries(refreshSession);
   return null;
 }
 

@@ -2,7 +2,18 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import logo from "../icon.svg";
 import type { ConsoleSession, SignInOptions } from "./api-types.ts";
-import { ApiError, bearerToken, messageOf, Notice, Prose, send, session, useLoad, withRetries } from "./kit/index.ts";
+import {
+  ApiError,
+  bearerToken,
+  isUnauthorized,
+  messageOf,
+  Notice,
+  Prose,
+  send,
+  session,
+  useLoad,
+  withRetries,
+} from "./kit/index.ts";
 
 /** By the value of `?sign-on=`, with which the server returns from the identity provider. */
 const SIGN_ON_FAILURES = new Map([
@@ -12,8 +23,6 @@ const SIGN_ON_FAILURES = new Map([
   ["not-administrator", "This account is not an administrator."],
   ["unavailable", "Single sign-on is unavailable. Try again later."],
 ]);
-
-const isUnauthorized = (error: unknown) => error instanceof ApiError && error.status === 401;
 
 function ignoreUnauthorized(error: unknown): void {
   if (!isUnauthorized(error)) throw error;

@@ -45,6 +45,16 @@ test("console: status 401 signs out, and 403 does not", async (t) => {
   assert.equal(session.peek(), null);
 });
 
+test("console: a read is not retried for the next administrator", async (t) => {
+  session.value = { name: "first", grant: { role: "site", domains: null }, operations: [], node: "node1" };
+  const unused = respondWith(t, 503, 200);
+  const read = call("domain-list", {});
+  session.value = { ...session.value, name: "next" };
+  await assert.rejects(read, { status: 401 });
+  assert.deepEqual(unused, [200]);
+  assert.equal(session.peek()?.name, "next");
+});
+
 test("console: a shell reads a command line back as the same arguments", () => {
   const words = ["o'brien@example.org", "", "$(echo x) `echo y` $HOME", "*", "~", "a\n'b'\\n\u001b1", "\u202eü"];
   const line = commandLine([words, false, option("--empty", ""), option("--zero", 0), option("--text", "-x")]);

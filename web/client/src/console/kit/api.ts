@@ -42,6 +42,8 @@ export class UnknownOutcome extends ApiError {
   }
 }
 
+export const isUnauthorized = (error: unknown) => error instanceof ApiError && error.status === 401;
+
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
 /** True if the role may call the operation at all. The server checks each request regardless. */
@@ -85,9 +87,20 @@ function isRead(id: OperationId, body: object): boolean {
   return READ_OPERATIONS.includes(id) || dry_run === true || plan === true;
 }
 
-/** Adopts a role that has changed since the sign-in. */
-async function refreshSession(known: ConsoleSession): Promise<void> {
-  const current = await send<ConsoleSession>("GET", "session").catch(() => known);
+/** Sends a request of one session. Status 401 ends that session, and a retry never uses the next one's credentials. */
+async function sendAs<T>(caller: ConsoleSession | null, ...request: Parameters<typeof send>): Promise<T> {
+  if (session.peek()?.name !== caller?.name) throw new ApiError("The session has ended", 401);
+  return send<T>(...request).catch((error) => {
+    if (isUnauthorized(error) && session.peek() === caller) session.value = null;
+    throw error;
+  });
+}
+
+/** Adopts a role that has changed since the sign-in, or signs out if the session has ended. */
+export async function refreshSession(): Promise<void> {
+  const known = session.peek();
+  if (!known) return;
+  const current = await sendAs<ConsoleSession>(known, "GET", "session");
   const hasChanged = JSON.stringify(current.grant) !== JSON.stringify(known.grant);
   if (hasChanged && session.peek() === known) session.value = current;
 }
@@ -99,13 +112,12 @@ export async function call<Id extends OperationId>(
   timeoutMs = SLOW_OPERATIONS.includes(id) ? SLOW_TIMEOUT_MS : TIMEOUT_MS,
 ): Promise<Reply<Id>> {
   const caller = session.peek();
-  const attempt = () => send<Reply<Id>>("POST", `commands/${id}`, body, timeoutMs);
+  const attempt = () => sendAs<Reply<Id>>(caller, "POST", `commands/${id}`, body, timeoutMs);
   try {
     return await (isRead(id, body) ? withRetries(attempt) : attempt());
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    if (error.status === 401 && session.peek() === caller) session.value = null;
-    if (error.status === 403 && caller) void refreshSession(caller);
+    if (error.status === 403) refreshSession().catch(() => {});
     throw !isRead(id, body) && (error.status === 0 || error.status >= 500) ? new UnknownOutcome(error) : error;
   }
 }
