@@ -15,6 +15,7 @@ import {
   Table,
   useLoad,
 } from "../kit/index.ts";
+import { Warnings } from "./parts/notices.tsx";
 import { RateLimitButton } from "./rate-limit.tsx";
 
 const LIST_POLL_MS = 5000;
@@ -46,7 +47,7 @@ const MOVE_COLUMNS: Column<AccountMoveInfo>[] = [
 const PLAN_COLUMNS: Column<AccountMoveRequest>[] = [
   ...ROUTE_COLUMNS,
   { title: "Size", numeric: true, value: (move) => formatSize(move.bytes) },
-  { title: "Plan", value: (move) => move.why ?? OUTCOMES[move.outcome] },
+  { title: "Plan", value: (move) => [OUTCOMES[move.outcome], move.why].filter(Boolean).join(": ") },
 ];
 
 export function Moves({ cluster }: { cluster: ClusterStatus }) {
@@ -83,7 +84,9 @@ const planTable = (moves: AccountMoveRequest[]) => (
 );
 
 function MoveProgress({ requested }: { requested: AccountMoveRequest[] }) {
-  const totals = new Map(requested.flatMap(({ id, messages }) => (typeof id === "number" ? [[id, messages]] : [])));
+  const accepted = requested.filter(({ outcome }) => outcome === "asked");
+  const skipped = requested.filter(({ outcome }) => outcome !== "asked");
+  const totals = new Map(accepted.flatMap(({ id, messages }) => (typeof id === "number" ? [[id, messages]] : [])));
   const load = useLoad(() => call("move-show", { ids: [...totals.keys()] }), [], { everyMs: PROGRESS_POLL_MS });
   const share = (move: AccountMoveInfo) => (move.settled ? 1 : Math.min(1, move.messages / (totals.get(move.id) || 1)));
   if (totals.size === 0) return planTable(requested);
@@ -97,6 +100,7 @@ function MoveProgress({ requested }: { requested: AccountMoveRequest[] }) {
             close this.
           </p>
           <Table label="Requested moves" columns={MOVE_COLUMNS} rows={moves} />
+          {skipped.length > 0 && planTable(skipped)}
         </>
       )}
     </Loaded>
@@ -134,7 +138,18 @@ const rebalance = (): Action => ({
     plan({
       effect: "Accounts, including pinned ones, will move while in use to even out the shards' size and load.",
       command: ["rebalance"],
-      dryRun: async () => planTable((await call("rebalance", { plan: true })).moves),
+      dryRun: async () => {
+        const { moves, unreached } = await call("rebalance", { plan: true });
+        const gaps = unreached.map(
+          ({ node, why }) => `The plan ignores load, because ${node} did not report it: ${why}`,
+        );
+        return (
+          <>
+            <Warnings lines={gaps} />
+            {planTable(moves)}
+          </>
+        );
+      },
       run: () => call("rebalance", {}),
       result: ({ moves }) => <MoveProgress requested={moves} />,
     }),
@@ -143,7 +158,9 @@ const rebalance = (): Action => ({
 const setPaused = (paused: boolean): Action => ({
   title: paused ? "Pause moves" : "Resume moves",
   plan: () => ({
-    effect: paused ? "All moves, including future ones, will wait until you resume them." : "Moves will continue.",
+    effect: paused
+      ? "All moves, including future ones, will wait until you resume them."
+      : "Moves will continue, except those that were paused individually.",
     command: ["mailbox", "move", paused ? "pause" : "resume"],
     run: () => call("move-pause", { paused }),
   }),

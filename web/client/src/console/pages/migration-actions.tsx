@@ -28,6 +28,7 @@ interface Step {
   request: (form: Form) => MigrationAction;
 }
 
+const PASSWORD: Field = { name: "password", label: "Password at the old server", type: "password", optional: true };
 const FORCE: Field = { name: "force", label: "Proceed even if some mail could not be copied", type: "checkbox" };
 
 export const STEPS: Step[] = [
@@ -88,21 +89,17 @@ const outcomeTable = (reply: { migration_outcomes: MigrationOutcome[] }) => (
 );
 const nameAll = (users: string[]) => (users.length === 1 ? users[0] : plural(users.length, "account"));
 
-export const startMigration = (initial = ""): Action => ({
+export const startMigration = (): Action => ({
   title: "Start migration",
   fields: [
     {
       name: "users",
       label: "Accounts",
       type: "textarea",
-      initial,
       hint: `Up to ${BATCH_MAX} addresses. The preview logs in to the first ${PREVIEW_MAX}.`,
     },
     {
-      name: "password",
-      label: "Password at the old server",
-      type: "password",
-      optional: true,
+      ...PASSWORD,
       hint: "Not needed if the back end has master or OAuth credentials.",
       when: (form) => form.list("users").length === 1,
     },
@@ -122,13 +119,25 @@ export const startMigration = (initial = ""): Action => ({
   },
 });
 
+export const retryMigration = (user: string): Action => ({
+  title: "Retry",
+  fields: [{ ...PASSWORD, hint: "Leave it empty to keep the current credentials." }],
+  plan: (form) =>
+    plan({
+      effect: `Mail of ${user} that is still missing here will be copied now. This does not repeat an aborted cutover or rollback.`,
+      command: ["migrate", "start", user, option("--password-stdin", form.flag("password"))],
+      run: () => call("migration-start", { accounts: [{ user, password: form.optional("password") }] }),
+      result: outcomeTable,
+    }),
+});
+
 export const changeMigrations = (step: Step, users: string[]): Action => ({
   title: step.label,
   fields: step.fields,
   plan(form) {
     const request = { users, action: step.request(form) };
     return plan({
-      effect: `${nameAll(users)} ${step.effect}`,
+      effect: `${nameAll(users)} ${step.effect}${form.flag("force") ? " Mail that cannot be copied will be left behind." : ""}`,
       command: [
         "migrate",
         step.command,

@@ -25,7 +25,14 @@ import {
   Table,
   useLoad,
 } from "../kit/index.ts";
-import { BATCH_MAX, changeMigrations, checkBackend, STEPS, startMigration } from "./migration-actions.tsx";
+import {
+  BATCH_MAX,
+  changeMigrations,
+  checkBackend,
+  retryMigration,
+  STEPS,
+  startMigration,
+} from "./migration-actions.tsx";
 import { RateLimitButton } from "./rate-limit.tsx";
 
 const ACCOUNT_POLL_MS = 2000;
@@ -34,6 +41,9 @@ const LIST_POLL_MS = 10_000;
 
 const problemOf = (row: MigrationInfo) =>
   row.error ?? row.aborted ?? (row.failed > 0 ? `${plural(row.failed, "item")} not copied` : "");
+/** As `MigrationInfo::has_problem` in admin/api. A retry of an ended migration would start a new one. */
+const needsAttention = (row: MigrationInfo) =>
+  problemOf(row) !== "" && !["rolled-back", "cancelled", "finished"].includes(row.state);
 const stateOf = (row: MigrationInfo) => <Badge tone={problemOf(row) ? "warn" : "plain"}>{row.state}</Badge>;
 
 const progressOf = (row: MigrationInfo) => (
@@ -77,14 +87,15 @@ const stepButtons = ({ user, state }: MigrationInfo) =>
 /** Buttons for the listed accounts together. */
 const batchButtons = (rows: MigrationInfo[]) =>
   STEPS.map((step) => {
-    const users = rows.flatMap(({ user, state }) => (step.from.includes(state) ? user : [])).slice(0, BATCH_MAX);
+    const users = rows.flatMap(({ user, state }) => (step.from.includes(state) ? user : []));
+    const count = users.length > BATCH_MAX ? `first ${BATCH_MAX} of ${formatCount(users.length)}` : users.length;
     return (
       users.length > 1 && (
         <ActionButton
           key={step.command}
-          label={`${step.label} (${users.length})`}
+          label={`${step.label} (${count})`}
           needs="migration-change"
-          action={() => changeMigrations(step, users)}
+          action={() => changeMigrations(step, users.slice(0, BATCH_MAX))}
         />
       )
     );
@@ -98,7 +109,7 @@ function MigrationList({ query }: { query: URLSearchParams }) {
   const load = useLoad(() => call("migration-list", {}), [], { everyMs: LIST_POLL_MS });
   const all = load.data?.migrations ?? [];
   const rows = all.filter(
-    (row) => row.user.includes(query.get("q")?.toLowerCase() ?? "") && (!query.has("problems") || problemOf(row)),
+    (row) => row.user.includes(query.get("q")?.toLowerCase() ?? "") && (!query.has("problems") || needsAttention(row)),
   );
   return (
     <>
@@ -152,8 +163,8 @@ function Migration({ user }: { user: string }) {
   return (
     <>
       <PageHeader title={user} parent={["Migrations", href(["migrations"])]}>
-        {row && problemOf(row) && (
-          <ActionButton label="Retry" needs="migration-start" action={() => startMigration(user)} />
+        {row && needsAttention(row) && (
+          <ActionButton label="Retry" needs="migration-start" action={() => retryMigration(user)} />
         )}
         {row && stepButtons(row)}
       </PageHeader>

@@ -21,6 +21,7 @@ export function RateLimitButton({ operation, rate }: { operation: keyof typeof K
     ],
     plan(form) {
       const bytes = form.size("rate") ?? null;
+      if (bytes === 0) throw new Error("The rate must be above 0. Leave it empty for no limit.");
       return {
         effect: `All ${subject} together will copy ${bytes === null ? "at full speed" : `at most ${formatSize(bytes)} per second`}.`,
         command: [command, form.optional("rate") ?? "none"],

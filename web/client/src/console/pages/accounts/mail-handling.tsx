@@ -104,22 +104,27 @@ function futureDay(time: string | null | undefined, offsetMs = 0): string | unde
 }
 
 function setVacation(address: string, current: VacationInfo): Action {
+  const days = { from: futureDay(current.from), until: futureDay(current.until, -1) };
   return {
     title: `Set the vacation reply of ${address}`,
     confirm: "Set reply",
     fields: [
       { name: "subject", label: "Subject", optional: true, initial: current.subject ?? "" },
       { name: "text", label: "Text", type: "textarea", initial: current.text?.replaceAll("\r\n", "\n") },
-      { name: "from", label: "First day", type: "date", optional: true, initial: futureDay(current.from) },
-      { name: "until", label: "Last day", type: "date", optional: true, initial: futureDay(current.until, -1) },
+      { name: "from", label: "First day", type: "date", optional: true, initial: days.from },
+      { name: "until", label: "Last day", type: "date", optional: true, initial: days.until },
     ],
     plan: (form) => {
       const [subject, text] = [form.optional("subject"), form.text("text")];
-      const [from, until] = [midnight(form.optional("from")), midnight(form.optional("until"), 1)];
+      // An unchanged day keeps its time, which the user may have set in another time zone.
+      const timeOf = (name: "from" | "until", daysLater: number) =>
+        form.text(name) === days[name] ? current[name] : midnight(form.optional(name), daysLater);
+      const [from, until] = [timeOf("from", 0), timeOf("until", 1)];
       if (until && Date.parse(until) <= Date.now()) throw new Error("The last day is in the past.");
-      if (from && until && until <= from) throw new Error("The last day is before the first day.");
+      if (from && until && Date.parse(until) <= Date.parse(from))
+        throw new Error("The last day is before the first day.");
       return plan({
-        effect: `Answers mail to ${address} from ${from ? formatTime(from) : "now"} until ${until ? formatTime(until) : "it is turned off"}. This replaces any previous reply.`,
+        effect: `Answers mail to ${address} from ${from ? formatTime(from) : "now"} until ${until ? formatTime(until) : "it is turned off"}. This replaces any previous reply${current.html ? ", and removes its HTML version" : ""}.`,
         command: [
           "account",
           "vacation",
