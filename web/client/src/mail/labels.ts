@@ -6,12 +6,15 @@ const RESERVED = /^(\$.*|junk|nonjunk|notjunk|junkrecorded|forwarded|redirected|
 
 const KEYWORD_LENGTH_MAX = 255;
 
+/** True if a keyword may contain all of these characters. */
+export const isKeywordText = (text: string) => !/[^!-~]|[(){\]%*"\\]/.test(text);
+
 /** Keywords are ASCII and ignore case, so other bytes are written as `=` and two hex digits. Null for an invalid name. */
 export function keywordOfLabel(name: string): string | null {
   const bytes = new TextEncoder().encode(name.trim().toLowerCase().normalize());
   const keyword = Array.from(bytes, (byte) => {
     const character = String.fromCharCode(byte);
-    const isPlain = /[!-~]/.test(character) && !/[(){\]%*"\\=]/.test(character);
+    const isPlain = character !== "=" && isKeywordText(character);
     return isPlain ? character : `=${byte.toString(16).padStart(2, "0")}`;
   }).join("");
   // Sets of keywords are plain objects, in which `constructor` would always seem to be set.

@@ -1,6 +1,6 @@
 /** Search query syntax: `from:(anna OR ben) before:2025-03-01 has:attachment "annual report" -draft`. */
 import type { Filter, FilterCondition, Mailbox } from "../jmap/types.ts";
-import { keywordOfLabel } from "./labels.ts";
+import { isKeywordText, keywordOfLabel } from "./labels.ts";
 
 /** The query behind the "Starred" view. */
 export const STARRED = "is:starred";
@@ -147,7 +147,7 @@ class Query {
       case "label":
         return condition("hasKeyword", keywordOfLabel(value));
       case "keyword":
-        return /[^!-~]|[(){\]%*"\\]/.test(value) ? null : { hasKeyword: lower };
+        return isKeywordText(value) ? { hasKeyword: lower } : null;
       case "in":
         return lower === "anywhere" ? {} : condition("inMailbox", findMailbox(this.mailboxes, lower)?.id);
       case "before":
