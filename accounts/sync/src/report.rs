@@ -16,7 +16,7 @@ pub const PROBLEMS_LISTED_MAX: usize = 1000;
 /// Result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncReport {
-    /// Outcome of the sync.
+    /// End of the run.
     pub outcome: Outcome,
     /// URL of the server that listed the entries.
     pub server: String,
@@ -36,8 +36,7 @@ pub struct SyncReport {
     pub problems: Vec<Problem>,
 }
 
-/// Outcome of a sync. The report lists only applied changes, except for a dry run or a stopped
-/// sync.
+/// End of a run. Unless it is a dry run or was stopped, the report has only changes that were made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
     /// All changes were made, except those reported as problems.
@@ -58,7 +57,7 @@ pub struct Change {
     pub kind: ChangeKind,
     /// Address of the account or alias.
     pub subject: Address,
-    /// Details; may be empty.
+    /// Further facts; may be empty.
     pub detail: String,
 }
 
@@ -79,13 +78,13 @@ pub enum ChangeKind {
     AccountEnabled,
     /// An account's name, login names, quota or app passwords changed.
     AccountUpdated,
-    /// A secondary address was added.
+    /// A further address of an entry was created.
     AliasAdded,
     /// A local alias was linked to an entry.
     AliasAdopted,
-    /// A secondary address was pointed back at its entry.
+    /// A further address was pointed back at its entry.
     AliasUpdated,
-    /// A secondary address was removed.
+    /// A further address was removed.
     AliasRemoved,
     /// The alias of a group was created.
     GroupAdded,
@@ -164,7 +163,7 @@ impl SyncReport {
         }
     }
 
-    /// Records the outcome of a sync that ended early.
+    /// Records an early end, if there was one.
     pub(crate) fn ended(mut self, result: Result<(), Outcome>) -> SyncReport {
         self.outcome = result.err().unwrap_or_default();
         self

@@ -11,7 +11,8 @@ use std::{
 use axum::{Extension, Router};
 use mailrook_config::ListenAddress;
 use mailrook_net::{
-    BindAddress, ConnectionLimiter, Listener, ListenerSettings, ShutdownSignal, remove_stale_socket,
+    BindAddress, ConnectionLimiter, ConnectionLimits, Listener, ListenerSettings, ShutdownSignal,
+    remove_stale_socket,
 };
 use rustix::fs::Mode;
 use thiserror::Error;
@@ -23,7 +24,8 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    http::{connection::LocalToken, serve_admin_connection},
+    admin_service::AdminEntryPoint,
+    http::{admin_router, connection::LocalToken, serve_admin_connection},
     peer::Peer,
 };
 
@@ -72,6 +74,7 @@ pub struct AdminListener {
     tcp: Vec<Listener>,
     /// `None` without a loopback port.
     token: Option<LocalToken>,
+    console: Router,
 }
 
 impl AdminListener {
@@ -107,7 +110,13 @@ impl AdminListener {
             unix,
             tcp,
             token: token.as_deref().map(LocalToken::new),
+            console: Router::new(),
         })
+    }
+
+    /// Adds the routes of the console's files.
+    pub fn with_console(self, console: Router) -> AdminListener {
+        AdminListener { console, ..self }
     }
 
     /// Loopback addresses that the listener is bound to.
@@ -115,14 +124,9 @@ impl AdminListener {
         self.tcp.iter().filter_map(Listener::local_addr).collect()
     }
 
-    /// Serves an [`admin_router`](crate::admin_router) until shutdown. The loopback ports share
-    /// `limiter`; the Unix socket has no limit.
-    pub async fn serve(
-        self,
-        mut router: Router,
-        limiter: Arc<ConnectionLimiter>,
-        mut shutdown: ShutdownSignal,
-    ) {
+    /// Serves requests until shutdown.
+    pub async fn serve(self, entry_point: Arc<AdminEntryPoint>, mut shutdown: ShutdownSignal) {
+        let mut router = admin_router(entry_point, self.console);
         let mut servers = JoinSet::new();
         let mut stop = shutdown.clone();
         let service = router.clone().into_make_service_with_connect_info::<Peer>();
@@ -138,7 +142,7 @@ impl AdminListener {
             let serve = move |connection| serve_admin_connection(connection, router.clone());
             servers.spawn(mailrook_net::serve(
                 listener,
-                loopback_settings(Arc::clone(&limiter)),
+                loopback_settings(),
                 shutdown.clone(),
                 serve,
             ));
@@ -152,12 +156,12 @@ impl AdminListener {
     }
 }
 
-fn loopback_settings(limiter: Arc<ConnectionLimiter>) -> ListenerSettings {
+fn loopback_settings() -> ListenerSettings {
     ListenerSettings {
         name: "admin",
         implicit_tls: None,
         proxies: Vec::new(),
-        limiter,
+        limiter: ConnectionLimiter::new(ConnectionLimits::default()),
         refusal_text: |_| "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n",
         drain_timeout: DRAIN,
     }

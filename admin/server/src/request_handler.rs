@@ -27,7 +27,6 @@ use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use thiserror::Error;
 
 use super::{
-    access::DomainScope,
     backup::BackupHost,
     doctor::ExaminationInput,
     listing::{AddressRange, page_size},
@@ -336,9 +335,7 @@ impl RequestHandler {
             AdminRequest::DkimRotation(request) => {
                 Box::pin(self.handle_dkim_rotation(request)).await
             }
-            AdminRequest::Sending(request) => {
-                Box::pin(self.handle_sending(&DomainScope::SITE, request)).await
-            }
+            AdminRequest::Sending(request) => Box::pin(self.handle_sending(request)).await,
             AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
             AdminRequest::NodeToken { .. }
             | AdminRequest::NodeList

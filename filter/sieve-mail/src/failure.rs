@@ -9,7 +9,7 @@ use crate::{
     writer::{HeaderWriter, digest, one_line, text_entity},
 };
 
-/// Account setting that is implemented as a generated script, hidden from the user.
+/// Setting that runs as a script, which its owner never sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// Forwarding of all mail.
@@ -23,9 +23,9 @@ pub enum Setting {
 pub struct ScriptFailure<'a> {
     /// Name of the script.
     pub script: &'a str,
-    /// Setting from which the script was generated, if any.
+    /// Setting that the script stands for.
     pub setting: Option<Setting>,
-    /// Error text, with a line number unless the script is generated.
+    /// Error, with its line unless it is a setting's.
     pub error: &'a str,
 }
 

@@ -1,5 +1,5 @@
-//! Validation of redirect and forwarding targets. Delivery checks them again, so a target that is
-//! already stored is never refused: it must not block the user's other edits.
+//! Checks of the targets of redirects and forwarding. Delivery has the last word, so a target that
+//! is already stored is never refused: the user must be able to change the rest.
 
 use std::collections::HashSet;
 

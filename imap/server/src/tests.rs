@@ -22,7 +22,6 @@ mod preview;
 mod progress;
 mod replace;
 mod search;
-mod search_index;
 mod several;
 mod sharing;
 mod size;

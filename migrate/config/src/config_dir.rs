@@ -12,8 +12,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Configuration directory, which may be a copy from another machine.
 pub(crate) struct ConfigDir {
     dir: PathBuf,
-    /// Standard path of the directory, such as `/etc/postfix`, which its files use to refer to
-    /// each other.
+    /// Usual place of the directory, by which its files refer to each other.
     original: &'static str,
 }
 
@@ -34,8 +33,8 @@ impl ConfigDir {
         }
     }
 
-    /// Resolves a path from the configuration. Relative paths, and paths under the standard
-    /// location, resolve into this directory.
+    /// Finds a file that the configuration names. A relative path, and a path below the directory's
+    /// usual place, lead into this directory.
     pub(crate) fn locate(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         self.dir

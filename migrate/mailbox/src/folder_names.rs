@@ -1,8 +1,7 @@
 //! Mapping of another server's folder names to ours, and back.
 //!
-//! Clients cache by folder name, so a name changes only if it is invalid in Mailrook. The result
-//! depends only on the set of folders, not on their order, so every pass of a migration maps
-//! alike.
+//! Clients cache by folder name, so a name changes only if it is invalid here. The result depends
+//! only on the set of folders, not on their order, so every pass of a migration maps alike.
 
 use std::{collections::HashSet, fmt};
 
@@ -105,10 +104,10 @@ pub struct ForeignFolder {
     pub special_use: Option<SpecialUse>,
 }
 
-/// Local name and special use of a source folder.
+/// Folder as it is stored here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MappedFolder {
-    /// Local name, unique among the mapped folders.
+    /// Name here, unique among the mapped folders.
     pub name: MailboxName,
     /// Special use, stated or guessed from the name, unique among the mapped folders.
     pub special_use: Option<SpecialUse>,
@@ -180,7 +179,7 @@ pub fn map_folders(folders: &[ForeignFolder], encoding: NameEncoding) -> Vec<Map
         }
     }
     for (special_use, usual_names) in USUAL_NAMES {
-        // A special use that the source declares beats one guessed from the name.
+        // A stated use ranks before every guess.
         let ranked = order
             .iter()
             .filter_map(|at| match folders[*at].special_use {

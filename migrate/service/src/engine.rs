@@ -89,8 +89,7 @@ pub(crate) trait Engine: Send + Sync + 'static {
         source: &'a Source,
     ) -> BoxFuture<'a, Result<Survey, SyncError>>;
 
-    /// Lifts the exclusive fence, so that the user and deliveries can write. Does not need the
-    /// back end.
+    /// Opens the account's shard to its user and to deliveries. Does not need the back end.
     fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>>;
 
     /// Deletes the account's checkpoint.
@@ -204,7 +203,7 @@ impl AccountEngine for Mutex<AccountSync> {
     }
 }
 
-/// Stands in for the back end in calls that only write to the local store.
+/// Stands in for the back end in calls that only write here.
 struct NoServer;
 
 impl OldServer for NoServer {

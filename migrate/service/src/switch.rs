@@ -24,12 +24,11 @@ use crate::{
     record::Phase,
 };
 
-/// Timeout for copying the last changes of a cutover: less than the 30 seconds that a login waits.
+/// Time for the last changes of a cutover: less than the 30 seconds that a login waits.
 pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Timeout for copying changes back in a rollback. They cannot be copied in advance, because the
-/// back end must not change while the account may still stay in this cluster. After a timeout, the
-/// next rollback resumes the copy.
+/// Time for copying the changes back. Days of mail cannot be copied beforehand, because the back
+/// end must not change while the account may still stay here. A later rollback continues.
 pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
@@ -50,8 +49,7 @@ impl Job {
     }
 
     pub async fn roll_back(&mut self, force: bool) -> Result<(), JobError> {
-        // This pass shows that the back end works. Items that it cannot fetch are already on the
-        // back end.
+        // This pass shows that the back end works. Items that it cannot fetch are there anyway.
         if let Some(why) = self.prepare(Step::Stragglers, true).await? {
             return self.abort("rollback", &why).await;
         }
@@ -100,8 +98,7 @@ impl Job {
         };
         let objection = objection(&outcome, force);
         if objection.is_none() {
-            // Commit the failure count too: it keeps a new migration from deleting mail that a
-            // forced rollback did not copy back.
+            // The count is part of the commit: it protects what a forced rollback leaves here.
             let failed = outcome.as_ref().map_or(0, |report| report.failed);
             self.save(|record| (record.phase, record.failed) = (phase, failed))
                 .await?;

@@ -1,4 +1,4 @@
-//! Access control lists (RFC 4314), in both directions. An entry that has no local equivalent is
+//! Access control lists (RFC 4314), in both directions. An entry that has no equivalent here is
 //! noted, and stays as it is on the old server.
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use crate::{
     remote::imap,
 };
 
-/// Cache of directory lookups for the old server's users.
+/// Users of the old server, as far as they have been looked up in the directory.
 struct Users {
     owner: Address,
     addresses: HashMap<String, Option<Address>>,
@@ -146,8 +146,7 @@ impl Pass<'_> {
                 None => return Ok(Err("there is no such account here")),
             }
         };
-        // Mailrook has no negative rights (RFC 4314 §2). Dropping them must not give anyone more
-        // rights.
+        // Negative rights (RFC 4314 §2) do not exist here. Nobody may gain a right by that.
         for denied in all.iter().filter(|other| other.identifier.starts_with('-')) {
             let name = &denied.identifier[1..];
             let is_other_user = name != identifier && self.address_of(name, users).await?.is_some();
@@ -168,7 +167,7 @@ impl Pass<'_> {
         })))
     }
 
-    /// Finds a user's account. A name without a domain is in the owner's domain.
+    /// Finds a user's account. A name without a domain is in the owner's.
     async fn address_of(
         &mut self,
         name: &str,
@@ -235,8 +234,7 @@ impl Pass<'_> {
             return Ok(());
         }
         for change in changes {
-            // Record the entry as out of sync until SETACL succeeds, so that a retry sends it
-            // again.
+            // Until the command has succeeded, the record says that the old server's entry differs.
             self.record_rights(
                 at,
                 SharedRights {

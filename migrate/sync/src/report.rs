@@ -22,13 +22,13 @@ pub struct SyncReport {
     pub copied: u64,
     /// Size of the copied messages.
     pub copied_bytes: u64,
-    /// Messages whose flags this operation changed.
+    /// Messages whose flags it changed.
     pub flags_changed: u64,
-    /// Messages that this operation removed.
+    /// Messages that it removed.
     pub removed: u64,
     /// Number of items that failed. The next operation retries them.
     pub failed: u64,
-    /// The first [`FINDINGS_MAX`] failures.
+    /// The first [`FINDINGS_MAX`] of them.
     pub failures: Vec<Finding>,
     /// Deliberate deviations, such as a renamed folder. They are not failures.
     pub notes: Vec<Finding>,
@@ -142,7 +142,7 @@ pub struct Survey {
 pub struct SurveyedFolder {
     /// Name on the old server.
     pub source: String,
-    /// Local name.
+    /// Name here.
     pub name: String,
     /// Special-use attribute, such as `\Sent`.
     pub special_use: Option<&'static str>,

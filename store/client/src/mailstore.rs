@@ -12,7 +12,7 @@ use mailrook_mailbox::{
 use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, copy_body_range,
+    PreparedActions, RestoreRequest, StoreError, StoreFuture, copy_body_range,
 };
 use mailrook_types::{AccountId, BlobHash, OperationId, UidSet};
 
@@ -45,9 +45,6 @@ impl StoreClient {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        if let Some(reply) = self.reply_if_no_op(sequence, account, &change).await {
-            return Ok(Ok(reply));
-        }
         let outcome = self.attempt_change(sequence, account, &change).await?;
         if self.reclaim_keywords(sequence, account, &outcome).await {
             return self.attempt_change(sequence, account, &change).await;
@@ -544,10 +541,6 @@ impl Mailstore for StoreClient {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.body_now(account, hash, start, end).boxed()
-    }
-
-    fn search_index(&self) -> &SearchIndex {
-        &self.inner.search_index
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -1,9 +1,6 @@
 //! Reading of a mailbox's messages from its blocks and index.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::ControlFlow,
-};
+use std::{collections::BTreeMap, ops::ControlFlow};
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
@@ -13,7 +10,7 @@ use crate::{
     field_reader::Damage,
     key::{self, account_table},
     limits::MESSAGES_PER_COMMAND_MAX,
-    record::{BlockRecord, IndexRecord, MailboxRecord},
+    record::{BlockRecord, IndexRecord},
     scan::{continue_if, scan, scan_in},
     transaction::HandlerResult,
     uid_bitmap::{UidBitmap, UidSetBlocks, block_of},
@@ -21,10 +18,6 @@ use crate::{
 
 /// Number of messages per block up to which point lookups are cheaper than a scan.
 const SINGLE_READS_MAX: u32 = 4;
-
-/// Average distance between wanted records from which they are looked up rather than scanned, like
-/// the candidates of a search. It is well above the break-even point, as a mailbox may have gaps.
-const SPARSE_DISTANCE: u32 = 32;
 
 /// Number of blocks that a bidirectional search reads at one end of the mailbox before it switches
 /// to the other. Reading them costs as much as opening a scan.
@@ -77,12 +70,6 @@ pub(crate) fn uid_set(selection: &UidSelection) -> UidSet {
     uids
 }
 
-/// Last block that can have messages. Bounding a read by it turns the scan of a small mailbox into
-/// one lookup.
-pub(crate) fn last_block(record: &MailboxRecord) -> u32 {
-    block_of(record.uid_next.saturating_sub(1))
-}
-
 impl MailboxReader<'_> {
     /// Calls `visit` for each block from `first` to `last`.
     pub(crate) fn blocks(
@@ -113,9 +100,6 @@ impl MailboxReader<'_> {
         last: u32,
         mut visit: impl FnMut(u32, BlockRecord) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
-        if first == last {
-            return self.blocks(first, last, visit);
-        }
         let start = key::block(self.account, self.mailbox, first);
         let mut end = key::block(self.account, self.mailbox, last);
         end.push(0);
@@ -150,7 +134,7 @@ impl MailboxReader<'_> {
             },
         };
         let mut wanted = uids.map(UidSetBlocks::of);
-        let mut visit = |block, record: BlockRecord| {
+        self.blocks(first, last, |block, record| {
             let mut bits = of(&record);
             if let Some(wanted) = &mut wanted {
                 bits = bits.and(&wanted.block(block));
@@ -159,16 +143,7 @@ impl MailboxReader<'_> {
                 selection.push((block, bits));
             }
             ControlFlow::Continue(())
-        };
-        match uids.filter(|uids| uids.len() <= u64::from((last - first) / SPARSE_DISTANCE)) {
-            Some(uids) => {
-                let blocks: BTreeSet<u32> = uids.iter().map(|uid| block_of(uid.get())).collect();
-                for block in blocks {
-                    self.blocks(block, block, &mut visit)?;
-                }
-            }
-            None => self.blocks(first, last, visit)?,
-        }
+        })?;
         Ok(selection)
     }
 
@@ -284,7 +259,7 @@ impl MailboxReader<'_> {
         let (Some(first), Some(last)) = (wanted.first(block), wanted.last(block)) else {
             return Ok(ControlFlow::Continue(()));
         };
-        if left <= SINGLE_READS_MAX.max((last - first) / SPARSE_DISTANCE) {
+        if left <= SINGLE_READS_MAX {
             for uid in wanted.uids(block) {
                 let key = key::index(self.account, self.mailbox, uid);
                 let bytes = self.view.get(KeySpace::Index, &key)?.ok_or(missing)?;
@@ -313,15 +288,15 @@ impl MailboxReader<'_> {
         Ok(flow)
     }
 
-    /// Returns the smallest UID of a message without `\Seen`.
+    /// Returns the smallest UID of a message without `\Seen`, of which the mailbox has `unseen`.
     ///
     /// Users who read all their mail have unseen messages only at the end, and other users have
     /// some near the beginning. Both ends are therefore searched alternately, doubling the span
     /// each time, so that few blocks of a large mailbox are read.
-    pub(crate) fn first_unseen(&self, mailbox: &MailboxRecord) -> Result<Option<Uid>, KvError> {
-        let (mut first, mut last, mut turn) = (0, last_block(mailbox), BLOCKS_PER_TURN);
+    pub(crate) fn first_unseen(&self, unseen: u64) -> Result<Option<Uid>, KvError> {
+        let (mut first, mut last, mut turn) = (0, u32::MAX, BLOCKS_PER_TURN);
         // The smallest unseen UID found from the end, and the number of unseen messages below it.
-        let (mut found, mut smaller) = (None, mailbox.unseen);
+        let (mut found, mut smaller) = (None, unseen);
         while smaller > 0 {
             let (mut read, mut lowest) = (0, None);
             self.blocks(first, last, |block, record| {
@@ -377,7 +352,7 @@ mod tests {
             account: ACCOUNT,
             mailbox: INBOX,
         };
-        let found = reader.first_unseen(&record).unwrap();
+        let found = reader.first_unseen(record.unseen).unwrap();
         (found.map(Uid::get), view.records.get())
     }
 
@@ -392,22 +367,6 @@ mod tests {
         let middle = [1_000 * BLOCK_LEN, 1_100 * BLOCK_LEN, 1_900 * BLOCK_LEN];
         assert_eq!(first_unseen(&middle).0, Some(middle[0]));
         assert_eq!(first_unseen(&middle[1..]).0, Some(middle[1]));
-    }
-
-    #[test]
-    fn distant_messages_are_selected_without_the_blocks_between() {
-        let (store, _) = large_mailbox(&[]);
-        let snapshot = store.snapshot();
-        let view = CountingView::new(&snapshot);
-        let reader = MailboxReader {
-            view: &view,
-            account: ACCOUNT,
-            mailbox: INBOX,
-        };
-        let uids = [5, 7, 900 * BLOCK_LEN + 1, 1_900 * BLOCK_LEN + 3];
-        let uids: UidSet = uids.into_iter().filter_map(Uid::new).collect();
-        assert_eq!(uid_set(&reader.existing(Some(&uids)).unwrap()), uids);
-        assert!(view.records.get() <= 3);
     }
 
     #[test]

@@ -335,19 +335,6 @@ pub enum ShardQuery {
         /// The query.
         query: ContactsQuery,
     },
-    /// Messages that may have a keyword: none if the mailbox lacks it, and otherwise those with any
-    /// keyword. Reads at most one record for each 1,024 UIDs. Answered by [`ShardAnswer::Uids`].
-    /// Since [`LEVEL_KEYWORD_SEARCH`](crate::LEVEL_KEYWORD_SEARCH).
-    KeywordCandidates {
-        /// Account to query.
-        account: AccountId,
-        /// Mailbox to query.
-        mailbox: MailboxId,
-        /// Restricts the answer to these messages; `None` for all.
-        uids: Option<UidSet>,
-        /// Keyword to search for.
-        keyword: Keyword,
-    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -598,10 +585,8 @@ pub struct MessageDetail {
     /// Size of the body in bytes, without the prefix.
     pub body_size: u32,
     /// Header fields that precede the body.
-    #[serde(with = "serde_bytes")]
     pub prefix: Vec<u8>,
     /// Envelope and body structure, as in [`NewMessageBody`](crate::NewMessageBody).
-    #[serde(with = "serde_bytes")]
     pub detail: Vec<u8>,
 }
 

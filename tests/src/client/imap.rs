@@ -287,35 +287,24 @@ impl Imap {
     /// Runs a FETCH and skips the literals; returns their number and octets. For bulk reads, in
     /// which the client must not be the limit.
     pub fn fetch_discarding(&mut self, command: &str) -> io::Result<(u64, u64)> {
+        let tag = self.begin(command)?;
         let (mut literals, mut octets) = (0, 0);
-        self.for_each_line(command, |line| {
-            if let Some(count) = literal_at_end(line) {
+        loop {
+            let line = self.conn.line()?;
+            if let Some(count) = literal_at_end(&line) {
+                self.conn.skip(count)?;
                 literals += 1;
                 octets += count as u64;
-            }
-        })?;
-        Ok((literals, octets))
-    }
-
-    /// Runs a command that must succeed, passes each untagged line to `visit`, and skips the literals.
-    pub fn for_each_line(&mut self, command: &str, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
-        let tag = self.begin(command)? + " ";
-        loop {
-            let line = self.conn.borrowed_line()?;
-            if line.starts_with(tag.as_bytes()) {
+            } else if line.starts_with(tag.as_bytes()) && line.get(tag.len()) == Some(&b' ') {
                 let reply = Reply {
                     untagged: Vec::new(),
-                    tagged: line.to_vec(),
+                    tagged: line,
                 };
                 return if reply.is_ok() {
-                    Ok(())
+                    Ok((literals, octets))
                 } else {
                     Err(wire_error(reply.text()))
                 };
-            }
-            visit(line);
-            if let Some(count) = literal_at_end(line) {
-                self.conn.skip(count)?;
             }
         }
     }

@@ -104,17 +104,6 @@ pub struct NodeOptions {
     pub base_port: Option<u16>,
     /// Environment variables.
     pub environment: HashMap<String, String>,
-    /// Binary to run; by default [`mailrook_bin`].
-    pub binary: Option<PathBuf>,
-}
-
-impl NodeOptions {
-    fn command(&self) -> io::Result<Command> {
-        self.binary
-            .clone()
-            .map_or_else(mailrook_bin, Ok)
-            .map(Command::new)
-    }
 }
 
 impl Default for NodeOptions {
@@ -126,7 +115,6 @@ impl Default for NodeOptions {
             data: None,
             base_port: None,
             environment: HashMap::new(),
-            binary: None,
         }
     }
 }
@@ -403,7 +391,7 @@ impl Node {
     fn program(&self, index: usize) -> io::Result<Command> {
         let config = self.info.config.get(index);
         let config = config.ok_or_else(|| io::Error::other("dev named no configuration"))?;
-        let mut command = self.options.command()?;
+        let mut command = Command::new(mailrook_bin()?);
         command.arg("--config").arg(config);
         Ok(command)
     }
@@ -503,7 +491,7 @@ impl Drop for Node {
 
 fn launch(options: &NodeOptions, data: &Path, log: &Path) -> io::Result<(Child, DevInfo)> {
     let log_file: File = OpenOptions::new().create(true).append(true).open(log)?;
-    let mut command = options.command()?;
+    let mut command = Command::new(mailrook_bin()?);
     command
         .arg("dev")
         .arg("--json")

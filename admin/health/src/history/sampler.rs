@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     block::Resolution,
-    health::HistoryHealth,
     sample::{Gauges, MailCounters, Sample},
     writer::HistoryWriter,
 };
@@ -31,12 +30,11 @@ const STAGGER_SLOTS: u64 = 32;
 pub async fn record_history(
     store: LocalNode,
     counters: impl Fn() -> MailCounters + Send + Sync,
-    health: &HistoryHealth,
     shutdown: ShutdownSignal,
 ) {
     let sampler = Sampler::new(store.node.node_id(), &Timestamp::now, &counters);
     sampler
-        .run(&store.looking, || read_gauges(&store), health, shutdown)
+        .run(&store.looking, || read_gauges(&store), shutdown)
         .await;
 }
 
@@ -87,14 +85,13 @@ impl<'a> Sampler<'a> {
         mut self,
         tables: &dyn SharedTables,
         gauges: impl Fn() -> F,
-        health: &HistoryHealth,
         mut shutdown: ShutdownSignal,
     ) {
         let sampling = async {
             sleep(FIRST_SAMPLE_AFTER).await;
             loop {
                 self.sample(gauges().await);
-                health.record(self.writer.flush(tables).await);
+                self.writer.flush(tables).await;
                 let (now, day) = ((self.clock)(), Resolution::DAY);
                 let step_end = day.start_of(day.step_at(now) + 1);
                 sleep(step_end.saturating_since(now) + self.stagger).await;

@@ -6,10 +6,10 @@ use mailrook_types::{Address, MailboxName};
 
 use crate::SieveMetrics;
 
-/// Effect of an action. String fields give the reason why mail was not sent.
+/// Effect of an action. Texts are reasons for not sending something.
 pub(crate) enum Event {
     Kept,
-    /// Kept because a failed redirect would cause no bounce.
+    /// Kept because nobody would learn of a failed redirect.
     KeptForLackOfBounce,
     Filed(MailboxName),
     Discarded,

@@ -1,4 +1,4 @@
-//! Mapping of source folders to local names and special uses.
+//! Names and special uses that the source's folders get here.
 
 use std::collections::HashMap;
 

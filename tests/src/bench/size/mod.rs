@@ -16,7 +16,8 @@ pub(super) use admin::Admin;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use gauge::Gauge;
 
@@ -52,9 +53,7 @@ enum Answer {
 /// Cost of one command at one size.
 #[derive(Debug, Clone, Copy)]
 struct Cost {
-    /// Time of the first run, which fills the caches.
-    first_ms: f64,
-    /// Median time of the later runs, from the command to its answer.
+    /// Median time from the command to its answer.
     ms: f64,
     /// Median processor time of the server meanwhile.
     cpu_ms: f64,
@@ -93,8 +92,8 @@ impl Rows {
         sizes.iter().for_each(|size| {
             let _ = write!(text, " {} |", grouped(*size));
         });
-        text.push_str(" × 10 | answered after | memory | first run |\n|---|");
-        text.push_str(&"---|".repeat(sizes.len() + 4));
+        text.push_str(" × 10 | answered after | memory |\n|---|");
+        text.push_str(&"---|".repeat(sizes.len() + 3));
         text.push('\n');
         for row in &self.0 {
             let _ = write!(text, "| {} |", row.command);
@@ -116,12 +115,7 @@ impl Rows {
                     0..1024 => "–".to_owned(),
                     kib => format!("{} MiB", kib >> 10),
                 };
-                let _ = write!(
-                    text,
-                    " {} ms | {memory} | {} ms |",
-                    digits(last.ms),
-                    digits(last.first_ms)
-                );
+                let _ = write!(text, " {} ms | {memory} |", digits(last.ms));
             }
             text.push('\n');
         }
@@ -184,15 +178,24 @@ fn restart(node: &mut Node) -> io::Result<Cost> {
     node.restart()?;
     let ms = begin.elapsed().as_secs_f64() * 1e3;
     Ok(Cost {
-        first_ms: ms,
         ms,
         cpu_ms: node.processes().usage().cpu_ms as f64,
         peak_kib: node.processes().allocated_kib(),
     })
 }
 
+/// Processor time in a second of a server that has nothing left to do, in ms.
+const IDLE_CPU_MS: u64 = 50;
+
+/// Waits until the server has done what it puts off: flushes, compactions, purges.
 fn settle(node: &Node) {
-    super::sample::settle(&node.processes());
+    for _ in 0..120 {
+        let before = node.processes().usage().cpu_ms;
+        thread::sleep(Duration::from_secs(1));
+        if node.processes().usage().cpu_ms - before <= IDLE_CPU_MS {
+            return;
+        }
+    }
 }
 
 /// Measures one command, adds it to the rows, and prints it.
@@ -239,12 +242,11 @@ impl Recorder<'_> {
     fn add(&mut self, command: &str, answer: Answer, cost: Cost) -> io::Result<()> {
         writeln!(
             self.progress,
-            "{:>9}  {command}: {} ms, processor {} ms, memory {} KiB, first run {} ms",
+            "{:>9}  {command}: {} ms, processor {} ms, memory {} KiB",
             grouped(self.size),
             digits(cost.ms),
             digits(cost.cpu_ms),
-            cost.peak_kib,
-            digits(cost.first_ms)
+            cost.peak_kib
         )?;
         self.rows.add(command, answer, cost);
         Ok(())
@@ -279,7 +281,6 @@ mod tests {
 
     fn cost(ms: f64) -> Cost {
         Cost {
-            first_ms: ms,
             ms,
             cpu_ms: ms,
             peak_kib: 2048,
@@ -298,7 +299,7 @@ mod tests {
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(
             lines[0],
-            "| command | 10 | 100 | 1,000 | × 10 | answered after | memory | first run |"
+            "| command | 10 | 100 | 1,000 | × 10 | answered after | memory |"
         );
         assert!(lines[2].contains("| **2.0** | 4.0 ms | 2 MiB |"), "{table}");
         assert!(lines[3].contains("| 2.0, answer grows |"), "{table}");

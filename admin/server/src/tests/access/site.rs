@@ -9,6 +9,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RoleGrant, RuleScope};
+use mailrook_net::{ConnectionLimiter, ConnectionLimits};
 use mailrook_store_api::{
     meta::{PolicySelection, PolicySubject},
     policies,
@@ -21,7 +22,10 @@ use super::{
     super::{lockout::browser_logins, queue::enqueue, *},
     host::Host,
 };
-use crate::{authenticator::AdminAuthenticator, http::connection::TcpClient};
+use crate::{
+    authenticator::AdminAuthenticator,
+    http::{admin_router, connection::TcpClient},
+};
 
 pub(super) struct Site {
     pub(super) handler: RequestHandler,

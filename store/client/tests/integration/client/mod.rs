@@ -11,7 +11,6 @@ mod expiry;
 mod keywords;
 mod log_time;
 mod maildrop;
-mod no_op;
 mod queue;
 mod quota;
 mod reads;

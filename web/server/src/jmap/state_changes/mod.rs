@@ -55,10 +55,9 @@ pub(super) enum Consumer {
 
 /// New states of the data types that have changed.
 pub(super) struct StateChange {
-    /// States by account id and data type. An account that the user can no longer access is listed
-    /// without states.
+    /// States by account id and data type. An account that the user has lost is named with none.
     pub(super) changed: Map<String, Value>,
-    /// Push state from which a client resumes after this change.
+    /// Position after this change.
     pub(super) push_state: String,
 }
 

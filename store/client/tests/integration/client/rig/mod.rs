@@ -87,13 +87,6 @@ pub trait Meddler: Send + Sync + 'static {
         group.propose(command)
     }
 
-    fn read_barrier<'a>(
-        &'a self,
-        group: &'a dyn ConsensusGroup,
-    ) -> BoxFuture<'a, Result<(), GroupError>> {
-        group.read_barrier()
-    }
-
     fn visit_state(
         &self,
         group: &dyn ConsensusGroup,
@@ -118,7 +111,7 @@ impl<M: Meddler> ConsensusGroup for Meddled<M> {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
-        self.meddler.read_barrier(&*self.group)
+        self.group.read_barrier()
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
