@@ -6,6 +6,7 @@
 
 use std::{cmp::Reverse, collections::HashSet};
 
+use mailrook_imap_client::MailboxStatus;
 use mailrook_migrate_mailbox::Folder;
 use mailrook_types::{MailboxName, SpecialUse};
 
@@ -16,6 +17,7 @@ use crate::{
     pass::Pass,
     plan::Plan,
     remote::{Access, imap},
+    uid_ranges::below,
 };
 
 impl Pass<'_> {
@@ -170,11 +172,12 @@ impl Pass<'_> {
     ) -> Result<(), Fault> {
         let from = self.checkpoint.links[at].source.clone();
         let status = self.remote.status(&from).await?;
+        let has_known_uids = status.uid_validity == Some(self.checkpoint.links[at].validity);
         self.checkpoint.renaming = Some(Renaming {
             from: from.clone(),
             to: to.clone(),
             name,
-            counters: (status.messages, status.uid_next),
+            counters: (status.messages, status.uid_next.filter(|_| has_known_uids)),
         });
         self.save().await?;
         let result = imap!(once self.remote, client => client.rename(&from, &to));
@@ -197,11 +200,7 @@ impl Pass<'_> {
         };
         if let Some((status, at)) = status.zip(self.checkpoint.position(&renaming.from)) {
             let link = &mut self.checkpoint.links[at];
-            // RFC 9051 §6.3.6 lets RENAME change the UIDVALIDITY. With the same counters as before,
-            // the messages have not been renumbered.
-            if (status.messages, status.uid_next) == renaming.counters {
-                link.validity = status.uid_validity.unwrap_or(link.validity);
-            }
+            adopt_validity(link, &renaming, status);
             (link.source, link.name) = (renaming.to, renaming.name);
         }
         self.checkpoint.renaming = None;
@@ -225,5 +224,22 @@ impl Pass<'_> {
         self.report.removed += listing.uids.len();
         self.checkpoint.links.remove(at);
         Ok(())
+    }
+}
+
+/// Voids the link's UIDs if RENAME has changed the UIDVALIDITY (RFC 9051 §6.3.6).
+///
+/// If every message was accounted for and none has arrived, the new UIDs are accounted for too, so
+/// messages deleted here do not return. Otherwise the next fetch matches them by content.
+fn adopt_validity(link: &mut Link, renaming: &Renaming, status: MailboxStatus) {
+    if let (Some(messages), Some(old_uid_next)) = renaming.counters
+        && let (Some(validity), Some(uid_next)) = (status.uid_validity, status.uid_next)
+        && validity != link.validity
+        && status.messages == Some(messages)
+        && below(old_uid_next).difference(&link.accounted).is_empty()
+    {
+        link.renumber(validity);
+        link.accounted = below(uid_next);
+        link.is_renumbered = false;
     }
 }

@@ -65,6 +65,7 @@ async fn round_trip(server: &Server, names: &Names) {
     let cached = rig.here().await;
     // This straggler gets a UID that clients know for another message.
     append(&mut rig.old_client().await, "INBOX", [42]).await;
+    await_new_uid_validity().await;
     let mut worker = rig.worker();
     complete(worker.sync_back().await);
     let (here, there) = (rig.here().await, rig.there().await);
@@ -76,8 +77,14 @@ async fn round_trip(server: &Server, names: &Names) {
             .any(|message| message.body == body(42))
     );
     assert_cache_is_safe(&cached, &there);
-    // A renamed folder is not copied, and untouched messages keep their UIDs.
-    assert_eq!(there["Old/Rust"].messages, here["Old/Rust"].messages);
+    // A renamed folder is copied only if RENAME changed its UIDVALIDITY.
+    let (renamed, local) = (&there["Old/Rust"], &here["Old/Rust"]);
+    assert_eq!(
+        renamed.messages == local.messages,
+        renamed.validity == local.validity,
+        "{renamed:?} {local:?}"
+    );
+    // Untouched messages keep their UIDs.
     assert_eq!(there["INBOX"].messages[&1], here["INBOX"].messages[&1]);
     assert!(there.contains_key("Empty") && !there.contains_key("Junk"));
     assert!(
@@ -351,6 +358,44 @@ async fn work_here(rig: &mut Rig, names: &Names) {
             .delete(account, ScriptRef::Name("main".to_owned()), None)
             .await
             .unwrap();
+    }
+}
+
+/// Courier's UIDVALIDITY is the time in seconds, from a coarse clock.
+async fn await_new_uid_validity() {
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+}
+
+#[tokio::test]
+async fn rollback_expunges_the_right_message_after_courier_renumbers_a_folder() {
+    let server = Server::courier(1).unwrap();
+    let mut rig = Rig::imap_only(&server, 0).await;
+    let mut client = rig.old_client().await;
+    client.create(b"INBOX.A", None).await.unwrap();
+    // RENAME assigns UIDs in the order of the file names, which swaps these two.
+    let directory = server.maildir(&server.accounts()[0]).join(".A/cur");
+    for (n, file) in [(1, "2000.b:2,"), (2, "1000.a:2,")] {
+        std::fs::write(directory.join(file), body(n).replace('\r', "")).unwrap();
+        assert_eq!(client.select(b"INBOX.A").await.unwrap().messages, n);
+    }
+    client.logout().await;
+    let mut worker = rig.worker();
+    complete(worker.final_delta().await);
+    worker.release().await.unwrap();
+
+    let (mailbox, uids) = (rig.folder("A").await.id, uids(&[1]));
+    let (from, to) = (name("A"), name("B"));
+    for operation in [
+        AccountOperation::Remove { mailbox, uids },
+        AccountOperation::RenameMailbox { from, to },
+    ] {
+        rig.execute(operation).await.unwrap();
+    }
+    await_new_uid_validity().await;
+    complete(worker.sync_back().await);
+    for side in [rig.there().await, rig.here().await] {
+        let bodies: Vec<_> = side["B"].messages.values().map(|it| &it.body).collect();
+        assert_eq!(bodies, [&body(2)]);
     }
 }
 
