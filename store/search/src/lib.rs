@@ -1,6 +1,7 @@
 //! Searching, sorting and threading of messages, for IMAP and JMAP.
 //!
 //! - A [`SearchSignature`] is stored with each message, and lets a search skip most messages unread.
+//! - An [`IndexSegment`] holds signatures sliced by bit, so that a [`TextQuery`] tests thousands of them at once.
 //! - [`MessageMatcher`] evaluates one search key against the cheapest data first: signature, envelope, then text.
 //! - [`SortIndex`] sorts messages, and [`build_threads_by_references`] threads them (RFC 5256). The caller passes
 //!   compact summaries: a hundred thousand messages take some megabytes and some hundredths of a second.
@@ -10,6 +11,7 @@
 
 mod collation;
 mod folding;
+mod index;
 mod matcher;
 mod signature;
 mod sort;
@@ -18,6 +20,7 @@ mod thread;
 
 pub use collation::collation_key;
 pub use folding::fold_for_search;
+pub use index::{IndexSegment, SegmentUids, SignatureSource, TextQuery};
 pub use matcher::{
     EnvelopeField, EnvelopeMatcher, MatchResult, MessageMatcher, SearchedParts, SearchedRange,
 };

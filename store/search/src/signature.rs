@@ -23,7 +23,7 @@ use std::ops::ControlFlow;
 use mailrook_mime::{
     SearchScope, TextSink, limits::HEADER_BYTES_MAX, read_bodies, read_headers, total_header_bytes,
 };
-use mailrook_types::BodyPart;
+use mailrook_types::{BodyPart, PartContent, PartFields};
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
@@ -90,6 +90,14 @@ pub struct SearchNgrams {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct NgramHashes(Vec<u16>);
 
+/// Kind of a signature's bitmap, which determines the n-grams to look up in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BitmapKind {
+    Header,
+    Body,
+    Version2Body,
+}
+
 impl SearchNgrams {
     /// Computes the n-grams of a search string, given both its original and its folded form.
     pub(crate) fn new(needle: &str, folded: &[u8]) -> Self {
@@ -99,6 +107,20 @@ impl SearchNgrams {
             ngrams: grams,
             version2_body: NgramHashes::without_entities(needle),
             version1: Version1Ngrams::new(needle),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ngrams.0.is_empty()
+    }
+
+    /// Hashes that a matching bitmap has; `None` if bitmaps of this kind are outside the scope.
+    pub(crate) fn hashes(&self, kind: BitmapKind, scope: SearchScope) -> Option<&[u16]> {
+        match (kind, scope) {
+            (BitmapKind::Header, SearchScope::Body)
+            | (BitmapKind::Body | BitmapKind::Version2Body, SearchScope::Header) => None,
+            (BitmapKind::Header | BitmapKind::Body, _) => Some(&self.ngrams.0),
+            (BitmapKind::Version2Body, _) => Some(&self.version2_body.0),
         }
     }
 }
@@ -167,6 +189,14 @@ impl SearchSignature {
         SearchSignature(bytes.into())
     }
 
+    /// Signature of the header fields that delivery added to a recipient's copy. It is not stored.
+    pub fn of_prefix(prefix: &[u8]) -> Self {
+        match prefix {
+            [] => SearchSignature::from_bytes([VERSION, 0, 0]),
+            _ => SearchSignature::of_message(prefix, &prefix_structure(prefix)),
+        }
+    }
+
     /// Signature from its stored form. Any bytes are accepted: an invalid signature excludes nothing.
     pub fn from_bytes(bytes: impl Into<Box<[u8]>>) -> Self {
         SearchSignature(bytes.into())
@@ -203,6 +233,29 @@ impl SearchSignature {
             SearchScope::Text => in_header() || in_body(),
         }
     }
+}
+
+/// Structure of a message that consists of these header fields.
+pub(crate) fn prefix_structure(prefix: &[u8]) -> BodyPart {
+    let end = u32::try_from(prefix.len()).unwrap_or(u32::MAX);
+    BodyPart {
+        header_start: 0,
+        body_start: end,
+        body_end: end,
+        fields: PartFields::default(),
+        content: PartContent::Basic,
+    }
+}
+
+/// Bitmaps of a stored signature; `None` unless each is tested against a single list of n-grams.
+pub(crate) fn sliceable_bitmaps(bytes: &[u8]) -> Option<[(BitmapKind, &[u8]); 2]> {
+    let (version, header, body) = bitmaps(bytes)?;
+    let body_kind = match version {
+        VERSION => BitmapKind::Body,
+        VERSION_2 => BitmapKind::Version2Body,
+        _ => return None,
+    };
+    Some([(BitmapKind::Header, header), (body_kind, body)])
 }
 
 /// Version and bitmaps of a stored signature; `None` if its version is unknown, or it is damaged.

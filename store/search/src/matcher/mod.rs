@@ -7,13 +7,13 @@ mod envelope;
 mod searched_parts;
 
 use mailrook_mime::SearchScope;
-use mailrook_types::{BodyPart, PartContent, PartFields};
+use mailrook_types::BodyPart;
 
 pub use self::{
     envelope::{EnvelopeField, EnvelopeMatcher},
     searched_parts::{SearchedParts, SearchedRange},
 };
-use crate::{SearchSignature, TextMatcher};
+use crate::{SearchNgrams, SearchSignature, TextMatcher, signature::prefix_structure};
 
 /// Result of a test for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,13 +110,8 @@ impl MessageMatcher {
 
     /// Tests a message by its stored search signature, which can only exclude it.
     pub fn test_signature(&self, signature: &[u8]) -> MatchResult {
-        let scope = match self.scope {
-            TextScope::Field { .. } => SearchScope::Header,
-            TextScope::Body => SearchScope::Body,
-            TextScope::Text => SearchScope::Text,
-        };
         // An empty text has no n-grams; the exact search handles it at no cost.
-        if SearchSignature::bytes_may_contain(signature, scope, self.matcher.ngrams()) {
+        if SearchSignature::bytes_may_contain(signature, self.search_scope(), self.ngrams()) {
             MatchResult::Unknown
         } else if self.may_be_in_prefix() {
             MatchResult::UnlessInPrefix
@@ -125,7 +120,19 @@ impl MessageMatcher {
         }
     }
 
-    fn may_be_in_prefix(&self) -> bool {
+    pub(crate) fn ngrams(&self) -> &SearchNgrams {
+        self.matcher.ngrams()
+    }
+
+    pub(crate) fn search_scope(&self) -> SearchScope {
+        match self.scope {
+            TextScope::Field { .. } => SearchScope::Header,
+            TextScope::Body => SearchScope::Body,
+            TextScope::Text => SearchScope::Text,
+        }
+    }
+
+    pub(crate) fn may_be_in_prefix(&self) -> bool {
         match self.scope {
             TextScope::Field { in_prefix, .. } => in_prefix,
             TextScope::Body => false,
@@ -150,17 +157,7 @@ impl MessageMatcher {
             _ if prefix.is_empty() => false,
             TextScope::Field { name, .. } => self.matcher.matches_header_field(prefix, name),
             TextScope::Body => false,
-            TextScope::Text => {
-                let end = u32::try_from(prefix.len()).unwrap_or(u32::MAX);
-                let only_header = BodyPart {
-                    header_start: 0,
-                    body_start: end,
-                    body_end: end,
-                    fields: PartFields::default(),
-                    content: PartContent::Basic,
-                };
-                self.matcher.matches_text(prefix, &only_header)
-            }
+            TextScope::Text => self.matcher.matches_text(prefix, &prefix_structure(prefix)),
         }
     }
 
