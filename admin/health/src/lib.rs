@@ -23,7 +23,7 @@ mod trace;
 
 pub use catch_up::{catch_ups, failing_catch_up};
 pub use garbage::{add_garbage_metrics, garbage_problems};
-pub use history::{MailCounters, read_history, record_history};
+pub use history::{HistoryHealth, MailCounters, read_history, record_history};
 pub use leaderless::LeaderlessGroups;
 pub use overview::{LocalTopology, OverviewCache, StatusSource};
 pub use partial_partition::{is_cut_off_from_leader, link_problems, probe_shards};

@@ -4,6 +4,7 @@
 //! entries, however many nodes there are or have been.
 
 mod block;
+mod health;
 mod sample;
 mod sampler;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use mailrook_store_api::{SharedTables, table_ids::METRIC_HISTORY};
 use mailrook_types::Timestamp;
 
 use block::{Block, Resolution, block_number};
+pub use health::HistoryHealth;
 pub use sample::MailCounters;
 pub use sampler::record_history;
 

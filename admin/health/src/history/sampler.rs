@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     block::Resolution,
+    health::HistoryHealth,
     sample::{Gauges, MailCounters, Sample},
     writer::HistoryWriter,
 };
@@ -30,11 +31,12 @@ const STAGGER_SLOTS: u64 = 32;
 pub async fn record_history(
     store: LocalNode,
     counters: impl Fn() -> MailCounters + Send + Sync,
+    health: &HistoryHealth,
     shutdown: ShutdownSignal,
 ) {
     let sampler = Sampler::new(store.node.node_id(), &Timestamp::now, &counters);
     sampler
-        .run(&store.looking, || read_gauges(&store), shutdown)
+        .run(&store.looking, || read_gauges(&store), health, shutdown)
         .await;
 }
 
@@ -85,13 +87,14 @@ impl<'a> Sampler<'a> {
         mut self,
         tables: &dyn SharedTables,
         gauges: impl Fn() -> F,
+        health: &HistoryHealth,
         mut shutdown: ShutdownSignal,
     ) {
         let sampling = async {
             sleep(FIRST_SAMPLE_AFTER).await;
             loop {
                 self.sample(gauges().await);
-                self.writer.flush(tables).await;
+                health.record(self.writer.flush(tables).await);
                 let (now, day) = ((self.clock)(), Resolution::DAY);
                 let step_end = day.start_of(day.step_at(now) + 1);
                 sleep(step_end.saturating_since(now) + self.stagger).await;

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     memory::MemoryCluster,
     shard::{SharedTableId, SharedTableOp, SharedTableReply},
 };
-use mailrook_types::{NodeId, millis};
+use mailrook_types::{Domain, NodeId, millis};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -148,7 +148,7 @@ async fn concurrent_nodes_add_counters_but_not_gauges() {
     let nodes = [1, 2, 3].map(|node| async move {
         let mut writer = site.writer(node);
         writer.push(site.at(1), sample(node));
-        writer.flush(site).await;
+        writer.flush(site).await.unwrap();
     });
     join_all(nodes).await;
     assert!(site.writes.load(Relaxed) > 6, "no writes conflicted");
@@ -172,7 +172,7 @@ async fn write_with_a_lost_reply_counts_once() {
     for (minute, loses_replies) in [(1, true), (6, true), (11, false)] {
         site.store.set_loses_replies(loses_replies);
         writer.push(site.at(minute), sample(1));
-        writer.flush(&site).await;
+        assert_eq!(writer.flush(&site).await.is_err(), loses_replies);
     }
     assert!(site.writes.load(Relaxed) > 6, "nothing was retried");
     assert_eq!(site.received(HistoryRange::Day, 15).await, [Some(1); 3]);
@@ -185,7 +185,7 @@ async fn unreachable_shard_is_reported_and_filled_in_later() {
     *site.unreachable.lock() = day.key(day.step_at(site.start));
     writer.push(site.at(116), sample(1));
     writer.push(site.at(121), sample(2));
-    writer.flush(&site).await;
+    writer.flush(&site).await.unwrap_err();
     let history = read_history(&site, HistoryRange::Day, site.at(125)).await;
     assert_eq!(
         history.incomplete,
@@ -193,7 +193,7 @@ async fn unreachable_shard_is_reported_and_filled_in_later() {
     );
     assert_eq!(site.received(HistoryRange::Day, 125).await, [Some(2)]);
     site.unreachable.lock().clear();
-    writer.flush(&site).await;
+    writer.flush(&site).await.unwrap();
     assert_eq!(
         site.received(HistoryRange::Day, 125).await,
         [Some(1), Some(2)]
@@ -205,7 +205,7 @@ async fn backlog_is_bounded_and_entries_expire() {
     let site = Site::new();
     let mut writer = site.writer(1);
     (0..PENDING_MAX).for_each(|_| writer.push(site.start, sample(1)));
-    writer.flush(&site).await;
+    writer.flush(&site).await.unwrap();
     assert_eq!(site.writes.load(Relaxed), PENDING_MAX as u64);
     for (hours, entries) in [(23, 2), (4, 1), (28 * 24, 1), (4 * 24, 0)] {
         site.store.advance_log_time(MINUTE * 60 * hours);
@@ -233,8 +233,9 @@ async fn counts_survive_resets_clock_jumps_and_shutdown() {
         }
         stop.shut_down();
     };
+    let health = HistoryHealth::default();
     tokio::join!(
-        sampler.run(&site, || async { Gauges::default() }, shutdown),
+        sampler.run(&site, || async { Gauges::default() }, &health, shutdown),
         script
     );
     assert_eq!(
@@ -243,4 +244,25 @@ async fn counts_survive_resets_clock_jumps_and_shutdown() {
     );
     assert_eq!(site.received(HistoryRange::Month, 30).await, [Some(16)]);
     assert_eq!(site.writes.load(Relaxed), 2 * 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_write_failures_are_a_problem_until_a_write_succeeds() {
+    let (site, health) = (Site::new(), HistoryHealth::default());
+    let (clock, counters) = (|| site.start, MailCounters::default);
+    let (stop, shutdown) = ShutdownTrigger::new();
+    let sampler = Sampler::new(NodeId(1), &clock, &counters);
+    let host = Domain::parse("mail.test").unwrap();
+    let script = async {
+        for (is_reachable, is_problem) in
+            [(false, false), (false, true), (true, false), (false, false)]
+        {
+            site.store.set_reachable(is_reachable);
+            sleep(MINUTE * 5).await;
+            assert_eq!(health.problem(&host).is_some(), is_problem);
+        }
+        stop.shut_down();
+    };
+    let gauges = || async { Gauges::default() };
+    tokio::join!(sampler.run(&site, gauges, &health, shutdown), script);
 }

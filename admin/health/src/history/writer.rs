@@ -62,10 +62,10 @@ impl HistoryWriter {
     }
 
     /// Writes the queued samples, and keeps those that fail. Cancel-safe.
-    pub async fn flush(&mut self, tables: &dyn SharedTables) {
+    pub async fn flush(&mut self, tables: &dyn SharedTables) -> Result<(), StoreError> {
         // A block recognises only a retry of the last sample, so its writes must stay in order.
         let mut failed_blocks = BTreeSet::new();
-        let mut at = 0;
+        let (mut at, mut result) = (0, Ok(()));
         while let Some(write) = self.pending.get(at) {
             let key = write.resolution.key(write.step);
             if failed_blocks.contains(&key) {
@@ -73,10 +73,12 @@ impl HistoryWriter {
             } else if let Err(error) = write.apply(tables, self.node).await {
                 tracing::info!(%error, "cannot write the metric history; will retry");
                 failed_blocks.insert(key);
+                result = Err(error);
             } else {
                 self.pending.remove(at);
             }
         }
+        result
     }
 }
 

@@ -70,6 +70,7 @@ impl RunningServer {
             host,
             &self.audit_log,
         ));
+        problems.extend(self.health_metrics.history.problem(host));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error(host, error)));
         status.reported_problems = problems;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mailrook_account_sync::service::add_status_metrics;
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
-use mailrook_health::QueueOverviewCache;
+use mailrook_health::{HistoryHealth, QueueOverviewCache};
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::add_summary_metrics;
 use tokio::{
@@ -22,11 +22,12 @@ const CACHED_FOR: Duration = Duration::from_secs(5);
 /// Timeout of gathering the status, well within Prometheus's default scrape timeout of 10 s.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Cache of the status for scrapes.
+/// Cache of the status for scrapes, and state of the metric history.
 #[derive(Default)]
 pub struct HealthMetrics {
     last: Mutex<Option<(Instant, ServerStatus)>>,
     pub(super) queue: QueueOverviewCache,
+    pub(super) history: HistoryHealth,
 }
 
 impl HealthMetrics {

@@ -16,9 +16,10 @@ use crate::server::running_server::RunningServer;
 
 /// Serves the overview and records the metric history until shutdown.
 pub async fn monitor(running: Arc<RunningServer>, store: LocalNode, shutdown: ShutdownSignal) {
+    let health = &running.health_metrics.history;
     tokio::join!(
         running.overview.run(&*running, shutdown.clone()),
-        record_history(store, || mail_counters(&running), shutdown),
+        record_history(store, || mail_counters(&running), health, shutdown),
     );
 }
 
