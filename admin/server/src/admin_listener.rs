@@ -11,8 +11,7 @@ use std::{
 use axum::{Extension, Router};
 use mailrook_config::ListenAddress;
 use mailrook_net::{
-    BindAddress, ConnectionLimiter, ConnectionLimits, Listener, ListenerSettings, ShutdownSignal,
-    remove_stale_socket,
+    BindAddress, ConnectionLimiter, Listener, ListenerSettings, ShutdownSignal, remove_stale_socket,
 };
 use rustix::fs::Mode;
 use thiserror::Error;
@@ -24,8 +23,7 @@ use tokio::{
 use tracing::warn;
 
 use super::{
-    admin_service::AdminEntryPoint,
-    http::{admin_router, connection::LocalToken, serve_admin_connection},
+    http::{connection::LocalToken, serve_admin_connection},
     peer::Peer,
 };
 
@@ -74,7 +72,6 @@ pub struct AdminListener {
     tcp: Vec<Listener>,
     /// `None` without a loopback port.
     token: Option<LocalToken>,
-    console: Router,
 }
 
 impl AdminListener {
@@ -110,13 +107,7 @@ impl AdminListener {
             unix,
             tcp,
             token: token.as_deref().map(LocalToken::new),
-            console: Router::new(),
         })
-    }
-
-    /// Adds the routes of the console's files.
-    pub fn with_console(self, console: Router) -> AdminListener {
-        AdminListener { console, ..self }
     }
 
     /// Loopback addresses that the listener is bound to.
@@ -124,9 +115,14 @@ impl AdminListener {
         self.tcp.iter().filter_map(Listener::local_addr).collect()
     }
 
-    /// Serves requests until shutdown.
-    pub async fn serve(self, entry_point: Arc<AdminEntryPoint>, mut shutdown: ShutdownSignal) {
-        let mut router = admin_router(entry_point, self.console);
+    /// Serves an [`admin_router`](crate::admin_router) until shutdown. The loopback ports share
+    /// `limiter`; the Unix socket has no limit.
+    pub async fn serve(
+        self,
+        mut router: Router,
+        limiter: Arc<ConnectionLimiter>,
+        mut shutdown: ShutdownSignal,
+    ) {
         let mut servers = JoinSet::new();
         let mut stop = shutdown.clone();
         let service = router.clone().into_make_service_with_connect_info::<Peer>();
@@ -142,7 +138,7 @@ impl AdminListener {
             let serve = move |connection| serve_admin_connection(connection, router.clone());
             servers.spawn(mailrook_net::serve(
                 listener,
-                loopback_settings(),
+                loopback_settings(Arc::clone(&limiter)),
                 shutdown.clone(),
                 serve,
             ));
@@ -156,12 +152,12 @@ impl AdminListener {
     }
 }
 
-fn loopback_settings() -> ListenerSettings {
+fn loopback_settings(limiter: Arc<ConnectionLimiter>) -> ListenerSettings {
     ListenerSettings {
         name: "admin",
         implicit_tls: None,
         proxies: Vec::new(),
-        limiter: ConnectionLimiter::new(ConnectionLimits::default()),
+        limiter,
         refusal_text: |_| "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n",
         drain_timeout: DRAIN,
     }

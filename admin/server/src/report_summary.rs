@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use futures::{StreamExt, TryStreamExt, future::try_join, stream};
 use mailrook_admin_api::{
     DmarcSource, DmarcSummary, REPORT_ROWS_MAX, ReportCoverage, ReportSelection, TlsFailure,
     TlsSessions, TlsSummary, UnreadableReportInfo,
@@ -21,6 +22,10 @@ const SUMMED_ROWS_MAX: usize = 100_000;
 const REPORTERS_MAX: usize = 20;
 /// Name of the reporter in rows beyond [`SUMMED_ROWS_MAX`].
 const OTHER_REPORTERS: &str = "other";
+/// Number of days that are read concurrently for one domain, at up to 160 KiB each.
+const DOMAIN_DAYS_AT_ONCE: usize = 32;
+/// The same for all domains, where each day is a scan of all shards.
+const SITE_DAYS_AT_ONCE: usize = 4;
 
 pub(super) async fn summarize_dmarc(
     archive: &ReportArchive,
@@ -149,7 +154,7 @@ pub(super) async fn summarize_tls(
 }
 
 /// Calls `visit` with the domain, reporter, result and count of each selected row, the latest day
-/// first. Only one day's reports are in memory at a time.
+/// first. Only a few days' reports are in memory at a time.
 async fn visit_rows(
     archive: &ReportArchive,
     kind: ReportKind,
@@ -165,9 +170,12 @@ async fn visit_rows(
         since: days.first().unwrap_or(&now).rfc3339(),
         ..ReportCoverage::default()
     };
-    for day in days.into_iter().rev() {
-        let reports = archive.reports(kind, day, selection.domain.as_ref());
-        let (domains, unreadable) = futures::try_join!(reports, archive.unreadable(day))?;
+    let only = selection.domain.as_ref();
+    let read = |day| try_join(archive.reports(kind, day, only), archive.unreadable(day));
+    let reads = Vec::from_iter(days.into_iter().rev().map(read));
+    let at_once = only.map_or(SITE_DAYS_AT_ONCE, |_| DOMAIN_DAYS_AT_ONCE);
+    let mut reads = stream::iter(reads).buffered(at_once);
+    while let Some((domains, unreadable)) = reads.try_next().await? {
         for (domain, reports) in domains {
             coverage.reports += reports.len() as u64;
             for report in reports {

@@ -27,6 +27,7 @@ use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use thiserror::Error;
 
 use super::{
+    access::DomainScope,
     backup::BackupHost,
     doctor::ExaminationInput,
     listing::{AddressRange, page_size},
@@ -335,7 +336,9 @@ impl RequestHandler {
             AdminRequest::DkimRotation(request) => {
                 Box::pin(self.handle_dkim_rotation(request)).await
             }
-            AdminRequest::Sending(request) => Box::pin(self.handle_sending(request)).await,
+            AdminRequest::Sending(request) => {
+                Box::pin(self.handle_sending(&DomainScope::SITE, request)).await
+            }
             AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
             AdminRequest::NodeToken { .. }
             | AdminRequest::NodeList

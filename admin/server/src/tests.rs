@@ -22,7 +22,9 @@ use mailrook_admin_api::{
     ServerHealth, ServerStatus, SessionDetail, SessionInfo, SessionPage, SessionsEnded,
     ShareGrantee, UnreachedNode,
 };
-use mailrook_net::{BlockingPool, SessionEndMessage, ShutdownTrigger};
+use mailrook_net::{
+    BlockingPool, ConnectionLimiter, ConnectionLimits, SessionEndMessage, ShutdownTrigger,
+};
 use mailrook_sender::DsnGenerator;
 use mailrook_store_api::{AccountDirectory, Mailstore, memory::MemoryCluster};
 use mailrook_types::{AccountId, Address, Domain};
@@ -31,7 +33,7 @@ use serde_json::{Value, json};
 
 use super::{
     AccountLoads, AdminEntryPoint, AdminError, AdminListener, ExaminationInput, RequestHandler,
-    ServerHost, SessionHost, StartupHost,
+    ServerHost, SessionHost, StartupHost, admin_router,
 };
 
 mod queue;
@@ -254,6 +256,10 @@ struct Server {
 }
 
 fn start() -> Server {
+    start_with(ConnectionLimits::default())
+}
+
+fn start_with(limits: ConnectionLimits) -> Server {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("admin.sock");
     let tcp = mailrook_config::ListenAddress::parse("127.0.0.1:0").unwrap();
@@ -277,7 +283,8 @@ fn start() -> Server {
     let (trigger, shutdown) = ShutdownTrigger::new();
     let desk = AdminEntryPoint::new(Arc::new(StillHost));
     desk.open(admin);
-    let task = tokio::spawn(door.serve(desk, shutdown));
+    let router = admin_router(desk, axum::Router::new());
+    let task = tokio::spawn(door.serve(router, ConnectionLimiter::new(limits), shutdown));
     Server {
         client: AdminClient::new(&path),
         tcp: address,
@@ -308,7 +315,9 @@ async fn a_process_that_starts_says_what_it_waits_for() {
     let door = AdminListener::open(&path, &[]).unwrap();
     let (_trigger, shutdown) = ShutdownTrigger::new();
     let desk = AdminEntryPoint::new(Arc::new(StillHost));
-    let _task = tokio::spawn(door.serve(Arc::clone(&desk), shutdown));
+    let router = admin_router(desk, axum::Router::new());
+    let limiter = ConnectionLimiter::new(ConnectionLimits::default());
+    let _task = tokio::spawn(door.serve(router, limiter, shutdown));
     let client = AdminClient::new(&path);
     let Ok(AdminReply::Status(told)) = client.call(&AdminRequest::Status).await else {
         panic!("no status");
@@ -624,6 +633,20 @@ async fn what_is_not_understood_is_said() {
 }
 
 /// A port on loopback can be reached by everybody on this machine, and by what a browser runs.
+#[tokio::test]
+async fn connection_limits_apply_to_the_port_but_not_the_socket() {
+    use tokio::io::AsyncReadExt;
+    let server = start_with(ConnectionLimits {
+        connections_max: 0,
+        ..ConnectionLimits::default()
+    });
+    let mut socket = tokio::net::TcpStream::connect(server.tcp).await.unwrap();
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
+    server.client.call(&AdminRequest::Status).await.unwrap();
+}
+
 #[tokio::test]
 async fn the_port_wants_its_token() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -101,7 +101,7 @@ impl SessionAcceptors {
 }
 
 /// Creates the connection limiter of a service.
-fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
+pub fn limiter(config: &Config, service: &str) -> Arc<ConnectionLimiter> {
     let connections = &config.connections;
     let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     let limits = ConnectionLimits {

@@ -157,12 +157,13 @@ impl Server {
 
         let (close, shutdown) = ShutdownTrigger::new();
         let mut tasks = JoinSet::new();
+        let router = mailrook_admin_server::admin_router(Arc::clone(&desk), console_router());
         if let Some(tls) = &tls {
-            let router = mailrook_admin_server::admin_router(Arc::clone(&desk), console_router());
             accept::serve_console(&config, tls, &router, ports.console, &shutdown, &mut tasks);
         }
-        let door = door.with_console(console_router());
-        tasks.spawn(door.serve(Arc::clone(&desk), shutdown.clone()));
+        // Its own count, so that a flood on the TLS port does not lock out local clients.
+        let loopback_limiter = accept::limiter(&config, listen::CONSOLE);
+        tasks.spawn(door.serve(router, loopback_limiter, shutdown.clone()));
         let health = Arc::clone(&probed) as Arc<dyn HealthSource>;
         accept::serve_http(&config, &health, ports.http, &shutdown, &mut tasks);
         let dns = resolver(&config)?;

@@ -24,7 +24,7 @@ use mailrook_admin_api::{
 
 use self::permission::Permission;
 pub use self::permission::permitted_operations;
-pub(crate) use self::scope::DomainScope;
+pub(crate) use self::{permission::check_role, scope::DomainScope};
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Handler of one request from a caller without the site role.
@@ -83,6 +83,14 @@ impl ScopedHandler<'_> {
                 if scope == RuleScope::default() =>
             {
                 self.list_rules(after).await
+            }
+            AdminRequest::Rule(RuleRequest::Test { message }) => {
+                let reply = Box::pin(self.handler.test_rules(&self.scope, *message)).await?;
+                let rule_reply = Box::new(reply);
+                Ok(AdminReply::Rule { rule_reply })
+            }
+            AdminRequest::Sending(request) => {
+                Box::pin(self.handler.handle_sending(&self.scope, request)).await
             }
             AdminRequest::QueueList {
                 filter,

@@ -30,6 +30,17 @@ pub fn permitted_operations(grant: &RoleGrant) -> Vec<String> {
         .collect()
 }
 
+/// Checks the role alone, not the objects that the request names.
+pub(crate) fn check_role(grant: &RoleGrant, request: &AdminRequest) -> Result<(), AdminError> {
+    if grant.is_site() {
+        return Ok(());
+    }
+    match Permission::of_request(request) {
+        (permission, _) if permission.is_held_by(grant) => Ok(()),
+        (permission, action) => Err(permission.denial(&action)),
+    }
+}
+
 impl Permission {
     /// Returns the permission that a request needs, and the name of its action in a denial.
     pub(super) fn of_request(request: &AdminRequest) -> (Permission, String) {

@@ -31,11 +31,23 @@ use crate::{
 /// Maximum number of pages of the whole queue that one request scans: 100,000 jobs.
 const SCANNED_PAGES_MAX: usize = 200;
 
+/// Number of pages after which a request with a `limit` returns what it has. They cover a short
+/// queue on the maximum number of shards.
+const QUICK_PAGES_MAX: usize = 4;
+
 /// Maximum number of jobs in a summary. Each costs a read of its envelope.
 const SUMMARIZED_JOBS_MAX: u32 = 5_000;
 
 /// Number of envelopes that are read concurrently.
 const LOOKUPS_AT_ONCE: usize = 64;
+
+/// Limits of a scan.
+struct ScanLimits {
+    jobs: u32,
+    pages: usize,
+    /// True if any job in the scope is enough after [`QUICK_PAGES_MAX`] pages.
+    is_quick: bool,
+}
 
 impl ScopedHandler<'_> {
     pub(super) async fn list_queue(
@@ -44,16 +56,23 @@ impl ScopedHandler<'_> {
         after: Option<QueueCursor>,
         limit: Option<u32>,
     ) -> AdminResult {
-        let limit = page_size(limit, JOBS_LISTED_MAX)?;
-        let page = self.scan_queue(filter, after, limit as usize).await?;
+        let limits = ScanLimits {
+            jobs: page_size(limit, JOBS_LISTED_MAX)?,
+            pages: SCANNED_PAGES_MAX,
+            is_quick: limit.is_some(),
+        };
+        let page = self.scan_queue(filter, after, limits).await?;
         Ok(AdminReply::QueuePage(page))
     }
 
     pub(super) async fn summarize_queue(&self, limit: Option<u32>) -> AdminResult {
-        let limit = limit
-            .unwrap_or(u32::MAX)
-            .clamp(JOBS_LISTED_MAX, SUMMARIZED_JOBS_MAX);
-        let scan = self.scan_queue(QueueFilter::default(), None, limit as usize);
+        let jobs = limit.unwrap_or(u32::MAX);
+        let limits = ScanLimits {
+            jobs: jobs.clamp(JOBS_LISTED_MAX, SUMMARIZED_JOBS_MAX),
+            pages: limit.map_or(SCANNED_PAGES_MAX, |_| QUICK_PAGES_MAX),
+            is_quick: false,
+        };
+        let scan = self.scan_queue(QueueFilter::default(), None, limits);
         Ok(AdminReply::QueueOverview(summarize(scan.await?)))
     }
 
@@ -103,17 +122,18 @@ impl ScopedHandler<'_> {
         &self,
         filter: QueueFilter,
         next: Option<QueueCursor>,
-        limit: usize,
+        limits: ScanLimits,
     ) -> Result<QueuePage, AdminError> {
+        let limit = limits.jobs as usize;
         let mut own = QueuePage {
             next,
             ..QueuePage::default()
         };
-        for _ in 0..SCANNED_PAGES_MAX {
+        for pages in 1..=limits.pages {
             let request = AdminRequest::QueueList {
                 filter: filter.clone(),
                 after: own.next,
-                limit: None,
+                limit: limits.is_quick.then_some(JOBS_LISTED_MAX),
             };
             let AdminReply::QueuePage(page) = self.pass_on(request).await? else {
                 return Err(unexpected_reply());
@@ -121,14 +141,18 @@ impl ScopedHandler<'_> {
             (own.next, own.unreached) = (page.next, page.unreached);
             self.add_own_jobs(page.queued, &mut own.queued, limit)
                 .await?;
-            if let Some(last) = own.queued.get(limit - 1) {
+            own.queued.truncate(limit);
+            // Each unreachable shard costs a timeout, so the next request continues.
+            let is_last = own.next.is_none() || !own.unreached.is_empty();
+            let ends_early = limits.is_quick && pages >= QUICK_PAGES_MAX && !is_last;
+            if let Some(last) = own.queued.last()
+                && (ends_early || own.queued.len() == limit)
+            {
                 let (shard, after) = (last.id.shard, Some(last.id.id));
                 own.next = Some(QueueCursor { shard, after });
-                own.queued.truncate(limit);
                 break;
             }
-            // Each unreachable shard costs a timeout, so the next request continues.
-            if own.next.is_none() || !own.unreached.is_empty() {
+            if is_last {
                 break;
             }
         }

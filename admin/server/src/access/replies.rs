@@ -3,8 +3,8 @@
 //! A domain's own settings are shown whole, even if one names an address elsewhere.
 
 use mailrook_admin_api::{
-    AdminReply, DmarcSummary, LifecycleReply, QuotaReply, ReportReply, RuleReply, ScriptOwner,
-    SendingReply, TlsSummary, TraceReply,
+    AdminReply, DmarcSummary, LifecycleReply, QuotaReply, ReportReply, RuleReply, TlsSummary,
+    TraceReply,
 };
 
 use super::ScopedHandler;
@@ -29,7 +29,6 @@ impl ScopedHandler<'_> {
                     .retain(|grant| self.scope.contains(&grant.address.domain));
             }
             AdminReply::Quota { quota_reply } => self.narrow_quota(quota_reply),
-            AdminReply::Sending { sending_reply } => self.narrow_sending(sending_reply),
             AdminReply::Rule { rule_reply } => self.narrow_rule_test(rule_reply).await?,
             AdminReply::Report { report_reply } => remove_unreadable(report_reply),
             AdminReply::Lifecycle { lifecycle_reply } => match &mut **lifecycle_reply {
@@ -66,33 +65,15 @@ impl ScopedHandler<'_> {
         }
     }
 
-    fn narrow_sending(&self, reply: &mut SendingReply) {
-        match reply {
-            SendingReply::HoldList { holds, .. } => {
-                holds.retain(|hold| self.scope.contains(&hold.user.domain));
-            }
-            SendingReply::LimitList { owners, .. } => owners.retain(|of| match &of.owner {
-                ScriptOwner::Account(address) => self.scope.contains(&address.domain),
-                ScriptOwner::Domain(domain) => self.scope.contains(domain),
-                ScriptOwner::Site => true,
-            }),
-            _ => {}
-        }
-    }
-
     async fn narrow_rule_test(&self, reply: &mut RuleReply) -> Result<(), AdminError> {
         let RuleReply::Tested {
             alias_refusal,
             destinations,
-            omitted,
             ..
         } = reply
         else {
             return Ok(());
         };
-        *omitted += destinations
-            .extract_if(.., |to| !self.scope.contains(&to.address.domain))
-            .count();
         for destination in destinations {
             destination
                 .matches

@@ -31,11 +31,11 @@ impl DomainScope {
         Ok(DomainScope(Some(by_name.collect())))
     }
 
-    pub(super) fn is_site(&self) -> bool {
+    pub(crate) fn is_site(&self) -> bool {
         self.0.is_none()
     }
 
-    pub(super) fn contains(&self, domain: &Domain) -> bool {
+    pub(crate) fn contains(&self, domain: &Domain) -> bool {
         self.0.as_ref().is_none_or(|all| all.contains_key(domain))
     }
 

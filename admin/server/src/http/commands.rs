@@ -17,9 +17,7 @@ use super::{
     caller::{Authentication, Caller},
     error::HttpError,
 };
-use crate::{
-    AdminEntryPoint, AdminError, access::permitted_operations, audit::AuditedRequest, peer::Peer,
-};
+use crate::{AdminEntryPoint, AdminError, access::check_role, audit::AuditedRequest, peer::Peer};
 
 type Reply = Result<Json<AdminReply>, HttpError>;
 
@@ -173,11 +171,8 @@ async fn run_audited(
 ) -> Reply {
     let (name, about, subject) = (request.name(), request.subject(), request.audit_subject());
     // Refuse before the entry is written, so that a read-only token cannot fill the audit log.
-    if !caller.grant.is_site()
-        && !permitted_operations(&caller.grant).contains(&request.operation_id())
-    {
-        let why = format!("the role {} does not permit {name}", caller.grant);
-        return Err(forbid(entry_point, caller, name, subject, why).await);
+    if let Err(denial) = check_role(&caller.grant, &request) {
+        return Err(forbid(entry_point, caller, name, subject, denial.to_string()).await);
     }
     let audited = AuditedRequest {
         name,

@@ -10,13 +10,18 @@ use mailrook_store_api::{meta::RecipientResolution, policies};
 use mailrook_types::{AccountId, Address, ReversePath, Timestamp};
 
 use super::info::{ScopeNames, rule_info};
-use crate::{AdminError, RequestHandler};
+use crate::{AdminError, RequestHandler, access::DomainScope};
 
 /// Maximum number of destinations in a reply, which keeps it readable.
 const DESTINATIONS_MAX: usize = 200;
 
 impl RequestHandler {
-    pub(super) async fn test_rules(&self, test: RuleTestMessage) -> Result<RuleReply, AdminError> {
+    /// Lists and counts only the destinations in `scope`.
+    pub(crate) async fn test_rules(
+        &self,
+        scope: &DomainScope,
+        test: RuleTestMessage,
+    ) -> Result<RuleReply, AdminError> {
         let (directory, recipient) = (&*self.directory, &test.recipient);
         let user = match &test.login {
             Some(login) => Some(self.known_account(login).await?),
@@ -64,6 +69,7 @@ impl RequestHandler {
             envelope: test.proven || user.is_some(),
             author: test.proven && user.is_none(),
         };
+        all.retain(|to| scope.contains(&to.address.domain));
         let (mut names, mut destinations) = (ScopeNames::default(), Vec::new());
         for to in all.iter().take(DESTINATIONS_MAX) {
             let mut found = matcher.matches(*to);

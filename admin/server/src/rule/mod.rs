@@ -17,7 +17,10 @@ use mailrook_store_api::{
 use mailrook_types::Timestamp;
 
 use self::info::{ScopeNames, parse_conditions, rule_info, stored_action};
-use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
+use super::{
+    access::DomainScope,
+    request_handler::{AdminError, AdminResult, PAGE, RequestHandler},
+};
 
 /// Characters of an id: digits and letters, without `i`, `l`, `o` and `u`, which are misread.
 const ID_ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
@@ -34,7 +37,7 @@ impl RequestHandler {
             RuleRequest::Add { rule } => self.add_rule(*rule).await?,
             RuleRequest::List { scope, after } => self.list_rules(&scope, after).await?,
             RuleRequest::Remove { ids } => self.remove_rules(&ids).await?,
-            RuleRequest::Test { message } => self.test_rules(*message).await?,
+            RuleRequest::Test { message } => self.test_rules(&DomainScope::SITE, *message).await?,
             RuleRequest::AliasSenders { alias, senders } => {
                 self.alias_senders(&alias, &senders).await?
             }

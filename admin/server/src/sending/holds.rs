@@ -5,8 +5,8 @@ use mailrook_sender::{HoldCause, HoldRecord, SendingHold};
 use mailrook_store_api::{AccountDirectory, StoreError, meta::PolicySubject, policies};
 use mailrook_types::{Address, Timestamp};
 
-use super::{LISTED_MAX, owner_addresses, truncate};
-use crate::request_handler::{AdminError, RequestHandler};
+use super::{LISTED_MAX, owner_addresses, retain_visible, truncate};
+use crate::{AdminError, RequestHandler, access::DomainScope};
 
 /// Maximum length of an administrator's reason, which `status` prints on one line.
 const REASON_CHARS_MAX: usize = 200;
@@ -17,7 +17,9 @@ const REPORTED_MAX: usize = 10;
 /// Reports each hold as a problem, for `status`. Returns nothing if the directory is unreachable,
 /// which is reported separately.
 pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> {
-    let (holds, omitted) = holds(directory, REPORTED_MAX).await.unwrap_or_default();
+    let (holds, omitted) = holds(directory, &DomainScope::SITE, REPORTED_MAX)
+        .await
+        .unwrap_or_default();
     let problem = |hold: &HoldInfo| {
         let HoldInfo { user, reason, .. } = hold;
         let found = format!("Outbound mail of {user} is on hold: {reason}.");
@@ -90,8 +92,8 @@ impl RequestHandler {
         Ok(hold_reply(account.address, record.hold, changed))
     }
 
-    pub(super) async fn list_holds(&self) -> Result<SendingReply, AdminError> {
-        let (holds, omitted) = holds(&*self.directory, LISTED_MAX).await?;
+    pub(super) async fn list_holds(&self, scope: &DomainScope) -> Result<SendingReply, AdminError> {
+        let (holds, omitted) = holds(&*self.directory, scope, LISTED_MAX).await?;
         Ok(SendingReply::HoldList { holds, omitted })
     }
 }
@@ -99,10 +101,12 @@ impl RequestHandler {
 /// Returns the oldest holds, and the number of further ones.
 async fn holds(
     directory: &dyn AccountDirectory,
+    scope: &DomainScope,
     most: usize,
 ) -> Result<(Vec<HoldInfo>, u64), StoreError> {
     let mut records = policies::list::<HoldRecord>(directory, None).await?;
     records.retain(|record| record.value.hold.is_some());
+    retain_visible(directory, scope, &mut records).await?;
     records.sort_by_key(|record| record.value.hold.as_ref().map(|hold| hold.since));
     let omitted = truncate(&mut records, most);
     let addresses = owner_addresses(directory, &records).await?;

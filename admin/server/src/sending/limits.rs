@@ -12,8 +12,8 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Domain, Timestamp};
 
-use super::{LISTED_MAX, holds::hold_info, owner_addresses, truncate};
-use crate::request_handler::{AdminError, RequestHandler};
+use super::{LISTED_MAX, holds::hold_info, owner_addresses, retain_visible, truncate};
+use crate::{AdminError, RequestHandler, access::DomainScope};
 
 /// The limits, in the order of the fields of [`PerLimit`].
 const LIMITS: [SendingLimit; 4] = [
@@ -69,8 +69,12 @@ impl RequestHandler {
         })
     }
 
-    pub(super) async fn list_sending_limits(&self) -> Result<SendingReply, AdminError> {
+    pub(super) async fn list_sending_limits(
+        &self,
+        scope: &DomainScope,
+    ) -> Result<SendingReply, AdminError> {
         let mut records = policies::list::<LimitOverrides>(&*self.directory, None).await?;
+        retain_visible(&*self.directory, scope, &mut records).await?;
         let omitted = truncate(&mut records, LISTED_MAX);
         let addresses = owner_addresses(&*self.directory, &records).await?;
         let owners = records.into_iter().filter_map(|record| {

@@ -15,24 +15,32 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address};
 
-use crate::request_handler::{AdminError, AdminResult, RequestHandler};
+use crate::{
+    access::DomainScope,
+    request_handler::{AdminError, AdminResult, RequestHandler},
+};
 
 pub use holds::sending_problems;
 
 /// Maximum number of records in a list. Each may cost a lookup of its account.
-const LISTED_MAX: usize = 10_000;
+pub(crate) const LISTED_MAX: usize = if cfg!(test) { 20 } else { 10_000 };
 
 /// Maximum number of concurrent account lookups.
 const CONCURRENT_LOOKUPS_MAX: usize = 100;
 
 impl RequestHandler {
-    pub(super) async fn handle_sending(&self, request: SendingRequest) -> AdminResult {
+    /// Handles a request. The lists of limits and holds cover only `scope`.
+    pub(super) async fn handle_sending(
+        &self,
+        scope: &DomainScope,
+        request: SendingRequest,
+    ) -> AdminResult {
         let reply = match request {
             SendingRequest::Limits { owner, changes } => self.sending_limits(owner, changes).await,
-            SendingRequest::LimitList => self.list_sending_limits().await,
+            SendingRequest::LimitList => self.list_sending_limits(scope).await,
             SendingRequest::Hold { address, reason } => self.place_hold(&address, &reason).await,
             SendingRequest::HoldShow { address } => self.show_hold(&address).await,
-            SendingRequest::HoldList => self.list_holds().await,
+            SendingRequest::HoldList => self.list_holds(scope).await,
             SendingRequest::Release { address } => self.end_hold(&address).await,
             SendingRequest::RelaySet {
                 sender,
@@ -61,6 +69,27 @@ impl RequestHandler {
             Err(refusal) => Err(refusal.into()),
         }
     }
+}
+
+/// Keeps the records of the scope, and those of the site, which it inherits.
+async fn retain_visible<P: Send + Sync>(
+    directory: &dyn AccountDirectory,
+    scope: &DomainScope,
+    records: &mut Vec<Stored<P>>,
+) -> Result<(), StoreError> {
+    if scope.is_site() {
+        return Ok(());
+    }
+    let addresses = owner_addresses(directory, records).await?;
+    records.retain(|record| match &record.key.owner {
+        PolicySubject::Site => true,
+        PolicySubject::Domain(domain) => scope.contains(domain),
+        PolicySubject::Account(id) => addresses
+            .get(id)
+            .is_some_and(|of| scope.contains(&of.domain)),
+        PolicySubject::Alias(address) => scope.contains(&address.domain),
+    });
+    Ok(())
 }
 
 /// Cuts a list to `most` records, and returns the number that was cut off.

@@ -9,6 +9,7 @@ use mailrook_store_api::{
 };
 
 use super::*;
+use crate::{sending::LISTED_MAX, tests::queue::enqueue};
 
 impl Caller {
     async fn get(&self, id: &str, body: Value) -> Value {
@@ -282,4 +283,73 @@ async fn envelope_sender_alone_gives_no_access_to_queued_mail() {
         let deleted = caller.get("queue-change", delete).await;
         assert_eq!(deleted["changed_jobs"], u64::from(is_own), "{log_id}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_requests_do_not_scan_a_long_queue() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let queue = &*caller.site.handler.queue;
+    let others = Vec::from_iter((0..100).map(|n| format!("x@d{n}.test")));
+    let others = Vec::from_iter(others.iter().map(String::as_str));
+    for _ in 0..26 {
+        enqueue(queue, "user@other.test", &others, 0, b"x").await;
+    }
+    enqueue(queue, "user@own.test", &["a@remote.test"], 0, b"x").await;
+    let pages = caller.pages("queue-list", json!({"limit": 50}), "/queued", "id");
+    let pages: Vec<Vec<String>> = serde_json::from_value(pages.await).unwrap();
+    assert_eq!(Vec::from_iter(pages.iter().map(Vec::len)), [3, 1]);
+    for (body, jobs, is_complete) in [(json!({"limit": 200}), 3, false), (json!({}), 4, true)] {
+        let summary = caller.get("queue-summary", body).await;
+        assert_eq!(summary["jobs"], jobs);
+        assert_eq!(summary["unreached"] == json!([]), is_complete);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_domains_are_not_counted_as_omitted() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let site = &caller.site;
+    let others = (0..LISTED_MAX).map(|n| format!("u{n}@other.test"));
+    for address in others.chain(["last@own.test".to_owned()]) {
+        let hold = json!({"address": address, "reason": ""});
+        let limit = json!({"owner": address, "changes": {"messages": {"per_hour": 9}}});
+        site.run("account-add", json!({"address": address})).await;
+        site.run("sending/hold", hold).await;
+        site.run("sending/limits", limit).await;
+    }
+    for (id, rows) in [
+        ("sending/hold-list", "holds"),
+        ("sending/limit-list", "owners"),
+    ] {
+        assert_eq!(site.run(id, json!({})).await["sending_reply"]["omitted"], 3);
+        let reply = caller.get(id, json!({})).await["sending_reply"].take();
+        assert_eq!(reply[rows].as_array().unwrap().len(), 2, "{id}");
+        assert_eq!(reply["omitted"], 0, "{id}");
+    }
+
+    let alias = json!({"address": "list@own.test", "targets": ["list@other.test"]});
+    site.run("alias-add", alias).await;
+    let test = json!({"message": {"recipient": "list@own.test"}});
+    let reply = caller.get("rule/test", test).await;
+    assert_eq!(reply["rule_reply"]["omitted"], 0);
+    assert!(!reply.to_string().contains("other.test"), "{reply}");
+}
+
+/// The sweep cannot tell whose these replies are: they name no domain, or only in Base64.
+#[tokio::test(start_paused = true)]
+async fn anonymous_replies_about_another_domain_are_denied() {
+    let caller = Caller::new(&own(Role::Domain)).await;
+    let mut tried = BTreeSet::new();
+    for operation in OPERATIONS.iter().filter(|of| ANONYMOUS.contains(&of.id)) {
+        for body in bodies(operation, &caller.site) {
+            if body.to_string().to_lowercase().contains("other.test") {
+                caller
+                    .assert_denied(operation.id, body, "does not cover")
+                    .await;
+                tried.insert(operation.id);
+            }
+        }
+    }
+    let untried = &BTreeSet::from(ANONYMOUS) - &tried;
+    assert_eq!(untried, ["queue-find", "trace/retention"].into());
 }

@@ -9,7 +9,6 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{RoleGrant, RuleScope};
-use mailrook_net::{ConnectionLimiter, ConnectionLimits};
 use mailrook_store_api::{
     meta::{PolicySelection, PolicySubject},
     policies,
@@ -22,10 +21,7 @@ use super::{
     super::{lockout::browser_logins, queue::enqueue, *},
     host::Host,
 };
-use crate::{
-    authenticator::AdminAuthenticator,
-    http::{admin_router, connection::TcpClient},
-};
+use crate::{authenticator::AdminAuthenticator, http::connection::TcpClient};
 
 pub(super) struct Site {
     pub(super) handler: RequestHandler,

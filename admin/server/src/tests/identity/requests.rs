@@ -116,6 +116,9 @@ async fn refusals_cannot_fill_the_audit_log() {
     let remove = || node.call("account-remove", json!({"address": ANN}), &token);
     for _ in 0..REFUSALS_MAX + 5 {
         assert_eq!(remove().await.status, 403);
+        // The role may call this operation, but not with this argument.
+        let change = node.call("trace/retention", json!({"days": 1}), &token);
+        assert_eq!(change.await.status, 403);
     }
     assert_eq!(node.audit_lines().await.len(), REFUSALS_MAX as usize);
     advance(REFUSAL_INTERVAL).await;
