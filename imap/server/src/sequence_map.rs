@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use mailrook_search::SegmentUids;
 use mailrook_types::{Uid, UidSet};
 
 /// Number of UIDs covered by one bitmap.
@@ -99,6 +100,28 @@ impl SequenceMap {
     /// Returns all UIDs.
     pub(crate) fn uids(&self) -> UidSet {
         uids_of(&self.pieces)
+    }
+
+    /// Lowest UID in each segment of the search index.
+    pub(crate) fn segment_starts(&self) -> Vec<Uid> {
+        let next =
+            |uid: &Uid| self.first_from(Uid::new(*SegmentUids::span_of(*uid).end())?.next()?);
+        std::iter::successors(self.first_from(Uid::MIN), next).collect()
+    }
+
+    /// Returns the UIDs in the same segment of the search index as `uid`.
+    pub(crate) fn segment_at(&self, uid: Uid) -> SegmentUids {
+        let (first, last) = SegmentUids::span_of(uid).into_inner();
+        let mut uids = SegmentUids::empty_at(uid);
+        let at = self.pieces.partition_point(|piece| piece.end < first);
+        let pieces = self.pieces[at..].iter();
+        for piece in pieces.take_while(|piece| piece.start <= last) {
+            match &piece.bits {
+                Some(bits) => uids.insert_words(first_of_block(piece.start), &bits.0),
+                None => uids.insert_range(piece.start..=piece.end),
+            }
+        }
+        uids
     }
 
     /// Returns the UIDs in `uids` that are in the map.
@@ -529,6 +552,8 @@ mod tests {
                     expected = expected.difference(&uids);
                 }
                 prop_assert_eq!(view.uids(), expected.clone());
+                let segments: Vec<_> = view.segment_starts().into_iter().map(|uid| view.segment_at(uid)).collect();
+                prop_assert!(segments.iter().flat_map(SegmentUids::iter).eq(expected.iter()));
                 prop_assert_eq!(u64::from(view.len()), expected.len());
                 for (sequence, uid) in (1u32..).zip(expected.iter()) {
                     prop_assert_eq!(view.sequence_number(uid), Some(sequence));

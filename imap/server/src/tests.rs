@@ -22,6 +22,7 @@ mod preview;
 mod progress;
 mod replace;
 mod search;
+mod search_index;
 mod several;
 mod sharing;
 mod size;

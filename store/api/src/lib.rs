@@ -29,6 +29,7 @@ mod operation_sequence;
 pub mod policies;
 mod prepared_message;
 pub mod quota;
+mod search_index;
 mod shared_tables;
 mod sharing_owners;
 mod stall_observer;
@@ -57,6 +58,7 @@ pub use operation_sequence::{OperationTracker, StartedOperation};
 pub use prepared_message::{
     ParsedMessageDetail, PreparedMessage, copy_body_range, decompress_chunk,
 };
+pub use search_index::{CandidateFilter, SearchIndex};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};

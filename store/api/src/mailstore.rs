@@ -12,14 +12,14 @@ use mailrook_mailbox::{
     SieveActions,
 };
 use mailrook_types::{
-    AccountId, BlobHash, Flags, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse, SystemFlags,
-    ThreadId, Timestamp, Uid, UidSet,
+    AccountId, BlobHash, Flags, Keyword, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse,
+    SystemFlags, ThreadId, Timestamp, Uid, UidSet,
 };
 use tokio::sync::watch;
 
 use crate::{
-    AdoptionRequest, OperationTracker, PreparedMessage, StoreError, StoreFuture, TransmissionBegin,
-    unexpected_reply,
+    AdoptionRequest, OperationTracker, PreparedMessage, SearchIndex, StoreError, StoreFuture,
+    TransmissionBegin, unexpected_reply,
 };
 
 /// Mail of all accounts of the cluster. A change is committed when its call returns; a read
@@ -129,6 +129,9 @@ pub trait Mailstore: Send + Sync + 'static {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes>;
+
+    /// Search index of this process.
+    fn search_index(&self) -> &SearchIndex;
 
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
@@ -415,6 +418,27 @@ impl dyn Mailstore {
             uids,
             with,
             without,
+        };
+        match self.query(account, query).await? {
+            ShardAnswer::Uids(uids) => Ok(Some(uids)),
+            other => none_if_absent(other),
+        }
+    }
+
+    /// Returns a superset of the messages that have a keyword. Since feature level
+    /// [`LEVEL_KEYWORD_SEARCH`](mailrook_mailbox::LEVEL_KEYWORD_SEARCH).
+    pub async fn keyword_candidates(
+        &self,
+        account: AccountId,
+        mailbox: MailboxId,
+        uids: Option<UidSet>,
+        keyword: Keyword,
+    ) -> Result<Option<UidSet>, StoreError> {
+        let query = ShardQuery::KeywordCandidates {
+            account,
+            mailbox,
+            uids,
+            keyword,
         };
         match self.query(account, query).await? {
             ShardAnswer::Uids(uids) => Ok(Some(uids)),

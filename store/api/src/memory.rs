@@ -38,8 +38,8 @@ use tokio::sync::watch;
 use crate::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
-    PreparedMessage, RestoreRequest, RestoredMessage, SharedTables, StoreError, StoreFuture,
-    TransmissionBegin, prepared_message, unexpected_reply,
+    PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
+    StoreFuture, TransmissionBegin, prepared_message, unexpected_reply,
 };
 
 /// In-memory cluster as one process sees it. Clones share its state.
@@ -50,13 +50,15 @@ pub struct MemoryCluster(Arc<State>, Arc<Process>);
 struct Process {
     client: StoreClientId,
     reachable: AtomicBool,
+    search_index: SearchIndex,
 }
 
 impl Process {
-    fn new(client: StoreClientId) -> Arc<Process> {
+    fn new(client: StoreClientId, search_index: SearchIndex) -> Arc<Process> {
         Arc::new(Process {
             client,
             reachable: AtomicBool::new(true),
+            search_index,
         })
     }
 }
@@ -93,7 +95,10 @@ impl Default for MemoryCluster {
             mail_queries: AtomicU64::new(0),
             watches: Mutex::default(),
         });
-        let cluster = MemoryCluster(state, Process::new(StoreClientId(1)));
+        let cluster = MemoryCluster(
+            state,
+            Process::new(StoreClientId(1), SearchIndex::default()),
+        );
         // A fresh store accepts this command.
         cluster
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
@@ -116,8 +121,13 @@ impl MemoryCluster {
 
     /// Connects another client process to the same cluster.
     pub fn connect_process(&self) -> MemoryCluster {
+        self.connect_with_search_index(SearchIndex::default())
+    }
+
+    /// Connects another client process, which uses this search index.
+    pub fn connect_with_search_index(&self, search_index: SearchIndex) -> MemoryCluster {
         let client = StoreClientId(self.0.clients.fetch_add(1, Ordering::Relaxed));
-        MemoryCluster(Arc::clone(&self.0), Process::new(client))
+        MemoryCluster(Arc::clone(&self.0), Process::new(client, search_index))
     }
 
     /// Number of [`Mailstore::query`] calls so far. In a real cluster each is a round trip.
@@ -645,6 +655,10 @@ impl Mailstore for MemoryCluster {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         async move { self.body_now(hash, start, end) }.boxed()
+    }
+
+    fn search_index(&self) -> &SearchIndex {
+        &self.1.search_index
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -13,7 +13,7 @@ use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
 use mailrook_meta::{MetaCommand, MetaReply, MetaStateMachine};
 pub(crate) use mailrook_store_api::unexpected_reply;
-use mailrook_store_api::{OperationTracker, StoreError};
+use mailrook_store_api::{OperationTracker, SearchIndex, StoreError};
 use mailrook_types::{NodeId, ShardId, StoreClientId};
 use tokio::sync::OnceCell;
 
@@ -73,6 +73,7 @@ pub(crate) struct Inner {
     pub(crate) loads: AccountLoadTracker,
     pub(crate) level: FeatureLevelCache,
     pub(crate) email_index: EmailIndexQueue,
+    pub(crate) search_index: SearchIndex,
 }
 
 impl StoreClient {
@@ -121,6 +122,7 @@ impl StoreClient {
                 loads: AccountLoadTracker::default(),
                 level: FeatureLevelCache::default(),
                 email_index: EmailIndexQueue::default(),
+                search_index: SearchIndex::default(),
             }),
         }
     }

@@ -12,7 +12,7 @@ use mailrook_mailbox::{
 use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
-    PreparedActions, RestoreRequest, StoreError, StoreFuture, copy_body_range,
+    PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, copy_body_range,
 };
 use mailrook_types::{AccountId, BlobHash, OperationId, UidSet};
 
@@ -541,6 +541,10 @@ impl Mailstore for StoreClient {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.body_now(account, hash, start, end).boxed()
+    }
+
+    fn search_index(&self) -> &SearchIndex {
+        &self.inner.search_index
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -1,6 +1,9 @@
 //! Reading of a mailbox's messages from its blocks and index.
 
-use std::{collections::BTreeMap, ops::ControlFlow};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
@@ -18,6 +21,10 @@ use crate::{
 
 /// Number of messages per block up to which point lookups are cheaper than a scan.
 const SINGLE_READS_MAX: u32 = 4;
+
+/// Average distance between wanted records from which they are looked up rather than scanned, like
+/// the candidates of a search. It is well above the break-even point, as a mailbox may have gaps.
+const SPARSE_DISTANCE: u32 = 32;
 
 /// Number of blocks that a bidirectional search reads at one end of the mailbox before it switches
 /// to the other. Reading them costs as much as opening a scan.
@@ -134,7 +141,7 @@ impl MailboxReader<'_> {
             },
         };
         let mut wanted = uids.map(UidSetBlocks::of);
-        self.blocks(first, last, |block, record| {
+        let mut visit = |block, record: BlockRecord| {
             let mut bits = of(&record);
             if let Some(wanted) = &mut wanted {
                 bits = bits.and(&wanted.block(block));
@@ -143,7 +150,16 @@ impl MailboxReader<'_> {
                 selection.push((block, bits));
             }
             ControlFlow::Continue(())
-        })?;
+        };
+        match uids.filter(|uids| uids.len() <= u64::from((last - first) / SPARSE_DISTANCE)) {
+            Some(uids) => {
+                let blocks: BTreeSet<u32> = uids.iter().map(|uid| block_of(uid.get())).collect();
+                for block in blocks {
+                    self.blocks(block, block, &mut visit)?;
+                }
+            }
+            None => self.blocks(first, last, visit)?,
+        }
         Ok(selection)
     }
 
@@ -259,7 +275,7 @@ impl MailboxReader<'_> {
         let (Some(first), Some(last)) = (wanted.first(block), wanted.last(block)) else {
             return Ok(ControlFlow::Continue(()));
         };
-        if left <= SINGLE_READS_MAX {
+        if left <= SINGLE_READS_MAX.max((last - first) / SPARSE_DISTANCE) {
             for uid in wanted.uids(block) {
                 let key = key::index(self.account, self.mailbox, uid);
                 let bytes = self.view.get(KeySpace::Index, &key)?.ok_or(missing)?;
@@ -367,6 +383,22 @@ mod tests {
         let middle = [1_000 * BLOCK_LEN, 1_100 * BLOCK_LEN, 1_900 * BLOCK_LEN];
         assert_eq!(first_unseen(&middle).0, Some(middle[0]));
         assert_eq!(first_unseen(&middle[1..]).0, Some(middle[1]));
+    }
+
+    #[test]
+    fn distant_messages_are_selected_without_the_blocks_between() {
+        let (store, _) = large_mailbox(&[]);
+        let snapshot = store.snapshot();
+        let view = CountingView::new(&snapshot);
+        let reader = MailboxReader {
+            view: &view,
+            account: ACCOUNT,
+            mailbox: INBOX,
+        };
+        let uids = [5, 7, 900 * BLOCK_LEN + 1, 1_900 * BLOCK_LEN + 3];
+        let uids: UidSet = uids.into_iter().filter_map(Uid::new).collect();
+        assert_eq!(uid_set(&reader.existing(Some(&uids)).unwrap()), uids);
+        assert!(view.records.get() <= 3);
     }
 
     #[test]

@@ -335,6 +335,19 @@ pub enum ShardQuery {
         /// The query.
         query: ContactsQuery,
     },
+    /// Messages that may have a keyword: none if the mailbox lacks it, and otherwise those with any
+    /// keyword. Reads at most one record for each 1,024 UIDs. Answered by [`ShardAnswer::Uids`].
+    /// Since [`LEVEL_KEYWORD_SEARCH`](crate::LEVEL_KEYWORD_SEARCH).
+    KeywordCandidates {
+        /// Account to query.
+        account: AccountId,
+        /// Mailbox to query.
+        mailbox: MailboxId,
+        /// Restricts the answer to these messages; `None` for all.
+        uids: Option<UidSet>,
+        /// Keyword to search for.
+        keyword: Keyword,
+    },
 }
 
 /// Answer to a [`ShardQuery`].

@@ -2,9 +2,9 @@
 //! §3.1.5, RFC 8474, RFC 9394).
 //!
 //! `program` compiles the search keys into tests, ordered by cost. `bounds` narrows the candidates
-//! by flags and dates without reading the other messages. `scan` reads the mailbox in pages and
-//! runs the cheapest tests first: on index entries, then on search signatures, details, and finally
-//! the text. `verify` reads whatever message data is still needed.
+//! by flags, keywords and dates without reading the other messages. `scan` narrows them by the search
+//! index, reads them in pages and runs the cheapest tests first: on index entries, then on search
+//! signatures, details, and finally the text. `verify` reads whatever message data is still needed.
 
 mod bounds;
 mod program;
@@ -108,6 +108,7 @@ impl PreparedSearch {
         };
         let store = &*session.context.store;
         self.scan.has_applied_flags = self.bounds.apply_flags(store, selected).await?;
+        self.bounds.apply_keyword(store, selected).await?;
         let work = self.scan.run(selected, &self.bounds);
         let progress = &self.scan.progress;
         let found = progress

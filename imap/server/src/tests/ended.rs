@@ -17,7 +17,7 @@ use mailrook_net::{
 use mailrook_sasl::{ChannelBindings, Mechanism, SaslClient};
 use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
-    MessageLocation, OperationTracker, RestoreRequest, StoreError, StoreFuture,
+    MessageLocation, OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     current_stall_observer,
     memory::MemoryCluster,
     meta::MetaCommand,
@@ -308,6 +308,10 @@ impl Mailstore for Stalling {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.twin.read_body(account, hash, start, end)
+    }
+
+    fn search_index(&self) -> &SearchIndex {
+        self.twin.search_index()
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use mailrook_store_api::{
     AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation,
-    OperationTracker, RestoreRequest, StoreError, StoreFuture,
+    OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     memory::MemoryCluster,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
@@ -192,6 +192,10 @@ impl Mailstore for Flaky {
             return failure();
         }
         self.twin.read_body(account, hash, start, end)
+    }
+
+    fn search_index(&self) -> &SearchIndex {
+        self.twin.search_index()
     }
 
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch> {

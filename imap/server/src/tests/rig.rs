@@ -22,7 +22,7 @@ use mailrook_net::{
 use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, Mailstore, PreparedMessage,
+    AccountDirectory, AppendRequest, Mailstore, PreparedMessage, SearchIndex,
     memory::MemoryCluster,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount},
     shard::MailboxRef,
@@ -107,6 +107,13 @@ impl Rig {
     /// Creates another front end on the same store, as in another process.
     pub(crate) fn beside(&self, adjust: impl FnOnce(&mut MailAccessSettings)) -> Rig {
         Rig::over(self.twin.connect_process(), self.account, adjust, None)
+    }
+
+    /// Creates another front end, whose search index has this capacity in bytes.
+    pub(crate) fn with_search_index(&self, capacity: usize) -> Rig {
+        let index = SearchIndex::new(capacity);
+        let twin = self.twin.connect_with_search_index(index);
+        Rig::over(twin, self.account, |_| {}, None)
     }
 
     fn over(

@@ -57,7 +57,7 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
     let (validity, mod_seq) = (code("UIDVALIDITY "), code("HIGHESTMODSEQ "));
     client
         .play(
-            "C: a3 STORE 1000 +FLAGS.SILENT (\\Flagged)
+            "C: a3 STORE 1000 +FLAGS.SILENT (\\Flagged $Work)
              S~ a3 OK ...
              C: a4 STORE 2000 +FLAGS.SILENT (\\Deleted)
              S~ a4 OK ...
@@ -65,7 +65,8 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
              S~ a5 OK ...",
         )
         .await;
-    // The first search for dates reads all of them.
+    // The first search for dates or for a text reads all messages.
+    run(&mut client, &items, "SEARCH TEXT anything").await;
     run(&mut client, &items, "SEARCH SINCE 1-Jan-2020").await;
     for (command, answer) in [
         ("SELECT INBOX", "* 2999 EXISTS"),
@@ -82,6 +83,10 @@ async fn short_answers_cost_little_in_a_large_mailbox() {
             "* VANISHED (EARLIER) 2667",
         ),
         ("SEARCH UNSEEN", "* SEARCH 2997 2998 2999"),
+        ("SEARCH KEYWORD $work", "* SEARCH 1000"),
+        ("SEARCH KEYWORD $Junk", "* SEARCH"),
+        ("UID SEARCH TEXT \"dy 1234\"", "* SEARCH 1234"),
+        ("UID SEARCH OR SUBJECT 1234 BODY 2346", "* SEARCH 1234 2346"),
         ("SEARCH SEEN FLAGGED", "* SEARCH 1000"),
         ("SEARCH (NOT UNSEEN NOT UNFLAGGED)", "* SEARCH 1000"),
         (

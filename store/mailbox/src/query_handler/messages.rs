@@ -207,6 +207,19 @@ pub(super) fn by_flags(
     })
 }
 
+/// Returns the messages that may have a keyword, without reading their index entries.
+pub(super) fn keyword_candidates(
+    source: &MailboxReader<'_>,
+    record: &MailboxRecord,
+    uids: Option<&UidSet>,
+    keyword: &Keyword,
+) -> Result<UidSet, KvError> {
+    if !mailboxes::keywords(source, record)?.contains(keyword) {
+        return Ok(UidSet::new());
+    }
+    Ok(uid_set(&source.select(uids, |block| block.keyworded)?))
+}
+
 /// Total length of a message's keywords.
 pub(super) fn keyword_bytes(flags: &Flags) -> usize {
     let each = |keyword: &Keyword| keyword.as_str().len() + 2;

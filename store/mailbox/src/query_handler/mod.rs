@@ -147,6 +147,16 @@ fn try_execute_query(
             let uids = uids.as_ref();
             ShardAnswer::Uids(messages::by_flags(&source, &record, uids, *with, *without)?)
         }
+        ShardQuery::KeywordCandidates {
+            account,
+            mailbox,
+            uids,
+            keyword,
+        } => {
+            let (source, record) = require_mailbox(view, *account, *mailbox)?;
+            let found = messages::keyword_candidates(&source, &record, uids.as_ref(), keyword)?;
+            ShardAnswer::Uids(found)
+        }
         ShardQuery::Quota { account } => {
             let record = require_account(view, *account)?;
             ShardAnswer::Quota(QuotaUsage {

@@ -132,7 +132,7 @@ function cpuSeconds(pid: number): number {
 }
 
 /** Alternates between a closed console and an open overview, so that periodic work falls on both. */
-async function compareCpu(fixture: ConsoleFixture): Promise<void> {
+async function compareCpu(fixture: ConsoleFixture, site: string): Promise<void> {
   const nodes = fixture.cluster.nodes.map(({ pid }) => ({ pid, closed: 0, open: 0 }));
   const measure = async (state: "closed" | "open") => {
     for (const node of nodes) node[state] -= cpuSeconds(node.pid);
@@ -149,12 +149,15 @@ async function compareCpu(fixture: ConsoleFixture): Promise<void> {
     await measure("open");
   }
   const percent = (seconds: number) => `${((100 * seconds * 1000) / (CPU_ROUNDS * CPU_WINDOW_MS)).toFixed(2)} %`;
-  heading("share of a core", "no console", "overview open", "difference");
+  heading(`share of a core, ${site}`, "no console", "overview open", "difference");
   for (const [index, { closed, open }] of nodes.entries()) {
     row(index === 0 ? "node that serves the console" : "other node", ...[closed, open, open - closed].map(percent));
   }
 }
 
 console.log(`${cpus()[0]?.model}, ${cpus().length} cores; medians of ${ROUNDS}`);
-await withConsole(1, compareSizes);
-await withConsole(3, compareCpu);
+await withConsole(1, async (fixture) => {
+  await compareSizes(fixture);
+  await compareCpu(fixture, "the large node");
+});
+await withConsole(3, (fixture) => compareCpu(fixture, "three empty nodes"));

@@ -6,9 +6,9 @@ use std::{ops::RangeInclusive, time::Duration};
 use mailrook_imap_proto::command::{Date, SearchKey};
 use mailrook_store_api::{
     Mailstore,
-    shard::{LEVEL_SHORT_READS, MessageIndexEntry},
+    shard::{LEVEL_KEYWORD_SEARCH, LEVEL_SHORT_READS, MessageIndexEntry},
 };
-use mailrook_types::{AccountId, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
+use mailrook_types::{AccountId, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
 use moka::sync::Cache;
 
 use super::scan::INDEX_PAGE;
@@ -28,6 +28,8 @@ pub(super) struct SearchBounds {
     pub(super) uids: Option<UidSet>,
     with: SystemFlags,
     without: SystemFlags,
+    /// One of the keywords that every match has.
+    keyword: Option<Keyword>,
     received: RangeInclusive<Timestamp>,
 }
 
@@ -37,6 +39,7 @@ impl Default for SearchBounds {
             uids: None,
             with: SystemFlags::NONE,
             without: SystemFlags::NONE,
+            keyword: None,
             received: ALWAYS,
         }
     }
@@ -62,6 +65,9 @@ impl SearchBounds {
                 false => self.without |= flag,
             }
             return Some(is_set);
+        }
+        if let SearchKey::Keyword(keyword) = key {
+            self.keyword = Some(keyword.clone());
         }
         let day = |date: &Date| Timestamp(date.days_since_epoch().saturating_mul(DAY_MS));
         let before = |time: Timestamp| Timestamp(time.0.saturating_sub(1));
@@ -101,6 +107,25 @@ impl SearchBounds {
             .ok_or(MAILBOX_GONE)?;
         self.uids = Some(selected.sequence_map.intersection(&found));
         Ok(true)
+    }
+
+    /// Restricts the candidates to messages that may have the requested keyword, if all nodes
+    /// support this.
+    pub(super) async fn apply_keyword(
+        &mut self,
+        store: &dyn Mailstore,
+        selected: &SelectedMailbox,
+    ) -> Result<(), CommandError> {
+        if let Some(keyword) = self.keyword.take()
+            && store.has_known_feature_level(LEVEL_KEYWORD_SEARCH).await?
+        {
+            let found = store
+                .keyword_candidates(selected.account, selected.id, self.uids.take(), keyword)
+                .await?
+                .ok_or(MAILBOX_GONE)?;
+            self.uids = Some(selected.sequence_map.intersection(&found));
+        }
+        Ok(())
     }
 
     /// Returns the messages to examine.

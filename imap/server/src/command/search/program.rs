@@ -5,7 +5,7 @@
 //! unnecessary.
 
 use mailrook_imap_proto::command::{Date, SearchKey, SequenceSet};
-use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher};
+use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextQuery};
 use mailrook_store_api::shard::MessageIndexEntry;
 use mailrook_types::{Keyword, ModSeq, SystemFlags, Timestamp, UidSet};
 
@@ -138,6 +138,11 @@ impl SearchProgram {
         self.tests.iter().enumerate()
     }
 
+    /// Query for the search index; `None` if the index cannot exclude any message.
+    pub(super) fn text_query(&self) -> Option<TextQuery<'_>> {
+        text_query(&self.root, &self.tests)
+    }
+
     /// Returns the results known before any message is read: the flag tests, if the candidates were
     /// selected by flags.
     pub(super) fn results(&self, has_applied_flags: bool) -> Box<[TestResult]> {
@@ -207,6 +212,19 @@ fn outermost_keys(key: &SearchKey) -> Vec<&SearchKey> {
     match key {
         SearchKey::And(keys) => keys.iter().flat_map(outermost_keys).collect(),
         single => vec![single],
+    }
+}
+
+fn text_query<'t>(node: &SearchNode, tests: &'t [SearchTest]) -> Option<TextQuery<'t>> {
+    let part = |node| text_query(node, tests);
+    match node {
+        SearchNode::Test(test) => match &tests[*test] {
+            SearchTest::Text(matcher) => TextQuery::text(matcher),
+            SearchTest::Index(_) | SearchTest::Sent(_) => None,
+        },
+        SearchNode::All(nodes) => TextQuery::all(nodes.iter().map(part)),
+        SearchNode::Any(nodes) => TextQuery::any(nodes.iter().map(part)),
+        SearchNode::Constant(_) | SearchNode::Not(_) => None,
     }
 }
 

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use futures::stream::{FuturesUnordered, StreamExt};
 use mailrook_net::SessionEndSignal;
 use mailrook_search::EnvelopeMatcher;
-use mailrook_store_api::{Mailstore, ParsedMessageDetail, shard::MessageIndexEntry};
+use mailrook_store_api::{
+    CandidateFilter, Mailstore, ParsedMessageDetail, shard::MessageIndexEntry,
+};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
 
 use super::{
@@ -24,6 +26,7 @@ use crate::{
     progress::Progress,
     sequence_map::SequenceMap,
     session::SelectedMailbox,
+    uid_pages::uid_pages,
 };
 
 /// Number of index entries that are held at a time: about half a megabyte. Small in tests, so that
@@ -83,6 +86,16 @@ pub(crate) struct SearchResult {
     pub(crate) mod_seq: Option<ModSeq>,
 }
 
+/// Matches found so far.
+#[derive(Default)]
+struct Matches {
+    /// Matches of each page. They are merged at the end: only appending to a set is cheap, and the
+    /// last page may be scanned first.
+    pages: Vec<UidSet>,
+    count: u64,
+    mod_seq: Option<ModSeq>,
+}
+
 /// Message whose index entry is not enough to decide whether it matches the search.
 struct UndecidedMessage {
     /// Index of the message in its page.
@@ -106,51 +119,142 @@ impl MailboxScan {
             }
             _ => {}
         }
-        let dates = &self.context.received_dates;
-        let mut pages = bounds.pages(selected, dates);
-        let total = pages.iter().map(UidSet::len).sum();
-        if matches!(self.wanted, ResultLimit::Last(_)) {
-            pages.reverse();
-        }
-        let (mut scanned, mut count) = (0, 0);
-        // Merge the pages at the end: only appending to a set is cheap, and the last page may be
-        // scanned first.
-        let mut hits_of_pages: Vec<UidSet> = Vec::new();
-        for page in pages {
-            if let Some(end_reason) = self.end_signal.reason() {
-                return Err(CommandError::Terminated(end_reason));
+        let query = self.program.text_query();
+        let filter = query.map(|query| CandidateFilter::new(self.store(), self.account, query));
+        let mut matches = match filter {
+            Some(filter) if !self.has_entry_tests() => {
+                // Boxed, to keep its bitmaps out of every session's future.
+                Box::pin(self.scan_segments(selected, bounds, filter)).await?
             }
-            self.progress.update(scanned, total);
-            scanned += page.len();
-            let entries = self
-                .store()
-                .index(self.account, self.mailbox, page, INDEX_PAGE)
-                .await?
-                .ok_or(MAILBOX_GONE)?;
-            bounds.note_dates(selected, dates, &entries);
-            let map = &selected.sequence_map;
-            let (mut hits, pending) = self.run_index_tests(map, &entries).await;
-            self.run_remaining_tests(pending, &mut hits).await?;
-            let mut uids = UidSet::new();
-            for (entry, _) in entries.iter().zip(hits).filter(|(_, hit)| *hit) {
-                uids.insert(entry.uid);
-                if self.wants_mod_seq {
-                    found.mod_seq = found.mod_seq.max(Some(entry.modseq));
+            filter => self.scan_pages(selected, bounds, filter).await?,
+        };
+        matches.pages.sort_unstable_by_key(UidSet::first);
+        let ranges = matches.pages.iter().flat_map(UidSet::ranges);
+        ranges.for_each(|range| found.uids.insert_range(range));
+        found.mod_seq = matches.mod_seq;
+        Ok(found)
+    }
+
+    /// True if index entries may exclude messages, which then need not be added to the search index.
+    fn has_entry_tests(&self) -> bool {
+        let results = self.results();
+        self.program.tests().any(|(index, test)| {
+            matches!(test, SearchTest::Index(_)) && results[index] == TestResult::Unknown
+        })
+    }
+
+    /// Reads only the messages that the search index does not exclude.
+    async fn scan_segments(
+        &self,
+        selected: &SelectedMailbox,
+        bounds: &SearchBounds,
+        mut filter: CandidateFilter<'_>,
+    ) -> Result<Matches, CommandError> {
+        let restricted = bounds.uids.as_ref().map(SequenceMap::new);
+        let map = restricted.as_ref().unwrap_or(&selected.sequence_map);
+        let (mut matches, mut scanned) = (Matches::default(), 0);
+        let mut batch = Vec::new();
+        let mut starts = self.in_scan_order(map.segment_starts()).peekable();
+        while let Some(start) = starts.next() {
+            self.report_progress(scanned, map.len().into())?;
+            let mut uids = map.segment_at(start);
+            scanned += u64::from(uids.count());
+            filter.narrow(self.mailbox, &mut uids).await?;
+            batch.extend(uids.iter());
+            // Candidates of several segments share their round trips, unless they may be enough.
+            let is_due = batch.len() >= INDEX_PAGE as usize
+                || self.is_enough(matches.count + batch.len() as u64);
+            if !is_due && starts.peek().is_some() {
+                continue;
+            }
+            batch.sort_unstable();
+            let uids = UidSet::from_iter(batch.drain(..)).difference(&selected.unreported_expunges);
+            for page in self.in_scan_order(uid_pages(&uids, INDEX_PAGE).collect()) {
+                self.scan_page(selected, bounds, page, None, &mut matches)
+                    .await?;
+                if self.is_enough(matches.count) {
+                    return Ok(matches);
                 }
             }
-            count += uids.len();
-            hits_of_pages.push(uids);
-            match self.wanted {
-                ResultLimit::First(enough) | ResultLimit::Last(enough) if count >= enough => break,
-                _ => {}
+        }
+        Ok(matches)
+    }
+
+    /// Reads the index entries of all messages within the bounds.
+    async fn scan_pages(
+        &self,
+        selected: &SelectedMailbox,
+        bounds: &SearchBounds,
+        mut filter: Option<CandidateFilter<'_>>,
+    ) -> Result<Matches, CommandError> {
+        let pages = bounds.pages(selected, &self.context.received_dates);
+        let total = pages.iter().map(UidSet::len).sum();
+        let (mut matches, mut scanned) = (Matches::default(), 0);
+        for page in self.in_scan_order(pages) {
+            self.report_progress(scanned, total)?;
+            scanned += page.len();
+            self.scan_page(selected, bounds, page, filter.as_mut(), &mut matches)
+                .await?;
+            if self.is_enough(matches.count) {
+                break;
             }
         }
-        if matches!(self.wanted, ResultLimit::Last(_)) {
-            hits_of_pages.reverse();
+        Ok(matches)
+    }
+
+    async fn scan_page(
+        &self,
+        selected: &SelectedMailbox,
+        bounds: &SearchBounds,
+        page: UidSet,
+        filter: Option<&mut CandidateFilter<'_>>,
+        matches: &mut Matches,
+    ) -> Result<(), CommandError> {
+        let entries = self
+            .store()
+            .index(self.account, self.mailbox, page, INDEX_PAGE)
+            .await?
+            .ok_or(MAILBOX_GONE)?;
+        bounds.note_dates(selected, &self.context.received_dates, &entries);
+        let (mut hits, mut pending) = self.run_index_tests(&selected.sequence_map, &entries).await;
+        if let Some(filter) = filter {
+            let location = |message: &UndecidedMessage| (self.mailbox, message.uid);
+            Box::pin(filter.retain(&mut pending, location)).await?;
         }
-        let ranges = hits_of_pages.iter().flat_map(UidSet::ranges);
-        ranges.for_each(|range| found.uids.insert_range(range));
-        Ok(found)
+        self.run_remaining_tests(pending, &mut hits).await?;
+        let mut uids = UidSet::new();
+        for (entry, _) in entries.iter().zip(hits).filter(|(_, hit)| *hit) {
+            uids.insert(entry.uid);
+            if self.wants_mod_seq {
+                matches.mod_seq = matches.mod_seq.max(Some(entry.modseq));
+            }
+        }
+        matches.count += uids.len();
+        matches.pages.push(uids);
+        Ok(())
+    }
+
+    fn in_scan_order<T>(&self, mut ascending: Vec<T>) -> std::vec::IntoIter<T> {
+        if matches!(self.wanted, ResultLimit::Last(_)) {
+            ascending.reverse();
+        }
+        ascending.into_iter()
+    }
+
+    fn is_enough(&self, count: u64) -> bool {
+        match self.wanted {
+            ResultLimit::All => false,
+            ResultLimit::First(enough) | ResultLimit::Last(enough) => count >= enough,
+        }
+    }
+
+    /// Updates the progress, or fails if the session has been terminated.
+    fn report_progress(&self, scanned: u64, total: u64) -> Result<(), CommandError> {
+        if let Some(end_reason) = self.end_signal.reason() {
+            return Err(CommandError::Terminated(end_reason));
+        }
+        self.progress.update(scanned, total);
+        Ok(())
     }
 
     fn store(&self) -> &dyn Mailstore {

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_jmap::{Filter, FilterOperator, MethodError, MethodErrorType};
-use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextMatcher};
+use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextMatcher, TextQuery};
 use mailrook_types::{MailboxId, ThreadId, Timestamp};
 
 use super::{EmailCondition, parse_words};
@@ -92,6 +92,24 @@ impl EmailFilter {
             message_tests: compiler.message_tests,
             is_by_email: compiler.is_by_email,
         })
+    }
+
+    /// Query for the search index; `None` if that index cannot exclude any email.
+    pub(crate) fn text_query(&self) -> Option<TextQuery<'_>> {
+        self.text_query_of(&self.root)
+    }
+
+    fn text_query_of(&self, node: &FilterNode) -> Option<TextQuery<'_>> {
+        let part = |node| self.text_query_of(node);
+        match node {
+            FilterNode::Message(test) => match &self.message_tests[*test] {
+                MessageTest::Text(matcher) => TextQuery::text(matcher),
+                MessageTest::HasAttachment(_) | MessageTest::FileName(_) => None,
+            },
+            FilterNode::All(nodes) => TextQuery::all(nodes.iter().map(part)),
+            FilterNode::Any(nodes) => TextQuery::any(nodes.iter().map(part)),
+            FilterNode::Constant(_) | FilterNode::Row(_) | FilterNode::Not(_) => None,
+        }
     }
 
     /// Initial results, with every message test unknown.

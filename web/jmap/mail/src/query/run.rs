@@ -4,6 +4,7 @@ use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
     QueryResponse,
 };
+use mailrook_store_api::{CandidateFilter, StoreError};
 use mailrook_types::{MailboxId, MessageId, ModSeq, ThreadId};
 use rustc_hash::FxHashSet;
 
@@ -26,7 +27,12 @@ const RESULTS_MAX: u64 = 1_000_000;
 
 /// Size of the first batch of messages to evaluate. Small, because the newest messages often fill
 /// the window.
-const FIRST_PAGE: usize = 64;
+const FIRST_BATCH: usize = 64;
+
+/// Maximum number of messages that are looked up in the search index at once.
+const BATCH_MAX: usize = 16_384;
+
+/// Maximum number of messages that are read at once.
 const PAGE_MAX: usize = 1_024;
 
 /// Runs `Email/query`.
@@ -174,19 +180,31 @@ impl EmailSearch<'_> {
         scan: &MessageScan<'_>,
         candidates: Vec<Candidate>,
         wanted: usize,
-    ) -> Result<Vec<Candidate>, mailrook_store_api::StoreError> {
+    ) -> Result<Vec<Candidate>, StoreError> {
         let mut threads = ThreadFilter::new(self.collapse_threads);
         let (mut matches, mut count) = (Vec::new(), 0);
-        let (mut rest, mut page_len) = (&candidates[..], FIRST_PAGE);
+        let query = scan.filter.text_query();
+        let mut filter = query.map(|query| CandidateFilter::new(scan.store, scan.account, query));
+        let (mut rest, mut batch_len) = (&candidates[..], FIRST_BATCH);
         while !rest.is_empty() && count < wanted {
-            let (page, later) = rest.split_at(rest.len().min(page_len));
-            let hits = scan.decide(page).await?;
-            for (candidate, _) in page.iter().zip(hits).filter(|(_, hit)| *hit) {
-                count += usize::from(threads.admits(&candidate.row));
-                matches.push(*candidate);
+            let (batch, later) = rest.split_at(rest.len().min(batch_len));
+            let mut batch = batch.to_vec();
+            if let Some(filter) = &mut filter {
+                let location = |candidate: &Candidate| (candidate.mailbox, candidate.row.uid);
+                filter.retain(&mut batch, location).await?;
+            }
+            for page in batch.chunks(PAGE_MAX) {
+                let hits = scan.decide(page).await?;
+                for (candidate, _) in page.iter().zip(hits).filter(|(_, hit)| *hit) {
+                    count += usize::from(threads.admits(&candidate.row));
+                    matches.push(*candidate);
+                }
+                if count >= wanted {
+                    break;
+                }
             }
             rest = later;
-            page_len = (page_len * 2).min(PAGE_MAX);
+            batch_len = (batch_len * 2).min(BATCH_MAX);
         }
         Ok(matches)
     }

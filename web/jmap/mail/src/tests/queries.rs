@@ -1,5 +1,6 @@
 //! Queries for emails: filters, orders, windows, and their changes.
 
+use mailrook_store_api::SearchIndex;
 use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
@@ -247,4 +248,36 @@ async fn another_node_sees_every_change_at_once() {
     rig.append("INBOX", "Subject: f\r\n\r\n", 9 * 86_400, SystemFlags::NONE)
         .await;
     assert_eq!(find(&other, json!({})).await, "fedca");
+}
+
+#[tokio::test]
+async fn the_search_index_saves_reads_and_changes_no_result() {
+    let rig = filled().await;
+    rig.append_many("INBOX", 300).await;
+    rig.append_many("Archive", 300).await;
+    let scan = Rig::over(rig.store.connect_with_search_index(SearchIndex::new(0)));
+    let either = |a: Value, b: Value| json!({"operator": "OR", "conditions": [a, b]});
+    for filter in [
+        json!({"text": "rown dog"}),
+        either(json!({"body": "towel"}), json!({"from": "jürgen"})),
+        either(json!({"body": "towel"}), json!({"hasKeyword": "$flagged"})),
+        json!({"operator": "NOT", "conditions": [{"body": "fox"}]}),
+    ] {
+        let arguments = json!({"filter": filter});
+        let expected = scan.query(arguments.clone()).await;
+        assert!(!expected.is_empty());
+        assert_eq!(rig.query(arguments).await, expected, "{filter}");
+    }
+    let raw = "Subject: f\r\n\r\ntowel\r\n";
+    rig.append("INBOX", raw, 9 * 86_400, SystemFlags::NONE)
+        .await;
+    let queries = async |rig: &Rig| {
+        let before = rig.store.mail_queries();
+        assert_eq!(
+            rig.query(json!({"filter": {"text": "towel"}})).await.len(),
+            2
+        );
+        rig.store.mail_queries() - before
+    };
+    assert!(queries(&rig).await < queries(&scan).await);
 }

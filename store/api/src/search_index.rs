@@ -1,0 +1,223 @@
+//! The process's search index: a cache of [`IndexSegment`]s, filled by the searches that use it.
+//!
+//! Nothing invalidates a segment. A mailbox ID and a UID name the same text forever, on any shard,
+//! and the caller supplies the messages that exist.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use mailrook_search::{IndexSegment, SearchSignature, SegmentUids, SignatureSource, TextQuery};
+use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
+use moka::{policy::EvictionPolicy, sync::Cache};
+use tokio::{sync::Semaphore, task};
+
+use crate::{Mailstore, StoreError};
+
+/// Default capacity: 250,000 messages with signatures of 1 KiB.
+const CAPACITY_BYTES: usize = 256 << 20;
+
+/// Idle time after which a segment is evicted. It spans a night.
+const IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Minimum number of messages added to a segment at once, which copies it. Fewer are left to the
+/// scan, which takes about 0.1 ms for them.
+const ADDED_MIN: u32 = 32;
+
+/// Maximum number of segments under construction, each of which holds its signatures twice.
+const BUILDS_MAX: usize = 4;
+
+/// Number of signatures or details per read.
+const READ_PAGE: u32 = 512;
+
+/// Number of lookups of a text in a segment before yielding to other tasks: about a millisecond.
+const LOOKUPS_PER_TURN: usize = 256;
+
+type SegmentKey = (AccountId, MailboxId, u32);
+
+/// Search index of bounded size, shared by IMAP and JMAP.
+#[derive(Debug)]
+pub struct SearchIndex {
+    segments: Cache<SegmentKey, Arc<IndexSegment>>,
+    /// Size of the segments used by one search at which it builds no more. A search of a larger
+    /// mailbox would otherwise evict its own segments, and rebuild all of them every time.
+    search_bytes_max: usize,
+    builds: Semaphore,
+}
+
+impl SearchIndex {
+    /// Creates an empty index. With a capacity of zero, every search is a scan.
+    pub fn new(capacity_bytes: usize) -> SearchIndex {
+        let weight = |_: &_, segment: &Arc<IndexSegment>| {
+            u32::try_from(segment.memory_bytes()).unwrap_or(u32::MAX)
+        };
+        let segments = Cache::builder()
+            .max_capacity(capacity_bytes as u64)
+            .weigher(weight)
+            .eviction_policy(EvictionPolicy::lru())
+            .time_to_idle(IDLE_MAX);
+        SearchIndex {
+            segments: segments.build(),
+            search_bytes_max: capacity_bytes / 8 * 7,
+            builds: Semaphore::new(BUILDS_MAX),
+        }
+    }
+
+    /// Memory used by the segments in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.segments.weighted_size()
+    }
+}
+
+impl Default for SearchIndex {
+    fn default() -> SearchIndex {
+        SearchIndex::new(CAPACITY_BYTES)
+    }
+}
+
+/// Filter that removes the candidates of one search that the index excludes.
+pub struct CandidateFilter<'s> {
+    store: &'s dyn Mailstore,
+    account: AccountId,
+    query: TextQuery<'s>,
+    /// Sizes of the segments used so far.
+    used: HashMap<SegmentKey, usize>,
+    used_bytes: usize,
+    /// Number of lookups since the task last yielded.
+    lookups: usize,
+}
+
+impl<'s> CandidateFilter<'s> {
+    /// Creates the filter for a search in an account.
+    pub fn new(store: &'s dyn Mailstore, account: AccountId, query: TextQuery<'s>) -> Self {
+        CandidateFilter {
+            store,
+            account,
+            query,
+            used: HashMap::new(),
+            used_bytes: 0,
+            lookups: 0,
+        }
+    }
+
+    /// Removes messages that cannot match, after indexing those that the segment lacks.
+    pub async fn narrow(
+        &mut self,
+        mailbox: MailboxId,
+        uids: &mut SegmentUids,
+    ) -> Result<(), StoreError> {
+        let key = (self.account, mailbox, uids.segment());
+        if let Some(segment) = self.load_segment(key, uids).await? {
+            self.query.narrow(&segment, uids);
+            let bytes = segment.memory_bytes();
+            self.used_bytes += bytes;
+            self.used_bytes -= self.used.insert(key, bytes).unwrap_or(0);
+        }
+        self.lookups += self.query.lookups(SignatureSource::Message);
+        if self.lookups >= LOOKUPS_PER_TURN {
+            self.lookups = 0;
+            task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Like [`CandidateFilter::narrow`], for messages of any mailboxes. Keeps their order.
+    pub async fn retain<T>(
+        &mut self,
+        messages: &mut Vec<T>,
+        location: impl Fn(&T) -> (MailboxId, Uid),
+    ) -> Result<(), StoreError> {
+        let mut sorted: Vec<_> = messages.iter().map(location).zip(0_usize..).collect();
+        sorted.sort_unstable();
+        let mut may_match = vec![true; messages.len()];
+        let mut rest = &sorted[..];
+        while let Some(&((mailbox, first), _)) = rest.first() {
+            let end = (mailbox, *SegmentUids::span_of(first).end());
+            let len = rest.partition_point(|((mailbox, uid), _)| (*mailbox, uid.get()) <= end);
+            let (of_segment, later) = rest.split_at(len);
+            let mut uids = SegmentUids::empty_at(first);
+            of_segment
+                .iter()
+                .for_each(|((_, uid), _)| uids.insert(*uid));
+            self.narrow(mailbox, &mut uids).await?;
+            for ((_, uid), at) in of_segment {
+                may_match[*at] = uids.contains(*uid);
+            }
+            rest = later;
+        }
+        let mut may_match = may_match.into_iter();
+        messages.retain(|_| may_match.next() == Some(true));
+        Ok(())
+    }
+
+    /// Returns the cached segment, extended to `uids` if the limits allow it.
+    async fn load_segment(
+        &self,
+        key: SegmentKey,
+        uids: &SegmentUids,
+    ) -> Result<Option<Arc<IndexSegment>>, StoreError> {
+        let index = self.store.search_index();
+        let mut cached = index.segments.get(&key);
+        for source in SignatureSource::ALL {
+            if self.query.lookups(source) == 0 || self.used_bytes >= index.search_bytes_max {
+                continue;
+            }
+            let missing = match &cached {
+                Some(segment) => segment.missing(source, uids),
+                None => uids.clone(),
+            };
+            if missing.count() < ADDED_MIN {
+                continue;
+            }
+            // Scan rather than wait: the other builds may be reading from an unavailable shard.
+            let Ok(_permit) = index.builds.try_acquire() else {
+                break;
+            };
+            let missing: Vec<Uid> = missing.iter().collect();
+            let signatures = self.read_signatures(key.1, source, &missing).await?;
+            let mut segment = cached.unwrap_or_else(|| Arc::new(IndexSegment::new(uids)));
+            let build = task::spawn_blocking(move || {
+                Arc::make_mut(&mut segment).add(source, &signatures);
+                segment
+            });
+            let failed = |error| StoreError::Internal(format!("indexing failed: {error}"));
+            let segment = build.await.map_err(failed)?;
+            // This may overwrite a concurrent search's additions, which the next search repeats.
+            index.segments.insert(key, Arc::clone(&segment));
+            index.segments.run_pending_tasks();
+            cached = Some(segment);
+        }
+        Ok(cached)
+    }
+
+    /// Reads the signatures of those messages that still exist. `uids` ascend.
+    async fn read_signatures(
+        &self,
+        mailbox: MailboxId,
+        source: SignatureSource,
+        mut uids: &[Uid],
+    ) -> Result<Vec<(Uid, Vec<u8>)>, StoreError> {
+        let (store, account) = (self.store, self.account);
+        let mut signatures = Vec::with_capacity(uids.len());
+        while !uids.is_empty() {
+            let page: UidSet = uids.iter().copied().take(READ_PAGE as usize).collect();
+            let mut last = page.last();
+            match source {
+                SignatureSource::Message => {
+                    let found = store.signatures(account, mailbox, page, READ_PAGE).await?;
+                    signatures.extend(found.unwrap_or_default());
+                }
+                SignatureSource::Prefix => {
+                    let found = store.details(account, mailbox, page, READ_PAGE).await?;
+                    for detail in found.unwrap_or_default() {
+                        // Large details shorten the page.
+                        last = Some(detail.uid);
+                        let signature = SearchSignature::of_prefix(&detail.prefix);
+                        signatures.push((detail.uid, signature.as_bytes().to_vec()));
+                    }
+                }
+            }
+            uids = &uids[uids.partition_point(|uid| Some(*uid) <= last)..];
+            task::yield_now().await;
+        }
+        Ok(signatures)
+    }
+}
