@@ -4,7 +4,9 @@
 mod deflate;
 
 use std::{
+    future::poll_fn,
     io::{self, IoSlice},
+    pin::pin,
     time::Duration,
 };
 
@@ -90,13 +92,10 @@ impl BufferedStream {
             self.release();
         }
         let stream = self.stream.as_mut().ok_or_else(closed)?;
-        stream.wait_readable().await?;
         match &mut self.deflate {
-            None => {
-                self.input.reserve(READ_LEN);
-                Ok(stream.read_buf(&mut self.input).await? > 0)
-            }
+            None => Ok(read_into(stream, &mut self.input).await? > 0),
             Some(deflate) => loop {
+                stream.wait_readable().await?;
                 if stream.read_buf(deflate.compressed()).await? == 0 {
                     return Ok(false);
                 }
@@ -292,6 +291,19 @@ impl BufferedStream {
 
 /// Timeout for the final flush. A client that is reading at all accepts the data immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Appends input to `buffer`. An empty buffer is freed while waiting: allocating it again costs
+/// less than the system call of [`Stream::wait_readable`].
+fn read_into(stream: &mut Stream, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<usize>> {
+    poll_fn(move |cx| {
+        buffer.reserve(READ_LEN);
+        let read = pin!(stream.read_buf(buffer)).poll(cx);
+        if buffer.is_empty() {
+            *buffer = Vec::new();
+        }
+        read
+    })
+}
 
 /// Waits up to `within` for a write of at least one byte.
 async fn write_within(

@@ -78,6 +78,11 @@ impl OperationTracker {
         }
     }
 
+    /// True if an operation has an unknown outcome, and may thus still take effect.
+    pub fn has_unanswered(&self) -> bool {
+        !self.unanswered.is_empty()
+    }
+
     /// Starts a new operation.
     pub fn begin_operation(&mut self) -> OperationId {
         let n = self.next;

@@ -45,6 +45,9 @@ impl StoreClient {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
         };
+        if let Some(reply) = self.reply_if_no_op(sequence, account, &change).await {
+            return Ok(Ok(reply));
+        }
         let outcome = self.attempt_change(sequence, account, &change).await?;
         if self.reclaim_keywords(sequence, account, &outcome).await {
             return self.attempt_change(sequence, account, &change).await;

@@ -3,7 +3,7 @@
 //! Each record type has an enum of its versions. Postcard writes the variant as the first byte, so
 //! variants are only ever appended. This module adds the checks that every decoder needs.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 /// A stored record cannot be decoded.
@@ -23,16 +23,26 @@ pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
 
 /// Decodes a record and rejects trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
-    let fail = |cause: String| RecordError {
+    match decode_prefix(bytes)? {
+        (record, []) => Ok(record),
+        (_, rest) => Err(error_of::<T>(
+            bytes,
+            format!("{} bytes are left over", rest.len()),
+        )),
+    }
+}
+
+/// Decodes the leading fields of a record. Also returns the remaining bytes.
+pub fn decode_prefix<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), RecordError> {
+    postcard::take_from_bytes(bytes).map_err(|error| error_of::<T>(bytes, error.to_string()))
+}
+
+fn error_of<T>(bytes: &[u8], cause: String) -> RecordError {
+    RecordError {
         type_name: std::any::type_name::<T>(),
         len: bytes.len(),
         cause,
-    };
-    let (record, rest) =
-        postcard::take_from_bytes(bytes).map_err(|error| fail(error.to_string()))?;
-    if rest.is_empty() {
-        Ok(record)
-    } else {
-        Err(fail(format!("{} bytes are left over", rest.len())))
     }
 }

@@ -108,7 +108,7 @@ pub use query::{
     MailboxStatus, MessageDetail, MessageIndexEntry, QuotaUsage, ShardAnswer, ShardQuery,
     SharedMailbox,
 };
-pub use query_handler::execute_query;
+pub use query_handler::{NoOpCheck, execute_query};
 pub use queue::{
     ClaimedDeliveryJob, ClaimedJobBatch, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo,
     DeliveryJobReport, DeliveryJobState, DestinationSummary, EnqueueAckConfirmation,

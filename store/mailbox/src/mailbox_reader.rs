@@ -13,7 +13,7 @@ use crate::{
     field_reader::Damage,
     key::{self, account_table},
     limits::MESSAGES_PER_COMMAND_MAX,
-    record::{BlockRecord, IndexRecord},
+    record::{BlockRecord, IndexRecord, MailboxRecord},
     scan::{continue_if, scan, scan_in},
     transaction::HandlerResult,
     uid_bitmap::{UidBitmap, UidSetBlocks, block_of},
@@ -77,6 +77,12 @@ pub(crate) fn uid_set(selection: &UidSelection) -> UidSet {
     uids
 }
 
+/// Last block that can have messages. Bounding a read by it turns the scan of a small mailbox into
+/// one lookup.
+pub(crate) fn last_block(record: &MailboxRecord) -> u32 {
+    block_of(record.uid_next.saturating_sub(1))
+}
+
 impl MailboxReader<'_> {
     /// Calls `visit` for each block from `first` to `last`.
     pub(crate) fn blocks(
@@ -107,6 +113,9 @@ impl MailboxReader<'_> {
         last: u32,
         mut visit: impl FnMut(u32, BlockRecord) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
+        if first == last {
+            return self.blocks(first, last, visit);
+        }
         let start = key::block(self.account, self.mailbox, first);
         let mut end = key::block(self.account, self.mailbox, last);
         end.push(0);
@@ -304,15 +313,15 @@ impl MailboxReader<'_> {
         Ok(flow)
     }
 
-    /// Returns the smallest UID of a message without `\Seen`, of which the mailbox has `unseen`.
+    /// Returns the smallest UID of a message without `\Seen`.
     ///
     /// Users who read all their mail have unseen messages only at the end, and other users have
     /// some near the beginning. Both ends are therefore searched alternately, doubling the span
     /// each time, so that few blocks of a large mailbox are read.
-    pub(crate) fn first_unseen(&self, unseen: u64) -> Result<Option<Uid>, KvError> {
-        let (mut first, mut last, mut turn) = (0, u32::MAX, BLOCKS_PER_TURN);
+    pub(crate) fn first_unseen(&self, mailbox: &MailboxRecord) -> Result<Option<Uid>, KvError> {
+        let (mut first, mut last, mut turn) = (0, last_block(mailbox), BLOCKS_PER_TURN);
         // The smallest unseen UID found from the end, and the number of unseen messages below it.
-        let (mut found, mut smaller) = (None, unseen);
+        let (mut found, mut smaller) = (None, mailbox.unseen);
         while smaller > 0 {
             let (mut read, mut lowest) = (0, None);
             self.blocks(first, last, |block, record| {
@@ -368,7 +377,7 @@ mod tests {
             account: ACCOUNT,
             mailbox: INBOX,
         };
-        let found = reader.first_unseen(record.unseen).unwrap();
+        let found = reader.first_unseen(&record).unwrap();
         (found.map(Uid::get), view.records.get())
     }
 

@@ -598,8 +598,10 @@ pub struct MessageDetail {
     /// Size of the body in bytes, without the prefix.
     pub body_size: u32,
     /// Header fields that precede the body.
+    #[serde(with = "serde_bytes")]
     pub prefix: Vec<u8>,
     /// Envelope and body structure, as in [`NewMessageBody`](crate::NewMessageBody).
+    #[serde(with = "serde_bytes")]
     pub detail: Vec<u8>,
 }
 

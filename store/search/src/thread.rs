@@ -6,7 +6,7 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    hash::{BuildHasher as _, RandomState},
+    hash::{BuildHasher as _, BuildHasherDefault, Hasher, RandomState},
 };
 
 use mailrook_mime::BaseSubject;
@@ -92,8 +92,8 @@ impl MessageThreads {
 /// Builds threads by ORDEREDSUBJECT: messages with the same base subject are replies to the first of them.
 pub fn build_threads_by_subject(messages: &[&ThreadableMessage]) -> MessageThreads {
     let mut forest = ThreadBuilder::new(messages);
-    let mut firsts: HashMap<Option<ThreadingHash>, u32> = HashMap::new();
-    for message in forest.by_date() {
+    let mut firsts: NodesByHash<Option<ThreadingHash>> = HashMap::default();
+    for &message in &forest.by_date {
         match firsts.entry(messages[message as usize].subject) {
             Entry::Occupied(first) => forest.parents[message as usize] = *first.get(),
             Entry::Vacant(first) => {
@@ -113,6 +113,29 @@ pub fn build_threads_by_references(messages: &[&ThreadableMessage]) -> MessageTh
     forest.into_threads()
 }
 
+/// Nodes by message ID or subject.
+type NodesByHash<K = ThreadingHash> = HashMap<K, u32, BuildHasherDefault<IdentityHasher>>;
+
+/// Hasher for [`ThreadingHash`]es, which are keyed hashes already.
+#[derive(Default)]
+struct IdentityHasher(u64);
+
+impl Hasher for IdentityHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
+        }
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 ^= hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// Sentinel parent index of a root node.
 const NO_PARENT: u32 = u32::MAX;
 
@@ -120,6 +143,8 @@ const NO_PARENT: u32 = u32::MAX;
 /// missing messages.
 struct ThreadBuilder<'m> {
     messages: &'m [&'m ThreadableMessage],
+    /// The messages sorted by sent date. Ties keep their input order.
+    by_date: Vec<u32>,
     parents: Vec<u32>,
 }
 
@@ -131,8 +156,12 @@ fn node_index(node: usize) -> u32 {
 
 impl ThreadBuilder<'_> {
     fn new<'m>(messages: &'m [&'m ThreadableMessage]) -> ThreadBuilder<'m> {
+        let dates = messages.iter().map(|message| message.sent);
+        let mut dated: Vec<(Timestamp, u32)> = dates.zip(0..).collect();
+        dated.sort_unstable();
         ThreadBuilder {
             messages,
+            by_date: dated.iter().map(|(_, message)| *message).collect(),
             parents: vec![NO_PARENT; messages.len()],
         }
     }
@@ -147,19 +176,12 @@ impl ThreadBuilder<'_> {
         node as usize >= self.messages.len()
     }
 
-    /// Returns the messages sorted by sent date. Ties keep their input order.
-    fn by_date(&self) -> Vec<u32> {
-        let mut order: Vec<u32> = (0..node_index(self.messages.len())).collect();
-        order.sort_by_key(|message| self.messages[*message as usize].sent);
-        order
-    }
-
     /// Sorts all branches by date (step 6). A placeholder is sorted by its first child.
     fn into_threads(self) -> MessageThreads {
         let nodes = self.parents.len();
         let mut order = Vec::with_capacity(nodes);
         let mut is_placed = vec![false; nodes];
-        for message in self.by_date() {
+        for &message in &self.by_date {
             let parent = self.parents[message as usize];
             if parent != NO_PARENT
                 && self.is_missing(parent)
@@ -206,7 +228,8 @@ impl ThreadBuilder<'_> {
 /// and a link that would create a cycle is detected immediately.
 fn link_references(forest: &mut ThreadBuilder<'_>) {
     let messages = forest.messages;
-    let mut nodes: HashMap<ThreadingHash, u32> = HashMap::with_capacity(messages.len());
+    let mut nodes: NodesByHash = HashMap::default();
+    nodes.reserve(messages.len());
     for (message, known) in (0..).zip(messages) {
         if let Some(id) = known.id {
             // Several messages may have the same id: the first one keeps it.
@@ -317,7 +340,7 @@ fn merge_by_subject(forest: &mut ThreadBuilder<'_>) {
     // Roots by date, each with the message that has its subject: itself, or the first one under a missing message.
     let mut roots: Vec<(u32, u32)> = Vec::new();
     let mut is_root = vec![false; forest.parents.len()];
-    for message in forest.by_date() {
+    for &message in &forest.by_date {
         let root = match forest.parents[message as usize] {
             NO_PARENT => message,
             parent if forest.is_missing(parent) => parent,
@@ -332,7 +355,7 @@ fn merge_by_subject(forest: &mut ThreadBuilder<'_>) {
             .get(root as usize)
             .is_some_and(|root| root.is_reply)
     };
-    let mut table: HashMap<ThreadingHash, u32> = HashMap::new();
+    let mut table: NodesByHash = HashMap::default();
     let subjects = || {
         let subject =
             |(root, first): &(u32, u32)| Some((*root, messages[*first as usize].subject?));

@@ -1,5 +1,8 @@
 //! Dot-stuffing of message data for multi-line replies (RFC 1939 §3).
 
+/// Number of bytes that are checked at once. Only a block that needs a change is split into lines.
+const BLOCK_LEN: usize = 2048;
+
 /// Streaming dot-stuffing encoder. It doubles a dot at the start of a line and converts bare LF to
 /// CRLF, because clients disagree on whether a bare LF ends a line, and hence on where the message
 /// ends.
@@ -29,12 +32,26 @@ impl DotStuffer {
 
     /// Appends the next piece of the message to `out`.
     pub fn encode(&mut self, piece: &[u8], out: &mut Vec<u8>) {
-        let Some(&last) = piece.last() else { return };
-        out.reserve(piece.len());
+        // Leave room for the end of the reply, which would otherwise reallocate the buffer.
+        out.reserve(piece.len() + b"\r\n.\r\n".len());
+        for block in piece.chunks(BLOCK_LEN) {
+            // Without branches, the compiler vectorizes this loop.
+            let pairs = block.iter().zip(&block[1..]);
+            let first = needs_insertion(self.last, block[0]);
+            match pairs.fold(first, |found, (a, b)| found | needs_insertion(*a, *b)) {
+                true => self.encode_lines(block, out),
+                false => out.extend_from_slice(block),
+            }
+            self.last = block[block.len() - 1];
+        }
+    }
+
+    /// Encodes a non-empty piece line by line.
+    fn encode_lines(&self, piece: &[u8], out: &mut Vec<u8>) {
         if self.last == b'\n' && piece[0] == b'.' {
             out.push(b'.');
         }
-        // Copy in runs up to the next inserted byte; usually one run covers the whole piece.
+        // Copy in runs up to the next inserted byte.
         let mut copied = 0;
         for at in memchr::memchr_iter(b'\n', piece) {
             let before = if at == 0 { self.last } else { piece[at - 1] };
@@ -50,7 +67,6 @@ impl DotStuffer {
             }
         }
         out.extend_from_slice(&piece[copied..]);
-        self.last = last;
     }
 
     /// Terminates the reply, adding a line ending if the message lacks one.
@@ -62,6 +78,12 @@ impl DotStuffer {
         }
         out.extend_from_slice(b".\r\n");
     }
+}
+
+/// True if a dot or a CR must be inserted between two bytes.
+#[inline]
+fn needs_insertion(before: u8, byte: u8) -> bool {
+    ((before == b'\n') & (byte == b'.')) | ((before != b'\r') & (byte == b'\n'))
 }
 
 impl TopLineLimiter {
@@ -116,6 +138,20 @@ mod tests {
             ("a\r", "a\r\n.\r\n"),
         ] {
             assert_eq!(stuffed(&[message.as_bytes()]), wire, "{message:?}");
+        }
+    }
+
+    #[test]
+    fn line_ends_are_found_across_blocks() {
+        for len in BLOCK_LEN - 4..=BLOCK_LEN {
+            let line = "a".repeat(len);
+            for (end, wire) in [("\r\n.b", "\r\n..b"), ("\nb", "\r\nb"), ("\r\nb", "\r\nb")] {
+                let message = format!("{line}{end}");
+                assert_eq!(
+                    stuffed(&[message.as_bytes()]),
+                    format!("{line}{wire}\r\n.\r\n")
+                );
+            }
         }
     }
 

@@ -15,6 +15,17 @@ const PAIRS: &[u8; 200] = b"\
 /// bytes.
 const QUOTED_LEN_MAX: usize = 900;
 
+/// Lookup table of the bytes that every session accepts unescaped in a quoted string.
+const IS_PLAIN: &[bool; 256] = &{
+    let mut table = [false; 256];
+    let mut byte = b' ';
+    while byte <= b'~' {
+        table[byte as usize] = byte != b'"' && byte != b'\\';
+        byte += 1;
+    }
+    table
+};
+
 /// Appends a number in decimal.
 #[inline]
 pub(crate) fn push_number(out: &mut Vec<u8>, mut number: u64) {
@@ -76,7 +87,12 @@ pub(crate) fn push_flags<'a>(
 
 /// Appends a `string`: quoted if it is short and has no special characters, else as a literal.
 pub(crate) fn push_string(out: &mut Vec<u8>, bytes: &[u8], utf8: bool) {
-    if bytes.len() <= QUOTED_LEN_MAX && is_quotable(bytes, utf8) {
+    let is_short = bytes.len() <= QUOTED_LEN_MAX;
+    if is_short && bytes.iter().all(|byte| IS_PLAIN[usize::from(*byte)]) {
+        out.push(b'"');
+        out.extend_from_slice(bytes);
+        out.push(b'"');
+    } else if is_short && is_quotable(bytes, utf8) {
         push_quoted(out, bytes);
     } else {
         push_literal(out, bytes);
@@ -124,6 +140,9 @@ pub(crate) fn push_literal_head(out: &mut Vec<u8>, len: u64) {
 /// Appends human-readable text. Characters that would end the line are replaced with `?`, as are
 /// non-ASCII characters unless the session uses UTF-8.
 pub(crate) fn push_text(out: &mut Vec<u8>, text: &str, utf8: bool) {
+    if text.bytes().all(|byte| IS_PLAIN[usize::from(byte)]) {
+        return out.extend_from_slice(text.as_bytes());
+    }
     for c in text.chars() {
         if c.is_control() || !(utf8 || c.is_ascii()) {
             out.push(b'?');

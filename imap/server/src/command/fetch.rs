@@ -141,9 +141,10 @@ struct FetchPlan<'f> {
     uid_only: bool,
     tell_mod_seq: bool,
     needs_detail: bool,
-    /// True if the FETCH items need the stored envelope or structure, not just the location of the
+    /// True if the FETCH items need more of the details than the envelope and the location of the
     /// message data.
     needs_structure: bool,
+    needs_envelope: bool,
     sets_seen: bool,
     /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
     /// every connection.
@@ -179,7 +180,8 @@ impl<'f> FetchPlan<'f> {
             needs_structure: fetch
                 .items
                 .iter()
-                .any(|item| structured(item) && !whole(item)),
+                .any(|item| structured(item) && !whole(item) && *item != FetchItem::Envelope),
+            needs_envelope: is_requested(&FetchItem::Envelope),
             sets_seen: fetch.items.iter().any(FetchItem::sets_seen),
             flags_alone: fetch
                 .items
@@ -494,9 +496,7 @@ impl Fetcher<'_> {
         let Some(sequence) = self.selected.sequence_map.sequence_number(entry.uid) else {
             return Ok(());
         };
-        if self.plan.needs_structure
-            && let Err(failure) = message.detail()
-        {
+        if let Err(failure) = self.plan.decode_details(&message) {
             // Detect the error before starting the response.
             return item::record_problem(&mut self.problem, failure);
         }
@@ -544,6 +544,16 @@ impl Fetcher<'_> {
 }
 
 impl FetchPlan<'_> {
+    /// Decodes as much of a message's details as the items need.
+    fn decode_details(&self, message: &FetchedMessage<'_>) -> Result<(), CommandError> {
+        if self.needs_structure {
+            message.detail()?;
+        } else if self.needs_envelope {
+            message.envelope()?;
+        }
+        Ok(())
+    }
+
     /// Writes items that the client did not request but that the response must include.
     fn print_implied_items(&self, entry: &MessageIndexEntry, fetch: &mut FetchResponseWriter<'_>) {
         if self.tell_uid {

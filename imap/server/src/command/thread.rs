@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use mailrook_imap_proto::command::{Tag, ThreadAlgorithm, ThreadCommand};
 use mailrook_mime::limits::REFERENCES_MAX;
-use mailrook_search::{MessageThreads, ThreadNode, ThreadableMessage};
+use mailrook_search::{MessageThreads, ThreadableMessage};
 use mailrook_types::{Uid, UidSet};
 
 pub(crate) use self::messages::ThreadCache;
@@ -49,12 +49,16 @@ async fn build_threads(
     tag: &Tag,
     found: UidSet,
     algorithm: ThreadAlgorithm,
-) -> Result<ThreadResult, CommandError> {
+) -> Result<Arc<ThreadResult>, CommandError> {
     let context = Arc::clone(&session.context);
     let count = usize::try_from(found.len()).unwrap_or(usize::MAX);
     let len = count.saturating_mul(BYTES_PER_MESSAGE);
     let reading = acquire_search_memory(&context, len).await?;
     let known = read_threadable_messages(session, tag, &found).await?;
+    let last = known.last_result.lock().clone();
+    if let Some(last) = last.filter(|last| last.algorithm == algorithm && last.found == found) {
+        return Ok(last);
+    }
     // The number of references is known only after reading.
     drop(reading);
     let references = known.references().min(count.saturating_mul(REFERENCES_MAX));
@@ -79,13 +83,17 @@ struct ThreadingInput {
 }
 
 /// Messages with their threads.
+#[derive(Debug)]
 struct ThreadResult {
+    found: UidSet,
+    algorithm: ThreadAlgorithm,
+    /// UID of each message of `threads`.
     uids: Vec<Uid>,
     threads: MessageThreads,
 }
 
 impl ThreadingInput {
-    fn run(&self) -> ThreadResult {
+    fn run(&self) -> Arc<ThreadResult> {
         let known = self.known.of(&self.found);
         let known = known.map(|(uid, message)| (*uid, &**message));
         let (uids, messages): (Vec<Uid>, Vec<&ThreadableMessage>) = known.unzip();
@@ -93,14 +101,15 @@ impl ThreadingInput {
             ThreadAlgorithm::OrderedSubject => mailrook_search::build_threads_by_subject(&messages),
             ThreadAlgorithm::References => mailrook_search::build_threads_by_references(&messages),
         };
-        ThreadResult { uids, threads }
+        let result = Arc::new(ThreadResult {
+            found: self.found.clone(),
+            algorithm: self.algorithm,
+            uids,
+            threads,
+        });
+        *self.known.last_result.lock() = Some(Arc::clone(&result));
+        result
     }
-}
-
-/// Pending step in writing the THREAD response.
-enum PrintStep {
-    Thread(ThreadNode),
-    End,
 }
 
 /// Writes `* THREAD (2)(3 6 (4 23)(44 7 96))` without recursion, and sends it in chunks.
@@ -109,7 +118,7 @@ async fn print(
     threaded: &ThreadResult,
     by_uid: bool,
 ) -> Result<(), CommandError> {
-    let ThreadResult { uids, threads } = threaded;
+    let ThreadResult { uids, threads, .. } = threaded;
     let number = |session: &mut ImapSession, uid: Uid| match by_uid {
         true => Ok(uid.get()),
         // The result contains only messages that the client knows.
@@ -124,18 +133,17 @@ async fn print(
     if !threads.roots().is_empty() {
         session.stream.output().push(b' ');
     }
-    let mut steps: Vec<PrintStep> = Vec::new();
-    let push = |steps: &mut Vec<PrintStep>, nodes: &[ThreadNode]| {
-        steps.extend(nodes.iter().rev().map(|node| PrintStep::Thread(*node)));
-    };
-    push(&mut steps, threads.roots());
-    while let Some(step) = steps.pop() {
-        let PrintStep::Thread(mut node) = step else {
-            session.stream.output().push(b')');
+    // Siblings that are still to be written, for each open level.
+    let mut levels = vec![threads.roots().iter()];
+    while let Some(siblings) = levels.last_mut() {
+        let Some(mut node) = siblings.next().copied() else {
+            levels.pop();
+            if !levels.is_empty() {
+                session.stream.output().push(b')');
+            }
             continue;
         };
         session.stream.output().push(b'(');
-        steps.push(PrintStep::End);
         loop {
             let children = threads.children(node);
             if let Some(uid) = threads
@@ -149,7 +157,7 @@ async fn print(
                 }
             }
             let [only] = children else {
-                push(&mut steps, children);
+                levels.push(children.iter());
                 break;
             };
             node = *only;

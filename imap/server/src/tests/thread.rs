@@ -57,6 +57,7 @@ async fn by_references_and_by_subjects() {
             "THREAD ORDEREDSUBJECT UTF-8 ALL",
             " (8)(1 (3)(2))(4)(6 5)(7)",
         ),
+        ("THREAD REFERENCES UTF-8 ALL", " (1 (3)(2 4 8))((6)(5))(7)"),
     ] {
         client
             .play(&format!("C: t {thread}\nS: * THREAD{threads}\nS: t OK ..."))

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, Keyword, MailboxId, MailboxName, Uid};
 
-use super::{QueryFailure, require_mailbox, shard_skips};
+use super::{QueryFailure, open_mailbox, shard_skips};
 use crate::{
     MailboxInfo, MailboxList, MailboxRef, MailboxStatus,
     field_reader::Damage,
@@ -83,7 +83,7 @@ fn all_records(
     Ok(records)
 }
 
-/// Returns the counters of a mailbox.
+/// Returns the counters of a mailbox. The caller has checked the account.
 pub(super) fn status(
     view: &dyn ReadView,
     account: AccountId,
@@ -95,10 +95,10 @@ pub(super) fn status(
             mailbox_names::find(view, account, name)?.ok_or(QueryFailure::Mailbox)?
         }
     };
-    let (source, mut record) = require_mailbox(view, account, id)?;
+    let (source, mut record) = open_mailbox(view, account, id)?;
     record.apply_skips(shard_skips(view)?);
     Ok(MailboxStatus {
-        first_unseen: source.first_unseen(record.unseen)?,
+        first_unseen: source.first_unseen(&record)?,
         ..status_with_keywords(&source, &record)?
     })
 }

@@ -10,11 +10,28 @@ use crate::{
     MailboxChangeCursor, MailboxChanges, MessageDetail, MessageIndexEntry,
     field_reader::Damage,
     key::{self, account_table, detail_table},
-    mailbox_reader::{ChangesStart, MailboxReader, UidSelection, count, uid_set},
+    mailbox_reader::{ChangesStart, MailboxReader, UidSelection, count, last_block, uid_set},
     record::{DetailRecord, IndexRecord, MailboxRecord, Skips},
     scan::{continue_if, scan},
     uid_bitmap::{UidBitmap, UidSetBlocks, block_of},
 };
+
+/// Returns the UIDs of all messages.
+pub(super) fn uids(source: &MailboxReader<'_>, record: &MailboxRecord) -> Result<UidSet, KvError> {
+    let assigned = record.uid_next.saturating_sub(1);
+    // UIDs are distinct and below UIDNEXT, so equal counts mean that there is no gap.
+    if let Some(last) = Uid::new(assigned)
+        && record.messages == u64::from(assigned)
+    {
+        return Ok(UidSet::from_range(Uid::MIN..=last));
+    }
+    let mut uids = UidSet::new();
+    source.blocks(0, last_block(record), |block, stored| {
+        stored.uids.add_to(block, &mut uids);
+        ControlFlow::Continue(())
+    })?;
+    Ok(uids)
+}
 
 /// Returns at most `limit` index entries of a selection, and no more than fit in one response.
 pub(super) fn index(
@@ -64,7 +81,11 @@ pub(super) fn changes(
         false => ModSeq::ZERO,
     };
     let start = after.map_or(ChangesStart::Start(since), ChangesStart::After);
-    let (changed, next) = changed(source, record, uids, start, limit)?;
+    // Most polls find no change.
+    let (changed, next) = match after.is_none() && since >= record.highest_modseq {
+        true => (Vec::new(), None),
+        false => changed(source, record, uids, start, limit)?,
+    };
     Ok(MailboxChanges {
         status: mailboxes::status_with_keywords(source, record)?,
         changed,
@@ -191,7 +212,8 @@ pub(super) fn by_flags(
         },
     };
     let mut selection = UidSelection::new();
-    if unseen > 0 && deleted > 0 {
+    let last = last.min(last_block(record));
+    if unseen > 0 && deleted > 0 && first <= last {
         source.blocks_from_end(first, last, |block, record| {
             selection.push((block, record.by_flags(with, without)));
             unseen = unseen.saturating_sub(record.unseen.count().into());
@@ -302,6 +324,9 @@ fn vanished(
 ) -> Result<Option<UidSet>, KvError> {
     if since < record.history_floor {
         return Ok(None);
+    }
+    if since >= record.highest_modseq {
+        return Ok(Some(UidSet::new()));
     }
     let mut wanted = uids.map(UidSetBlocks::of);
     let mut vanished = UidSet::new();

@@ -10,6 +10,7 @@ mod email_changes;
 mod emails;
 mod mailboxes;
 mod messages;
+mod no_op;
 mod queue;
 mod slots;
 mod tables;
@@ -18,6 +19,7 @@ use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::{AccountId, MailboxId};
 
 pub(crate) use self::mailboxes::status_from_record;
+pub use self::no_op::NoOpCheck;
 use crate::{
     AclGrantee, QuotaUsage, ShardAnswer, ShardQuery, body,
     key::{self, account_table},
@@ -83,8 +85,8 @@ fn try_execute_query(
             ShardAnswer::Status(mailboxes::status(view, *account, mailbox)?)
         }
         ShardQuery::Uids { account, mailbox } => {
-            let (source, _) = require_mailbox(view, *account, *mailbox)?;
-            ShardAnswer::Uids(crate::mailbox_reader::uid_set(&source.existing(None)?))
+            let (source, record) = require_mailbox(view, *account, *mailbox)?;
+            ShardAnswer::Uids(messages::uids(&source, &record)?)
         }
         ShardQuery::Index {
             account,
@@ -336,6 +338,15 @@ fn require_mailbox(
 ) -> Result<(MailboxReader<'_>, MailboxRecord), QueryFailure> {
     // This comes first: remains of an account that has moved away must not be read.
     require_account(view, account)?;
+    open_mailbox(view, account, mailbox)
+}
+
+/// Opens a mailbox. The caller must check the account with [`require_account`].
+fn open_mailbox(
+    view: &dyn ReadView,
+    account: AccountId,
+    mailbox: MailboxId,
+) -> Result<(MailboxReader<'_>, MailboxRecord), QueryFailure> {
     let stored = view.get(
         KeySpace::Index,
         &key::mailbox_entry(account, account_table::MAILBOX, mailbox),

@@ -15,7 +15,7 @@ use mailrook_store_api::{
     BODY_READ_MAX, BodyReadAhead, Mailstore, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
-use mailrook_types::AccountId;
+use mailrook_types::{AccountId, Envelope};
 
 use super::item::cut;
 use crate::{command_result::CommandError, stored_body::StoredBody};
@@ -39,8 +39,11 @@ pub(in crate::command) struct FetchedMessage<'s> {
     body_size: u32,
     prefix: Bytes,
     stored_detail: Vec<u8>,
-    /// `stored_detail`, decoded lazily because most fetches need only the raw data.
-    detail: OnceCell<ParsedMessageDetail>,
+    /// `stored_detail`, decoded lazily because most fetches need only the raw data. Boxed, because
+    /// a page holds many messages.
+    detail: OnceCell<Box<ParsedMessageDetail>>,
+    /// The envelope, if it is needed without the rest of `detail`.
+    envelope: OnceCell<Box<Envelope>>,
     cached: Option<Bytes>,
 }
 
@@ -94,6 +97,7 @@ impl<'s> FetchedMessage<'s> {
             prefix: Bytes::from(stored.prefix),
             stored_detail: stored.detail,
             detail: OnceCell::new(),
+            envelope: OnceCell::new(),
             cached: None,
         }
     }
@@ -153,7 +157,20 @@ impl<'s> FetchedMessage<'s> {
         }
         let detail = ParsedMessageDetail::decode(&self.stored_detail)
             .map_err(|error| StoreError::Internal(error.to_string()))?;
-        Ok(self.detail.get_or_init(|| detail))
+        Ok(self.detail.get_or_init(|| Box::new(detail)))
+    }
+
+    /// Decodes the envelope.
+    pub(super) fn envelope(&self) -> Result<&Envelope, CommandError> {
+        if let Some(detail) = self.detail.get() {
+            return Ok(&detail.envelope);
+        }
+        if let Some(envelope) = self.envelope.get() {
+            return Ok(envelope);
+        }
+        let envelope = ParsedMessageDetail::decode_envelope(&self.stored_detail)
+            .map_err(|error| StoreError::Internal(error.to_string()))?;
+        Ok(self.envelope.get_or_init(|| Box::new(envelope)))
     }
 
     /// Reads the preview. Older messages have no stored preview, so one is generated from their

@@ -78,7 +78,7 @@ impl ItemPrinter<'_> {
         entry: &MessageIndexEntry,
     ) -> Result<(), CommandError> {
         match item {
-            FetchItem::Envelope => self.fetch.envelope(&self.message.detail()?.envelope),
+            FetchItem::Envelope => self.fetch.envelope(self.message.envelope()?),
             FetchItem::Body => self.fetch.body(&self.message.detail()?.structure),
             FetchItem::BodyStructure => {
                 self.fetch.body_structure(&self.message.detail()?.structure);

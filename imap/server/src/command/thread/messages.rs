@@ -17,7 +17,9 @@ use mailrook_search::{
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, Uid, UidSet};
 use moka::{policy::EvictionPolicy, sync::Cache};
+use parking_lot::Mutex;
 
+use super::ThreadResult;
 use crate::{
     command_result::{CommandError, MAILBOX_GONE},
     message_summaries::{MESSAGES_PER_TURN, MessageSummary, MessageSummaryPages, SummaryFields},
@@ -32,10 +34,13 @@ const CACHE_LEN_MAX: u32 = 64 << 20;
 /// time.
 const MAILBOX_LEN_MAX: usize = 256 << 20;
 
-/// Memory of a cached message without its references: its entry in the list, its data, and the
-/// allocations.
+/// Memory of a cached message without its references: its entry in the list, its data, the
+/// allocations, and its node in the last result.
 const BYTES_PER_MESSAGE: usize =
-    size_of::<(Uid, Arc<ThreadableMessage>)>() + size_of::<ThreadableMessage>() + 64;
+    size_of::<(Uid, Arc<ThreadableMessage>)>() + size_of::<ThreadableMessage>() + 80;
+
+/// Memory of a cached reference: its hash, and the node of a missing message in the last result.
+const BYTES_PER_REFERENCE: usize = size_of::<ThreadingHash>() + size_of::<u32>();
 
 /// Idle time after which a mailbox's threading data is evicted from the cache.
 const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
@@ -94,6 +99,8 @@ pub(crate) struct ThreadableMessages {
     references: usize,
     /// Memory in bytes.
     len: usize,
+    /// Threads of the last command, which clients repeat.
+    pub(super) last_result: Mutex<Option<Arc<ThreadResult>>>,
 }
 
 impl ThreadableMessages {
@@ -101,10 +108,11 @@ impl ThreadableMessages {
         let references = messages.iter().map(|(_, known)| known.references.len());
         let references: usize = references.sum();
         ThreadableMessages {
-            len: messages.len() * BYTES_PER_MESSAGE + references * size_of::<ThreadingHash>(),
+            len: messages.len() * BYTES_PER_MESSAGE + references * BYTES_PER_REFERENCE,
             references,
             uids: messages.iter().map(|(uid, _)| *uid).collect(),
             messages,
+            last_result: Mutex::default(),
         }
     }
 
@@ -206,12 +214,13 @@ impl ThreadableMessageReader<'_> {
             ..SummaryFields::default()
         };
         let mut pages = MessageSummaryPages::new(self.mailbox.0, self.mailbox.1, uids, wants);
+        let total = uids.len();
         while let Some(page) = pages.next(self.store).await? {
             if let Some(end_reason) = self.end_signal.reason() {
                 return Err(CommandError::Terminated(end_reason));
             }
             self.read(page).await?;
-            progress.update(self.read.len() as u64, uids.len());
+            progress.update(self.read.len() as u64, total);
         }
         Ok((self.read, self.uncertain))
     }

@@ -11,6 +11,7 @@ mod expiry;
 mod keywords;
 mod log_time;
 mod maildrop;
+mod no_op;
 mod queue;
 mod quota;
 mod reads;

@@ -87,6 +87,13 @@ pub trait Meddler: Send + Sync + 'static {
         group.propose(command)
     }
 
+    fn read_barrier<'a>(
+        &'a self,
+        group: &'a dyn ConsensusGroup,
+    ) -> BoxFuture<'a, Result<(), GroupError>> {
+        group.read_barrier()
+    }
+
     fn visit_state(
         &self,
         group: &dyn ConsensusGroup,
@@ -111,7 +118,7 @@ impl<M: Meddler> ConsensusGroup for Meddled<M> {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
-        self.group.read_barrier()
+        self.meddler.read_barrier(&*self.group)
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
