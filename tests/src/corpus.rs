@@ -10,8 +10,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
+mod vocabulary;
 mod words;
 
+pub use vocabulary::Vocabulary;
 use words::{CYRILLIC, GERMAN, JAPANESE, NAMES, WORDS};
 
 /// Generator of mail.
@@ -77,6 +79,15 @@ impl Corpus {
         Message {
             id,
             bytes: format!("{head}\r\n{}\r\n", self.line(WORDS, 60)).into_bytes(),
+        }
+    }
+
+    /// Generates a message with this ASCII body, whose lines end in CRLF.
+    pub fn with_body(&mut self, body: &str) -> Message {
+        let (id, head) = self.head("text/plain; charset=us-ascii", "7bit");
+        Message {
+            id,
+            bytes: format!("{head}\r\n{body}").into_bytes(),
         }
     }
 

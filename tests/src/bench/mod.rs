@@ -1,7 +1,7 @@
 //! The benchmark: the same loads on Postfix with Dovecot and on Mailrook, in turn, in one run.
 //!
-//! Rules: A B A B A B and medians; fsync on for both; no TLS on either; the better of maildir and
-//! mdbox counts; the load generator's own processor time is printed, to show when it was the limit;
+//! Rules: A B A B A B and medians; fsync on for both; no TLS on either; the peer's best
+//! setup counts; the load generator's own processor time is printed, to show when it was the limit;
 //! the machine is named. A load that fills mailboxes starts every server afresh in every round.
 //!
 //! Measurements of a cluster alone have a file for each promise, with its table: `fail_over`,
@@ -35,10 +35,12 @@ mod survive;
 mod system;
 mod table;
 mod trace;
+mod xapian;
 
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 pub use backup::{BACKUP_PARTS, BackupOptions, measure_backups};
 pub use catch_up::measure_catch_up;
@@ -81,6 +83,10 @@ pub struct Options {
     pub peer_only: bool,
     /// Leaves the peer out.
     pub mailrook_only: bool,
+    /// Variants of the peer to measure. A load that has none of them measures all of its own.
+    pub peers: Vec<Kind>,
+    /// Another Mailrook binary to measure in turn.
+    pub baseline: Option<PathBuf>,
     /// Number of rounds.
     pub rounds: usize,
     /// Folder for the servers' data.
@@ -104,26 +110,55 @@ pub fn run(options: &Options, progress: &mut dyn Write) -> io::Result<Vec<Row>> 
             names.join(", ")
         )));
     }
+    if let Some(missing) = options.baseline.as_ref().filter(|path| !path.is_file()) {
+        return Err(io::Error::other(format!(
+            "no baseline binary at {}",
+            missing.display()
+        )));
+    }
     if !options.mailrook_only {
         install()?;
     }
     let mut rows = Vec::new();
     for load in chosen {
-        let mut kinds: Vec<Kind> = if options.mailrook_only {
-            Vec::new()
-        } else {
-            load.peers.to_vec()
-        };
-        if !options.peer_only {
-            kinds.push(load.own);
-        }
+        let (kinds, begin) = (kinds_of(load, options), Instant::now());
         let samples = match load.fresh {
             Fresh::EachRound => fresh_each_round(load, &kinds, options, progress)?,
             Fresh::Once => prepared_once(load, &kinds, options, progress)?,
         };
         table::collect(load.name, load.own, samples, &mut rows);
+        writeln!(
+            progress,
+            "{}: took {} s",
+            load.name,
+            begin.elapsed().as_secs()
+        )?;
     }
     Ok(rows)
+}
+
+/// Servers that run a load, in turn.
+fn kinds_of(load: &Load, options: &Options) -> Vec<Kind> {
+    let mut kinds = load.peers.to_vec();
+    if options.mailrook_only {
+        kinds.clear();
+    } else if kinds.iter().any(|kind| options.peers.contains(kind)) {
+        kinds.retain(|kind| options.peers.contains(kind));
+    }
+    if !options.peer_only {
+        kinds.push(load.own);
+        kinds.extend(options.baseline.is_some().then_some(Kind::Baseline));
+    }
+    kinds
+}
+
+fn start(load: &Load, kind: Kind, options: &Options) -> io::Result<System> {
+    let folder = folder_of(options, kind);
+    let started = match kind {
+        Kind::Baseline => System::start_binary(load.own, &folder, options.baseline.clone()),
+        _ => System::start(kind, &folder),
+    };
+    started.map_err(|e| said(load, kind, e))
 }
 
 type Measured = Vec<(Kind, Sample)>;
@@ -138,7 +173,7 @@ fn fresh_each_round(
     for round in 1..=options.rounds {
         for &kind in kinds {
             let folder = folder_of(options, kind);
-            let mut system = System::start(kind, &folder).map_err(|e| said(load, kind, e))?;
+            let mut system = start(load, kind, options)?;
             measure(
                 load,
                 kind,
@@ -170,11 +205,15 @@ fn prepared_once(
             load.name,
             kind.name()
         )?;
-        let mut system =
-            System::start(kind, &folder_of(options, kind)).map_err(|e| said(load, kind, e))?;
+        let mut system = start(load, kind, options)?;
         (load.prepare)(&mut system, options.quick).map_err(|e| said(load, kind, e))?;
         systems.push((kind, system));
     }
+    // One server's compactions and write-back must not slow another's round.
+    for (_, system) in &systems {
+        sample::settle(&system.processes());
+    }
+    rustix::fs::syncfs(fs::File::open(&options.folder)?)?;
     for round in 1..=options.rounds {
         for (kind, system) in &mut systems {
             measure(load, *kind, round, system, options, progress, &mut measured)?;

@@ -228,12 +228,33 @@ impl Peer {
                 chown(path, Some(MAIL_UID), Some(MAIL_UID))?;
             }
         }
+        self.add_settings(
+            "protocol lmtp {\n mail_plugins = sieve\n postmaster_address = postmaster@example.test\n}\n\
+             plugin {\n sieve = file:~/rules.sieve\n}\n",
+        )
+    }
+
+    /// Makes Dovecot compress new mail with zstd, at its default level.
+    pub(super) fn use_zstd(&mut self) -> io::Result<()> {
+        self.add_settings("mail_plugins = zlib\nplugin {\n zlib_save = zstd\n}\n")
+    }
+
+    /// Appends to Dovecot's configuration, and restarts.
+    pub(super) fn add_settings(&mut self, settings: &str) -> io::Result<()> {
         let path = self.folder.join("etc/dovecot.conf");
-        let conf = fs::read_to_string(&path)?
-            + "protocol lmtp {\n mail_plugins = sieve\n postmaster_address = postmaster@example.test\n}\n\
-               plugin {\n sieve = file:~/rules.sieve\n}\n";
-        fs::write(path, conf)?;
+        fs::write(&path, fs::read_to_string(&path)? + settings)?;
         self.restart()
+    }
+
+    /// Runs a `doveadm` command that must succeed.
+    pub(super) fn doveadm(&self, arguments: &[&str]) -> io::Result<()> {
+        let conf = self.folder.join("etc/dovecot.conf");
+        run_command(
+            Command::new("/usr/bin/doveadm")
+                .arg("-c")
+                .arg(conf)
+                .args(arguments),
+        )
     }
 
     /// Makes Dovecot check passwords by search and bind at this slapd, and cache the results.

@@ -6,10 +6,11 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 use super::system::System;
-use crate::harness::{ProcessTree, cpu_of_self_ms};
+use crate::harness::{ProcessTree, cpu_ns, cpu_of_self_ms};
 
 /// Direction of improvement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -50,6 +51,12 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// The sample with the median value, of at least one.
+    pub fn median_of(mut samples: Vec<Self>) -> Self {
+        samples.sort_by(|a, b| a.value.total_cmp(&b.value));
+        samples.swap_remove(samples.len() / 2)
+    }
+
     /// A value without costs, such as a size.
     pub fn plain(metric: Metric, value: f64) -> Self {
         Self {
@@ -74,7 +81,7 @@ pub struct Meter {
     server_cpu_ms: u64,
     own_cpu_ms: u64,
     begin: Instant,
-    profile: Option<Child>,
+    profile: Option<Profile>,
 }
 
 /// Values of a [`Meter`].
@@ -110,12 +117,7 @@ impl Meter {
     pub fn stop(self) -> Reading {
         let elapsed = self.begin.elapsed();
         let own_cpu_ms = cpu_of_self_ms() - self.own_cpu_ms;
-        if let Some(mut profile) = self.profile {
-            // SIGTERM makes perf write the end of its file.
-            let pid = profile.id().to_string();
-            let _ = Command::new("kill").arg(pid).status();
-            let _ = profile.wait();
-        }
+        drop(self.profile);
         let server_cpu_ms = self
             .processes
             .usage()
@@ -129,7 +131,64 @@ impl Meter {
     }
 }
 
-fn profile(processes: &ProcessTree) -> Option<Child> {
+/// Measures single commands of open sessions, which are too short for the ticks of a [`Meter`].
+pub struct Stopwatch {
+    pids: Vec<u32>,
+    _profile: Option<Profile>,
+}
+
+impl Stopwatch {
+    /// Watches the processes that the server has now.
+    pub fn new(system: &System) -> Self {
+        let processes = system.processes();
+        Self {
+            pids: processes.pids(),
+            _profile: profile(&processes),
+        }
+    }
+
+    /// Runs a command; returns its result, and its time in ms.
+    pub fn time<T>(
+        &self,
+        metric: Metric,
+        command: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<(T, Sample)> {
+        let (server_ns, own_ms) = (cpu_ns(&self.pids), cpu_of_thread_ms());
+        let begin = Instant::now();
+        let result = command()?;
+        let seconds = begin.elapsed().as_secs_f64();
+        let own_ms = cpu_of_thread_ms() - own_ms;
+        // The kernel accounts a running thread's time only at a tick or a context switch.
+        thread::yield_now();
+        let server_ns = cpu_ns(&self.pids).saturating_sub(server_ns);
+        let sample = Sample {
+            metric,
+            value: seconds * 1e3,
+            server_cpu_ms_per_operation: Some(server_ns as f64 / 1e6),
+            load_cpu_ms_per_operation: Some(own_ms),
+            seconds,
+        };
+        Ok((result, sample))
+    }
+}
+
+fn cpu_of_thread_ms() -> f64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as f64 * 1e3 + time.tv_nsec as f64 / 1e6
+}
+
+/// A running `perf record`. Stopped when dropped.
+struct Profile(Child);
+
+impl Drop for Profile {
+    fn drop(&mut self) {
+        // SIGTERM makes perf write the end of its file.
+        let _ = Command::new("kill").arg(self.0.id().to_string()).status();
+        let _ = self.0.wait();
+    }
+}
+
+fn profile(processes: &ProcessTree) -> Option<Profile> {
     let file = env::var_os(PROFILE)?;
     let pids: Vec<_> = processes.pids().iter().map(u32::to_string).collect();
     let started = Command::new("perf")
@@ -149,7 +208,7 @@ fn profile(processes: &ProcessTree) -> Option<Child> {
         .stderr(Stdio::null())
         .spawn();
     thread::sleep(PROFILE_ATTACHES);
-    started.ok()
+    started.ok().map(Profile)
 }
 
 impl Reading {
@@ -171,6 +230,22 @@ impl Reading {
             server_cpu_ms_per_operation: each(self.server_cpu_ms),
             load_cpu_ms_per_operation: each(self.own_cpu_ms),
             seconds: self.elapsed.as_secs_f64(),
+        }
+    }
+}
+
+/// Processor time in a second of a server that has nothing left to do, in ms.
+const IDLE_CPU_MS: u64 = 50;
+/// Longest wait for a server to become idle.
+const SETTLE_SECONDS_MAX: usize = 120;
+
+/// Waits until the server has done its deferred work: flushes, compactions, purges.
+pub fn settle(processes: &ProcessTree) {
+    for _ in 0..SETTLE_SECONDS_MAX {
+        let before = processes.usage().cpu_ms;
+        thread::sleep(Duration::from_secs(1));
+        if processes.usage().cpu_ms <= before + IDLE_CPU_MS {
+            return;
         }
     }
 }

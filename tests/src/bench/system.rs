@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::peer::{Peer, PeerOptions};
+use super::xapian;
 use crate::client::Imap;
 use crate::harness::{Account, Node, NodeOptions, Ports, ProcessTree};
 
@@ -20,14 +21,33 @@ pub enum Kind {
     MaildirReused,
     /// Like [`Kind::Mdbox`], with login and IMAP processes that serve many logins.
     MdboxReused,
+    /// Like [`Kind::Mdbox`], with a full-text index by dovecot-fts-xapian.
+    MdboxXapian,
+    /// Like [`Kind::Mdbox`], with mail compressed by zstd.
+    MdboxZstd,
     /// `mailrook dev`.
     Mailrook,
     /// `mailrook dev --nodes 3`: three processes on this machine, three replicas of everything;
     /// clients connect to one of them.
     MailrookCluster,
+    /// Another Mailrook binary, such as an earlier release, with as many nodes as the measured one.
+    Baseline,
 }
 
 impl Kind {
+    /// Variant of the peer with this name on the command line.
+    pub fn parse_peer(name: &str) -> io::Result<Self> {
+        match name {
+            "maildir" => Ok(Self::Maildir),
+            "mdbox" => Ok(Self::Mdbox),
+            "maildir-reused" => Ok(Self::MaildirReused),
+            "mdbox-reused" => Ok(Self::MdboxReused),
+            "mdbox-xapian" => Ok(Self::MdboxXapian),
+            "mdbox-zstd" => Ok(Self::MdboxZstd),
+            _ => Err(io::Error::other(format!("unknown peer {name}; see --help"))),
+        }
+    }
+
     /// Name for tables.
     pub fn name(self) -> &'static str {
         match self {
@@ -35,8 +55,11 @@ impl Kind {
             Self::Mdbox => "mdbox",
             Self::MaildirReused => "maildir, processes reused",
             Self::MdboxReused => "mdbox, processes reused",
+            Self::MdboxXapian => "mdbox, Xapian",
+            Self::MdboxZstd => "mdbox, zstd",
             Self::Mailrook => "Mailrook",
             Self::MailrookCluster => "Mailrook, three nodes",
+            Self::Baseline => "baseline",
         }
     }
 }
@@ -57,26 +80,39 @@ pub struct System {
 impl System {
     /// Starts a server with 100 accounts and its data in a new `folder`.
     pub fn start(kind: Kind, folder: &Path) -> io::Result<Self> {
+        Self::start_binary(kind, folder, None)
+    }
+
+    /// Like [`System::start`]; Mailrook runs from `binary`, if given.
+    pub fn start_binary(kind: Kind, folder: &Path, binary: Option<PathBuf>) -> io::Result<Self> {
         if folder.exists() {
             fs::remove_dir_all(folder)?;
         }
         fs::create_dir_all(folder)?;
-        let peer = |mdbox, reuse| -> io::Result<_> {
+        let peer = |mdbox, reuse| {
             let tls = false;
-            Ok(Server::Peer(Box::new(Peer::start(
-                folder,
-                PeerOptions { mdbox, reuse, tls },
-            )?)))
+            Peer::start(folder, PeerOptions { mdbox, reuse, tls }).map(Box::new)
         };
         let server = match kind {
-            Kind::Maildir => peer(false, false)?,
-            Kind::Mdbox => peer(true, false)?,
-            Kind::MaildirReused => peer(false, true)?,
-            Kind::MdboxReused => peer(true, true)?,
-            Kind::Mailrook | Kind::MailrookCluster => {
+            Kind::Maildir => Server::Peer(peer(false, false)?),
+            Kind::Mdbox => Server::Peer(peer(true, false)?),
+            Kind::MaildirReused => Server::Peer(peer(false, true)?),
+            Kind::MdboxReused => Server::Peer(peer(true, true)?),
+            Kind::MdboxXapian => {
+                let mut peer = peer(true, false)?;
+                xapian::enable(&mut peer)?;
+                Server::Peer(peer)
+            }
+            Kind::MdboxZstd => {
+                let mut peer = peer(true, false)?;
+                peer.use_zstd()?;
+                Server::Peer(peer)
+            }
+            Kind::Mailrook | Kind::MailrookCluster | Kind::Baseline => {
                 let options = NodeOptions {
                     data: Some(folder.to_owned()),
-                    nodes: if kind == Kind::Mailrook { 1 } else { 3 },
+                    nodes: if kind == Kind::MailrookCluster { 3 } else { 1 },
+                    binary,
                     ..NodeOptions::default()
                 };
                 Server::Mailrook(Box::new(Node::start_with(options)?))
@@ -109,6 +145,14 @@ impl System {
             server: Server::Peer(Box::new(peer)),
             accounts,
         })
+    }
+
+    /// The peer, if it has a full-text index.
+    pub(super) fn indexed_peer(&self) -> Option<&Peer> {
+        match &self.server {
+            Server::Peer(peer) if self.kind == Kind::MdboxXapian => Some(peer),
+            _ => None,
+        }
     }
 
     /// Ports of the server.

@@ -65,24 +65,35 @@ impl Row {
         median(&costs).0
     }
 
+    fn peers(&self) -> impl Iterator<Item = Kind> {
+        self.samples
+            .keys()
+            .copied()
+            .filter(|kind| ![self.own, Kind::Baseline].contains(kind))
+    }
+
     /// The better variant of the peer, which counts.
     pub fn best_peer(&self) -> Option<Kind> {
-        let peers = self.samples.keys().copied().filter(|k| *k != self.own);
         let sign = if self.metric.better == Better::Higher {
             1.0
         } else {
             -1.0
         };
-        peers.max_by(|a, b| (sign * self.values(*a).0).total_cmp(&(sign * self.values(*b).0)))
+        self.peers()
+            .max_by(|a, b| (sign * self.values(*a).0).total_cmp(&(sign * self.values(*b).0)))
     }
 
     /// Mailrook's ratio to the better peer; above 1, Mailrook is better.
     pub fn ratio(&self) -> Option<f64> {
+        self.ratio_of(self.own)
+    }
+
+    fn ratio_of(&self, kind: Kind) -> Option<f64> {
         let peer = self.values(self.best_peer()?).0;
         let own = self
             .samples
-            .contains_key(&self.own)
-            .then(|| self.values(self.own).0)?;
+            .contains_key(&kind)
+            .then(|| self.values(kind).0)?;
         Some(if self.metric.better == Better::Higher {
             own / peer
         } else {
@@ -101,12 +112,7 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
     out.push_str("|---|---|---|---|---|---|---|---|---|---|\n");
     for row in rows {
         let best = row.best_peer();
-        let mut kinds: Vec<Kind> = row
-            .samples
-            .keys()
-            .copied()
-            .filter(|k| *k != row.own)
-            .collect();
+        let mut kinds: Vec<Kind> = row.peers().collect();
         if kinds.is_empty() {
             kinds.push(row.own);
         }
@@ -148,8 +154,26 @@ pub fn markdown(rows: &[Row], rounds: usize) -> String {
                 row.metric.name, row.metric.unit, peer_cells[0], peer_cells[1], peer_cells[2]
             );
         }
+        if row.samples.contains_key(&Kind::Baseline) {
+            out += &baseline_line(row);
+        }
     }
     out
+}
+
+/// Line with the baseline's figures in Mailrook's columns.
+fn baseline_line(row: &Row) -> String {
+    let kind = Kind::Baseline;
+    format!(
+        "| the same, baseline | {} | | | | {} | {} | {} | {} | |\n",
+        row.metric.unit,
+        spread(row.values(kind)),
+        cost(row.cost(kind, |s| s.server_cpu_ms_per_operation)),
+        cost(row.cost(kind, |s| s.load_cpu_ms_per_operation)),
+        row.ratio_of(kind)
+            .map(|r| format!("{r:.2} ×"))
+            .unwrap_or_default()
+    )
 }
 
 fn peer_cells(row: &Row, kind: Kind, counts: bool) -> [String; 3] {
@@ -229,9 +253,34 @@ pub fn json(rows: &[Row], rounds: usize) -> Value {
                 .collect();
             object!({
                 "load": row.load, "metric": row.metric, "servers": servers, "ratio": row.ratio(),
-                "best_peer": row.best_peer().map(Kind::name),
+                "best_peer": row.best_peer().map(Kind::name), "baseline_ratio": row.ratio_of(Kind::Baseline),
             })
         })
         .collect();
     object!({ "version": 1, "machine": machine(), "rounds": rounds, "rows": rows })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn baseline_is_compared_with_the_peer_and_never_counts_as_one() {
+        let metric = Metric {
+            name: "SELECT",
+            unit: "ms",
+            better: Better::Lower,
+            target: None,
+        };
+        let samples = [
+            (Kind::Mdbox, 6.0),
+            (Kind::Baseline, 3.0),
+            (Kind::Mailrook, 2.0),
+        ];
+        let samples = samples.map(|(kind, ms)| (kind, Sample::plain(metric, ms)));
+        let mut rows = Vec::new();
+        collect("listing", Kind::Mailrook, samples.into(), &mut rows);
+        assert_eq!(rows[0].ratio(), Some(3.0));
+        assert!(baseline_line(&rows[0]).contains("| 2.00 × |"));
+    }
 }

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use mailrook_tests::bench::{
-    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, MIGRATION_PARTS, Options, PARTS,
-    SIZE_PARTS, SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table, growth_table,
-    idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
+    BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, MIGRATION_PARTS, Options,
+    PARTS, SIZE_PARTS, SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table,
+    growth_table, idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
     measure_catch_up, measure_come_back, measure_fail_over, measure_garbage_collection,
     measure_growth, measure_idle, measure_idle_connections, measure_jmap, measure_latency,
     measure_ldap, measure_migration, measure_moves, measure_outgoing, measure_scrub, measure_size,
@@ -26,7 +26,8 @@ use mailrook_tests::harness::raise_file_limit;
 const HELP: &str = "\
 Runs the same loads on Postfix with Dovecot and on Mailrook and prints a table with ratios.
 
-Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only] [--rounds N] [--json FILE] [--dir DIR] [--list]
+Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only] [--peer SETUP]… [--baseline FILE]
+                      [--rounds N] [--json FILE] [--dir DIR] [--list]
        mailrook-bench fail-over [TIMES] [kill|cut|restart]…
        mailrook-bench come-back [TIMES] [stop|kill|silence]…
        mailrook-bench cluster [TIMES]
@@ -51,6 +52,9 @@ Usage: mailrook-bench [--only NAME]… [--quick] [--peer-only | --mailrook-only]
   --quick          a tenth of the work, one round: whether it runs, not how fast
   --peer-only      without Mailrook
   --mailrook-only  without Postfix and Dovecot
+  --peer SETUP     only this setup of Dovecot, in the loads that have it (may be given several times):
+                   maildir, mdbox, maildir-reused, mdbox-reused, mdbox-xapian, mdbox-zstd
+  --baseline FILE  also measure this Mailrook binary, such as an earlier release
   --rounds N       rounds of each (3)
   --json FILE      where the figures go (mailrook-bench.json)
   --dir DIR        where the mail lies while it runs; the disk under it is what is measured (a temporary folder)
@@ -90,6 +94,7 @@ account of 10,000 messages back beside `doveadm backup` (`account`), and deliver
 
 The program to measure is MAILROOK_BIN, or target/release/mailrook. Root is needed for the peer. With MAILROOK_BENCH_PROFILE=FILE,
 `perf record` writes a profile of the server there while the clock runs (its figures are then not worth keeping).
+With MAILROOK_BENCH_CACHE=DIR, Dovecot's Xapian indexes, which take minutes to build, are kept there for later runs.
 Example: mailrook-bench --only lmtp-4k --only append --rounds 5";
 
 fn main() -> ExitCode {
@@ -190,6 +195,8 @@ fn cluster(arguments: &[String]) -> io::Result<()> {
         quick: false,
         peer_only: false,
         mailrook_only: false,
+        peers: Vec::new(),
+        baseline: None,
         rounds: 3,
         folder: folder.path().to_owned(),
     };
@@ -489,6 +496,8 @@ fn bench() -> io::Result<()> {
         quick: false,
         peer_only: false,
         mailrook_only: false,
+        peers: Vec::new(),
+        baseline: None,
         rounds: 3,
         folder: own_folder.path().to_owned(),
     };
@@ -505,6 +514,8 @@ fn bench() -> io::Result<()> {
             "--peer-only" => options.peer_only = true,
             "--mailrook-only" => options.mailrook_only = true,
             "--rounds" => options.rounds = value()?.parse().map_err(io::Error::other)?,
+            "--peer" => options.peers.push(Kind::parse_peer(&value()?)?),
+            "--baseline" => options.baseline = Some(std::path::absolute(value()?)?),
             "--json" => json_file = PathBuf::from(value()?),
             "--dir" => options.folder = PathBuf::from(value()?),
             "--list" => {

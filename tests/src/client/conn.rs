@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -38,8 +38,10 @@ pub fn set_server(address: Ipv4Addr) {
     SERVER.set(address);
 }
 
+/// First read: small, as one load generator has ten thousand connections.
+const READ_BYTES_MIN: usize = 4096;
 /// Largest read: large enough that the load generator does not limit a bulk fetch.
-const READ_BYTES: usize = 256 * 1024;
+const READ_BYTES_MAX: usize = 256 * 1024;
 /// Longest line: a server that sends a longer one is broken.
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -62,6 +64,8 @@ pub struct Conn {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
+    /// Room for the next read, which grows when a read fills it.
+    read_bytes: usize,
 }
 
 /// A TLS configuration that trusts the certificates of `ca_pem_file` and nothing else.
@@ -118,6 +122,7 @@ impl Conn {
             buffer: Vec::new(),
             start: 0,
             end: 0,
+            read_bytes: READ_BYTES_MIN,
         })
     }
 
@@ -254,13 +259,7 @@ impl Conn {
             self.end -= self.start;
             self.start = 0;
         }
-        // Small at first, as one load generator has ten thousand idle connections.
-        let wanted = self.end
-            + if self.end == 0 && self.buffer.len() < 4096 {
-                4096
-            } else {
-                READ_BYTES
-            };
+        let wanted = self.end + self.read_bytes;
         if self.buffer.len() < wanted {
             self.buffer.resize(wanted, 0);
         }
@@ -269,6 +268,9 @@ impl Conn {
             Some(zip) => Self::fill_inflated(&mut self.stream, zip, &mut self.buffer[self.end..])?,
         };
         self.end += count;
+        if count >= self.read_bytes {
+            self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
+        }
         Ok(count)
     }
 
@@ -296,19 +298,19 @@ impl Conn {
 
     /// Reads a line, without its line end; `None` at the end of the stream.
     pub fn line_or_end(&mut self) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.next_line()?.map(<[u8]>::to_vec))
+    }
+
+    fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut seen = 0;
         loop {
-            let data = &self.buffer[self.start..self.end];
-            if let Some(at) = data[seen..].iter().position(|&b| b == b'\n') {
-                let mut line = &data[..seen + at];
-                if line.last() == Some(&b'\r') {
-                    line = &line[..line.len() - 1];
-                }
-                let line = line.to_vec();
-                self.start += seen + at + 1;
-                return Ok(Some(line));
+            // `skip_until` searches with memchr.
+            seen += (&self.buffer[self.start + seen..self.end]).skip_until(b'\n')?;
+            if self.buffer[self.start..][..seen].ends_with(b"\n") {
+                let line = &self.buffer[self.start..][..seen - 1];
+                self.start += seen;
+                return Ok(Some(line.strip_suffix(b"\r").unwrap_or(line)));
             }
-            seen = data.len();
             if seen > LINE_BYTES_MAX {
                 return Err(wire_error("a line without end"));
             }
@@ -324,7 +326,12 @@ impl Conn {
 
     /// Reads a line; the end of the stream is an error.
     pub fn line(&mut self) -> io::Result<Vec<u8>> {
-        self.line_or_end()?.ok_or_else(|| {
+        self.borrowed_line().map(<[u8]>::to_vec)
+    }
+
+    /// Like [`Conn::line`], without a copy.
+    pub fn borrowed_line(&mut self) -> io::Result<&[u8]> {
+        self.next_line()?.ok_or_else(|| {
             io::Error::new(io::ErrorKind::UnexpectedEof, "server closed the connection")
         })
     }
@@ -367,23 +374,22 @@ impl Conn {
     }
 
     /// Skips a dot-ended answer (RFC 1939 §3) and returns its number of octets: for bulk reads,
-    /// which need no lines.
+    /// which need no lines. Only the end of each read is checked, so no other answer may be pending.
     pub fn skip_to_dot(&mut self) -> io::Result<u64> {
         let mut octets = 0;
         // The line end of the status line precedes the first line.
         let mut tail = *b"\0\0\0\r\n";
         loop {
             let data = &self.buffer[self.start..self.end];
-            // The end can lie across two reads, so the last four bytes are kept.
-            let window = [&tail[..], data].concat();
-            if let Some(at) = window.windows(5).position(|w| w == b"\r\n.\r\n") {
-                self.start += at;
-                return Ok(octets + at as u64);
+            // The terminator can span reads.
+            for &byte in &data[data.len().saturating_sub(tail.len())..] {
+                tail = [tail[1], tail[2], tail[3], tail[4], byte];
             }
             octets += data.len() as u64;
-            let keep = window.len() - tail.len();
-            tail.copy_from_slice(&window[keep..]);
             self.start = self.end;
+            if tail == *b"\r\n.\r\n" {
+                return Ok(octets);
+            }
             if self.fill()? == 0 {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,

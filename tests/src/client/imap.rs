@@ -287,24 +287,35 @@ impl Imap {
     /// Runs a FETCH and skips the literals; returns their number and octets. For bulk reads, in
     /// which the client must not be the limit.
     pub fn fetch_discarding(&mut self, command: &str) -> io::Result<(u64, u64)> {
-        let tag = self.begin(command)?;
         let (mut literals, mut octets) = (0, 0);
-        loop {
-            let line = self.conn.line()?;
-            if let Some(count) = literal_at_end(&line) {
-                self.conn.skip(count)?;
+        self.for_each_line(command, |line| {
+            if let Some(count) = literal_at_end(line) {
                 literals += 1;
                 octets += count as u64;
-            } else if line.starts_with(tag.as_bytes()) && line.get(tag.len()) == Some(&b' ') {
+            }
+        })?;
+        Ok((literals, octets))
+    }
+
+    /// Runs a command that must succeed, passes each untagged line to `visit`, and skips the literals.
+    pub fn for_each_line(&mut self, command: &str, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+        let tag = self.begin(command)? + " ";
+        loop {
+            let line = self.conn.borrowed_line()?;
+            if line.starts_with(tag.as_bytes()) {
                 let reply = Reply {
                     untagged: Vec::new(),
-                    tagged: line,
+                    tagged: line.to_vec(),
                 };
                 return if reply.is_ok() {
-                    Ok((literals, octets))
+                    Ok(())
                 } else {
                     Err(wire_error(reply.text()))
                 };
+            }
+            visit(line);
+            if let Some(count) = literal_at_end(line) {
+                self.conn.skip(count)?;
             }
         }
     }

@@ -104,6 +104,17 @@ pub struct NodeOptions {
     pub base_port: Option<u16>,
     /// Environment variables.
     pub environment: HashMap<String, String>,
+    /// Binary to run; by default [`mailrook_bin`].
+    pub binary: Option<PathBuf>,
+}
+
+impl NodeOptions {
+    fn command(&self) -> io::Result<Command> {
+        self.binary
+            .clone()
+            .map_or_else(mailrook_bin, Ok)
+            .map(Command::new)
+    }
 }
 
 impl Default for NodeOptions {
@@ -115,6 +126,7 @@ impl Default for NodeOptions {
             data: None,
             base_port: None,
             environment: HashMap::new(),
+            binary: None,
         }
     }
 }
@@ -391,7 +403,7 @@ impl Node {
     fn program(&self, index: usize) -> io::Result<Command> {
         let config = self.info.config.get(index);
         let config = config.ok_or_else(|| io::Error::other("dev named no configuration"))?;
-        let mut command = Command::new(mailrook_bin()?);
+        let mut command = self.options.command()?;
         command.arg("--config").arg(config);
         Ok(command)
     }
@@ -491,7 +503,7 @@ impl Drop for Node {
 
 fn launch(options: &NodeOptions, data: &Path, log: &Path) -> io::Result<(Child, DevInfo)> {
     let log_file: File = OpenOptions::new().create(true).append(true).open(log)?;
-    let mut command = Command::new(mailrook_bin()?);
+    let mut command = options.command()?;
     command
         .arg("dev")
         .arg("--json")

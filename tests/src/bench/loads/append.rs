@@ -12,7 +12,7 @@ const RATE: Metric = Metric {
     name: "APPEND, 20 sessions, real sizes",
     unit: "messages/s",
     better: Better::Higher,
-    target: Some(3.0),
+    target: Some(3.5),
 };
 const OCTETS: Metric = Metric {
     name: "APPEND, the same in MB",
@@ -44,6 +44,10 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
     let rate = reading.rate(RATE, count);
     Ok(vec![
         rate,
-        Sample::plain(OCTETS, octets as f64 / 1e6 / reading.elapsed.as_secs_f64()),
+        reading.sample(
+            OCTETS,
+            octets as f64 / 1e6 / reading.elapsed.as_secs_f64(),
+            octets / 1_000_000,
+        ),
     ])
 }

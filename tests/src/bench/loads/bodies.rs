@@ -15,13 +15,13 @@ const ONE: Metric = Metric {
     name: "FETCH BODY.PEEK[], 98 MB, one client",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(1.0),
+    target: Some(2.0),
 };
 const EIGHT: Metric = Metric {
     name: "FETCH BODY.PEEK[], 98 MB, eight clients",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(1.0),
+    target: Some(2.0),
 };
 
 /// Implements [`super::Load::prepare`].

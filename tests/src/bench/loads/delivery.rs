@@ -25,13 +25,13 @@ const SMTP_4K: Metric = Metric {
     name: "SMTP in until readable, 4 KiB",
     unit: "messages/s",
     better: Better::Higher,
-    target: Some(10.0),
+    target: Some(20.0),
 };
 const SMTP_4K_THREE: Metric = Metric {
     name: "SMTP in until readable, 4 KiB, three nodes",
     unit: "messages/s",
     better: Better::Higher,
-    target: Some(2.0),
+    target: Some(7.0),
 };
 const SMTP_4K_THREE_ACCEPTED: Metric = Metric {
     name: "SMTP accepted, 4 KiB, three nodes",
@@ -61,13 +61,13 @@ const LMTP_4K: Metric = Metric {
     name: "LMTP delivery, 4 KiB",
     unit: "messages/s",
     better: Better::Higher,
-    target: Some(5.0),
+    target: Some(9.0),
 };
 const LMTP_64K: Metric = Metric {
     name: "LMTP delivery, 64 KiB",
     unit: "messages/s",
     better: Better::Higher,
-    target: None,
+    target: Some(6.0),
 };
 const LMTP_HOT: Metric = Metric {
     name: "LMTP delivery, 4 KiB, one mailbox",
@@ -221,7 +221,8 @@ fn smtp(
     )?;
     Ok(vec![
         reading.rate(readable, count),
-        Sample::plain(accepted, count as f64 / accepted_in),
+        // Acceptance and delivery overlap, so the processor time is that of both.
+        reading.sample(accepted, count as f64 / accepted_in, count),
     ])
 }
 

@@ -1,9 +1,11 @@
 //! Disk used per GB of mail: real mail delivered by LMTP, each message to one mailbox; allocated blocks are counted.
+//!
+//! The processor time is that of delivering one MB, which includes its compression.
 
 use std::io;
 
 use super::{amount, mail_of};
-use crate::bench::sample::{Better, Metric, Sample, in_parallel};
+use crate::bench::sample::{Better, Meter, Metric, Sample, in_parallel};
 use crate::bench::system::{System, disk_bytes};
 use crate::client::{Smtp, dot_stuffed};
 
@@ -13,19 +15,20 @@ const RUNNING: Metric = Metric {
     name: "disk per GB of mail, while running",
     unit: "GB",
     better: Better::Lower,
-    target: None,
+    target: Some(1.2),
 };
 const STOPPED: Metric = Metric {
     name: "disk per GB of mail, after a restart",
     unit: "GB",
     better: Better::Lower,
-    target: None,
+    target: Some(1.2),
 };
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sample>> {
     let each = amount(OCTETS, quick) / SESSIONS;
     let before = disk_bytes(&system.mail_folder());
+    let meter = Meter::start(system);
     let octets = in_parallel(SESSIONS, |session| {
         let mut lmtp = Smtp::connect_lmtp(system.ports().lmtp)?;
         let mut octets = 0;
@@ -43,13 +46,14 @@ pub fn run(system: &mut System, quick: bool, round: u64) -> io::Result<Vec<Sampl
         }
         Ok(octets)
     })?;
+    let reading = meter.stop();
     let octets: usize = octets.iter().sum();
     let share = |now: u64| now.saturating_sub(before) as f64 / octets as f64;
     let running = share(disk_bytes(&system.mail_folder()));
     system.restart()?;
     let stopped = share(disk_bytes(&system.mail_folder()));
     Ok(vec![
-        Sample::plain(RUNNING, running),
-        Sample::plain(STOPPED, stopped),
+        reading.sample(RUNNING, running, octets / 1_000_000),
+        reading.sample(STOPPED, stopped, octets / 1_000_000),
     ])
 }

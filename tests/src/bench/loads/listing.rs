@@ -4,10 +4,9 @@
 //! ones.
 
 use std::io;
-use std::time::Instant;
 
 use super::{amount, append_all};
-use crate::bench::sample::{Better, Meter, Metric, Sample, in_parallel, median};
+use crate::bench::sample::{Better, Metric, Sample, Stopwatch, in_parallel};
 use crate::bench::system::System;
 use crate::client::{Imap, wire_error};
 use crate::corpus::Corpus;
@@ -19,13 +18,13 @@ const SELECT_COLD: Metric = Metric {
     name: "SELECT, 100,000 messages, cold",
     unit: "ms",
     better: Better::Lower,
-    target: None,
+    target: Some(1.2),
 };
 const SELECT_WARM: Metric = Metric {
     name: "SELECT, 100,000 messages, warm",
     unit: "ms",
     better: Better::Lower,
-    target: None,
+    target: Some(1.2),
 };
 const FETCH_COLD: Metric = Metric {
     name: "FETCH 1:* (UID FLAGS), 100,000, cold",
@@ -43,7 +42,7 @@ const ENVELOPES: Metric = Metric {
     name: "FETCH 1:10000 (UID FLAGS ENVELOPE)",
     unit: "ms",
     better: Better::Lower,
-    target: None,
+    target: Some(4.0),
 };
 
 /// Implements [`super::Load::prepare`].
@@ -67,41 +66,49 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
     let count = amount(MESSAGES, quick) / WRITERS * WRITERS;
     system.restart()?;
     let mut imap = system.imap(0)?;
-    let select_cold = timed(&mut imap, "SELECT INBOX", None)?;
-    let fetch_cold = timed(&mut imap, "FETCH 1:* (UID FLAGS)", Some(count))?;
-    let mut select = Vec::new();
-    let mut fetch = Vec::new();
-    let meter = Meter::start(system);
+    let stopwatch = Stopwatch::new(system);
+    let timed = |imap: &mut Imap, metric, command: &str, expected: usize| {
+        let (fetched, sample) = stopwatch.time(metric, || count_fetches(imap, command))?;
+        if fetched != expected {
+            return Err(wire_error(format!(
+                "{command}: {fetched} of {expected} lines"
+            )));
+        }
+        Ok(sample)
+    };
+    let select_cold = timed(&mut imap, SELECT_COLD, "SELECT INBOX", 0)?;
+    let fetch_cold = timed(&mut imap, FETCH_COLD, "FETCH 1:* (UID FLAGS)", count)?;
+    let (mut select, mut fetch) = (Vec::new(), Vec::new());
     for _ in 0..REPEATS {
         imap.ok("CLOSE")?;
-        select.push(timed(&mut imap, "SELECT INBOX", None)?);
-        fetch.push(timed(&mut imap, "FETCH 1:* (UID FLAGS)", Some(count))?);
+        select.push(timed(&mut imap, SELECT_WARM, "SELECT INBOX", 0)?);
+        fetch.push(timed(
+            &mut imap,
+            FETCH_WARM,
+            "FETCH 1:* (UID FLAGS)",
+            count,
+        )?);
     }
-    let reading = meter.stop();
-    let envelopes = timed(&mut imap, "FETCH 1:10000 (UID FLAGS ENVELOPE)", None)?;
+    let envelopes = timed(
+        &mut imap,
+        ENVELOPES,
+        "FETCH 1:10000 (UID FLAGS ENVELOPE)",
+        10_000,
+    )?;
     Ok(vec![
-        Sample::plain(SELECT_COLD, select_cold),
-        Sample::plain(SELECT_WARM, median(&select).0),
-        Sample::plain(FETCH_COLD, fetch_cold),
-        reading.sample(FETCH_WARM, median(&fetch).0, REPEATS),
-        Sample::plain(ENVELOPES, envelopes),
+        select_cold,
+        Sample::median_of(select),
+        fetch_cold,
+        Sample::median_of(fetch),
+        envelopes,
     ])
 }
 
-/// Time of a command in ms; its answer is counted as it arrives.
-fn timed(imap: &mut Imap, command: &str, lines: Option<usize>) -> io::Result<f64> {
-    let begin = Instant::now();
-    let reply = imap.ok(command)?;
-    let elapsed = begin.elapsed().as_secs_f64() * 1e3;
-    let fetched = reply
-        .untagged
-        .iter()
-        .filter(|l| l.windows(7).take(16).any(|w| w == b" FETCH "))
-        .count();
-    match lines {
-        Some(expected) if fetched != expected => Err(wire_error(format!(
-            "{command}: {fetched} of {expected} lines"
-        ))),
-        _ => Ok(elapsed),
-    }
+/// Runs a command, and counts its FETCH responses as they arrive.
+fn count_fetches(imap: &mut Imap, command: &str) -> io::Result<usize> {
+    let mut count = 0;
+    imap.for_each_line(command, |line| {
+        count += usize::from(line.windows(7).take(16).any(|w| w == b" FETCH "));
+    })?;
+    Ok(count)
 }

@@ -29,13 +29,13 @@ const RATE: Metric = Metric {
     name: "mixed IMAP commands as imaptest's, 30 sessions",
     unit: "commands/s",
     better: Better::Higher,
-    target: Some(3.0),
+    target: Some(5.0),
 };
 const READING: Metric = Metric {
     name: "IMAP commands of sessions that stay, mostly reading, 30 sessions",
     unit: "commands/s",
     better: Better::Higher,
-    target: None,
+    target: Some(4.0),
 };
 
 /// Implements [`super::Load::run`].

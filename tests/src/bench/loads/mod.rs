@@ -9,6 +9,7 @@ mod listing;
 pub(super) mod logins;
 mod mixed;
 mod pop3;
+mod rare_word;
 mod search;
 mod sieve;
 
@@ -179,11 +180,20 @@ pub const ALL: &[Load] = &[
     Load {
         name: "search",
         what: "SEARCH TEXT and BODY on 10,000 messages, absent and present word",
-        peers: FORMATS,
+        peers: &[Kind::MdboxXapian],
         own: Kind::Mailrook,
         fresh: Fresh::Once,
         prepare: search::prepare,
         run: search::run,
+    },
+    Load {
+        name: "rare-word",
+        what: "SEARCH TEXT for rare words in 100,000 messages, after a restart and repeated",
+        peers: &[Kind::MdboxXapian],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: rare_word::prepare,
+        run: rare_word::run,
     },
     Load {
         name: "pop3",
@@ -206,7 +216,7 @@ pub const ALL: &[Load] = &[
     Load {
         name: "disk",
         what: "disk used per GB of mail",
-        peers: FORMATS,
+        peers: &[Kind::MdboxZstd],
         own: Kind::Mailrook,
         fresh: Fresh::EachRound,
         prepare: nothing,

@@ -12,13 +12,13 @@ const ONE: Metric = Metric {
     name: "POP3 RETR, one client",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(1.0),
+    target: Some(2.0),
 };
 const FOUR: Metric = Metric {
     name: "POP3 RETR, four clients",
     unit: "MB/s",
     better: Better::Higher,
-    target: Some(1.0),
+    target: Some(2.0),
 };
 
 /// Implements [`super::Load::prepare`].

@@ -35,7 +35,7 @@ impl Gauge {
         }
     }
 
-    /// Runs `step` several times, and returns the medians.
+    /// Runs `step` several times, and returns the time of the first run and the medians of the others.
     pub(super) fn measure(
         &self,
         mut step: impl FnMut(&mut Lap) -> io::Result<()>,
@@ -50,7 +50,7 @@ impl Gauge {
         while lap.runs_ms.len() < RUNS_MAX {
             let elapsed = begin.elapsed();
             let enough = lap.runs_ms.len() >= RUNS_MIN && elapsed > LONG_ENOUGH;
-            if enough || elapsed > TOO_LONG && !lap.runs_ms.is_empty() {
+            if enough || elapsed > TOO_LONG && lap.runs_ms.len() > 1 {
                 break;
             }
             step(&mut lap)?;
@@ -58,8 +58,9 @@ impl Gauge {
         let peak_kib = self.resident_kib("VmHWM:").saturating_sub(before_kib);
         let (times, cpu): (Vec<f64>, Vec<f64>) = lap.runs_ms.into_iter().unzip();
         Ok(Cost {
-            ms: median(&times).0,
-            cpu_ms: median(&cpu).0,
+            first_ms: times[0],
+            ms: median(&times[1..]).0,
+            cpu_ms: median(&cpu[1..]).0,
             peak_kib,
         })
     }

@@ -16,8 +16,7 @@ pub(super) use admin::Admin;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use gauge::Gauge;
 
@@ -53,7 +52,9 @@ enum Answer {
 /// Cost of one command at one size.
 #[derive(Debug, Clone, Copy)]
 struct Cost {
-    /// Median time from the command to its answer.
+    /// Time of the first run, which fills the caches.
+    first_ms: f64,
+    /// Median time of the later runs, from the command to its answer.
     ms: f64,
     /// Median processor time of the server meanwhile.
     cpu_ms: f64,
@@ -92,8 +93,8 @@ impl Rows {
         sizes.iter().for_each(|size| {
             let _ = write!(text, " {} |", grouped(*size));
         });
-        text.push_str(" × 10 | answered after | memory |\n|---|");
-        text.push_str(&"---|".repeat(sizes.len() + 3));
+        text.push_str(" × 10 | answered after | memory | first run |\n|---|");
+        text.push_str(&"---|".repeat(sizes.len() + 4));
         text.push('\n');
         for row in &self.0 {
             let _ = write!(text, "| {} |", row.command);
@@ -115,7 +116,12 @@ impl Rows {
                     0..1024 => "–".to_owned(),
                     kib => format!("{} MiB", kib >> 10),
                 };
-                let _ = write!(text, " {} ms | {memory} |", digits(last.ms));
+                let _ = write!(
+                    text,
+                    " {} ms | {memory} | {} ms |",
+                    digits(last.ms),
+                    digits(last.first_ms)
+                );
             }
             text.push('\n');
         }
@@ -178,24 +184,15 @@ fn restart(node: &mut Node) -> io::Result<Cost> {
     node.restart()?;
     let ms = begin.elapsed().as_secs_f64() * 1e3;
     Ok(Cost {
+        first_ms: ms,
         ms,
         cpu_ms: node.processes().usage().cpu_ms as f64,
         peak_kib: node.processes().allocated_kib(),
     })
 }
 
-/// Processor time in a second of a server that has nothing left to do, in ms.
-const IDLE_CPU_MS: u64 = 50;
-
-/// Waits until the server has done what it puts off: flushes, compactions, purges.
 fn settle(node: &Node) {
-    for _ in 0..120 {
-        let before = node.processes().usage().cpu_ms;
-        thread::sleep(Duration::from_secs(1));
-        if node.processes().usage().cpu_ms - before <= IDLE_CPU_MS {
-            return;
-        }
-    }
+    super::sample::settle(&node.processes());
 }
 
 /// Measures one command, adds it to the rows, and prints it.
@@ -242,11 +239,12 @@ impl Recorder<'_> {
     fn add(&mut self, command: &str, answer: Answer, cost: Cost) -> io::Result<()> {
         writeln!(
             self.progress,
-            "{:>9}  {command}: {} ms, processor {} ms, memory {} KiB",
+            "{:>9}  {command}: {} ms, processor {} ms, memory {} KiB, first run {} ms",
             grouped(self.size),
             digits(cost.ms),
             digits(cost.cpu_ms),
-            cost.peak_kib
+            cost.peak_kib,
+            digits(cost.first_ms)
         )?;
         self.rows.add(command, answer, cost);
         Ok(())
@@ -281,6 +279,7 @@ mod tests {
 
     fn cost(ms: f64) -> Cost {
         Cost {
+            first_ms: ms,
             ms,
             cpu_ms: ms,
             peak_kib: 2048,
@@ -299,7 +298,7 @@ mod tests {
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(
             lines[0],
-            "| command | 10 | 100 | 1,000 | × 10 | answered after | memory |"
+            "| command | 10 | 100 | 1,000 | × 10 | answered after | memory | first run |"
         );
         assert!(lines[2].contains("| **2.0** | 4.0 ms | 2 MiB |"), "{table}");
         assert!(lines[3].contains("| 2.0, answer grows |"), "{table}");
