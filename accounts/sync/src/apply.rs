@@ -16,8 +16,7 @@ use mailrook_types::AccountId;
 
 use crate::{Outcome, Problem, Progress, SyncReport, plan::Step};
 
-/// Cost at which a command is sent, in bytes. It keeps the time for which a command occupies the
-/// directory near 100 ms.
+/// Size limit of a batch of steps, in bytes. The directory applies such a batch in about 100 ms.
 const COMMAND_COST_MAX: usize = 64 << 10;
 /// Additional cost of a rename, which rewrites every alias that has the old address as a target.
 const RENAME_COST: usize = 2 << 10;
@@ -30,7 +29,7 @@ pub(crate) struct Applier<'a> {
     pub(crate) tables: &'a dyn SharedTables,
     pub(crate) progress: &'a Progress,
     pub(crate) report: &'a mut SyncReport,
-    /// Epoch that the directory has unless another run has written to it.
+    /// Expected directory epoch. A different one means that another run has written meanwhile.
     pub(crate) epoch: u64,
     /// Accounts by entry ID, to which new ones are added.
     pub(crate) account_ids: HashMap<String, AccountId>,

@@ -8,7 +8,7 @@ use mailrook_store_api::{
 use mailrook_types::AccountId;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of attempts to change a link that a run is changing too.
+/// Maximum attempts to update a link while a sync is also changing it.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Link of an account or an alias to an LDAP entry. An alias is synced if it has one.
@@ -29,7 +29,7 @@ pub struct Link {
     /// True if the sync disabled the account, and may therefore enable it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
-    /// True for the alias that lists a group's members; false for an entry's further addresses.
+    /// True for the alias that lists a group's members; false for an entry's secondary addresses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_group: bool,
 }

@@ -1,4 +1,4 @@
-//! Options of a run.
+//! Sync options.
 
 use mailrook_types::{Address, Domain};
 
@@ -11,7 +11,7 @@ pub struct SyncOptions {
     pub force: bool,
     /// Local accounts and aliases to link to the entries that have their addresses.
     pub adopt: Selection,
-    /// Share of the accounts that one run may disable, and of the groups that it may empty.
+    /// Maximum percentage of accounts that one sync may disable, and of groups that it may empty.
     pub disable_percent_max: u64,
     /// Domain in which groups without an address get one.
     pub group_domain: Option<Domain>,

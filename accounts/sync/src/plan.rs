@@ -30,13 +30,13 @@ use crate::{
     state::{DirectoryState, StoredLink},
 };
 
-/// Number of accounts that a run may disable whatever their share, so that a small site can lose a
-/// user. The same holds for emptied groups and removed aliases.
+/// Number of accounts that a sync may disable regardless of the percentage limit, so that a small
+/// site can remove a user. Also applies to emptied groups and removed aliases.
 const LOSSES_ALLOWED: u64 = 5;
-/// Maximum number of characters that are kept of a name.
+/// Length at which names are truncated, in characters.
 const NAME_CHARS_MAX: usize = 256;
 
-/// Work of one run.
+/// Changes that one sync will make.
 #[derive(Default)]
 pub(crate) struct Plan {
     /// Steps for accounts and vanished groups; those that end access come first.
@@ -58,7 +58,7 @@ pub(crate) struct Plan {
 pub(crate) struct Step {
     /// ID of the entry.
     pub(crate) entry: String,
-    /// Name of the entry in a problem.
+    /// Name under which problems with the entry are reported.
     pub(crate) subject: String,
     pub(crate) edits: Vec<DirectoryEdit>,
     pub(crate) changes: Vec<Change>,
@@ -85,7 +85,7 @@ impl Step {
         });
     }
 
-    /// Makes the step depend on a link being as it was read, or still absent.
+    /// Adds the precondition that a link is unchanged since it was read, or still absent.
     pub(crate) fn expect_link(&mut self, owner: PolicySubject, link: Option<&StoredLink>) {
         self.edits.push(DirectoryEdit::ExpectPolicy {
             key: Link::key(owner),
@@ -98,7 +98,7 @@ impl Step {
         self.edits.push(DirectoryEdit::ChangePolicy(change));
     }
 
-    /// Adds the step to a list, unless it only checks.
+    /// Adds the step to a list, unless it has only preconditions.
     fn finish(self, steps: &mut Vec<Step>) {
         if !self.changes.is_empty() {
             steps.push(self);
@@ -113,7 +113,7 @@ struct Planner<'a> {
     adoption: Adoption,
     /// See [`Snapshot::may_miss_disabled`].
     may_miss_disabled: bool,
-    /// Keys of the addresses that listed entries get.
+    /// Normalized addresses that are assigned to LDAP entries.
     granted: HashSet<Address>,
     holders: HashMap<Address, Holder<'a>>,
     /// Main address of each entry.
@@ -126,7 +126,8 @@ struct Planner<'a> {
     plan: Plan,
 }
 
-/// Number of accounts, groups or aliases that a run takes out of use, and of those that were in use.
+/// Number of accounts, groups or aliases that a sync would disable, empty or remove, and the number
+/// in use before it.
 #[derive(Default)]
 struct Losses {
     lost: u64,

@@ -47,7 +47,7 @@ pub async fn reconcile(
             account_ids: plan.account_ids,
         };
         if !plan.leaving_domain.is_empty() {
-            // A shard that is down must not keep leavers enabled.
+            // An unavailable shard must not delay disabling the users who have left.
             let lockouts = (plan.accounts).partition_point(|step| step.locks_out.is_some());
             let lockouts = Vec::from_iter(plan.accounts.drain(..lockouts));
             applier.apply(lockouts).await?;
@@ -113,7 +113,7 @@ async fn prepare(
     report.server.clone_from(&snapshot.server);
     (report.users, report.groups) = (snapshot.users.len() as u64, snapshot.groups.len() as u64);
     let mut state = DirectoryState::read(directory).await?;
-    // Only an account that has had another home can be migrating.
+    // An account can be migrating only if its home has ever changed.
     if (state.accounts.values()).any(|account| account.record.home_epoch != 0) {
         state.migrating.extend(renames.migrating().await?);
     }

@@ -11,7 +11,7 @@ const CONCURRENCY: usize = 16;
 
 type MigrationList = dyn Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + Sync;
 
-/// Services with which a run takes the precautions of `mailrook account rename`.
+/// Services that the sync needs to rename an account as safely as `mailrook account rename` does.
 #[derive(Clone)]
 pub struct RenameServices {
     mailstore: Arc<dyn Mailstore>,

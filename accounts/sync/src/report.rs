@@ -16,7 +16,7 @@ pub const PROBLEMS_LISTED_MAX: usize = 1000;
 /// Result of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncReport {
-    /// End of the run.
+    /// Outcome of the sync.
     pub outcome: Outcome,
     /// URL of the server that listed the entries.
     pub server: String,
@@ -36,7 +36,8 @@ pub struct SyncReport {
     pub problems: Vec<Problem>,
 }
 
-/// End of a run. Unless it is a dry run or was stopped, the report has only changes that were made.
+/// Outcome of a sync. The report lists only applied changes, except for a dry run or a stopped
+/// sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Outcome {
     /// All changes were made, except those reported as problems.
@@ -57,7 +58,7 @@ pub struct Change {
     pub kind: ChangeKind,
     /// Address of the account or alias.
     pub subject: Address,
-    /// Further facts; may be empty.
+    /// Details; may be empty.
     pub detail: String,
 }
 
@@ -78,13 +79,13 @@ pub enum ChangeKind {
     AccountEnabled,
     /// An account's name, login names, quota or app passwords changed.
     AccountUpdated,
-    /// A further address of an entry was created.
+    /// A secondary address was added.
     AliasAdded,
     /// A local alias was linked to an entry.
     AliasAdopted,
-    /// A further address was pointed back at its entry.
+    /// A secondary address was pointed back at its entry.
     AliasUpdated,
-    /// A further address was removed.
+    /// A secondary address was removed.
     AliasRemoved,
     /// The alias of a group was created.
     GroupAdded,
@@ -163,7 +164,7 @@ impl SyncReport {
         }
     }
 
-    /// Records an early end, if there was one.
+    /// Records the outcome of a sync that ended early.
     pub(crate) fn ended(mut self, result: Result<(), Outcome>) -> SyncReport {
         self.outcome = result.err().unwrap_or_default();
         self

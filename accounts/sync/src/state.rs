@@ -15,7 +15,7 @@ use mailrook_types::{AccountId, Address, Domain};
 
 use crate::{Link, Outcome};
 
-/// Kinds of policy records that a vanished group keeps for its return.
+/// Kinds of policy records that are kept when a group vanishes from LDAP, in case it returns.
 const GRANT_KINDS: [PolicyKind; 3] = [
     PolicyKind::ALIAS_SENDERS,
     PolicyKind::SEND_AS,
@@ -109,7 +109,7 @@ impl DirectoryState {
         })
     }
 
-    /// Returns the key of an address in any of its spellings and domains.
+    /// Normalizes an address for lookup: lower case, and in its primary domain.
     pub(crate) fn key(&self, address: &Address) -> Address {
         let local = self.localize(address);
         local.as_ref().unwrap_or(address).to_lowercase()
@@ -197,7 +197,8 @@ impl DirectoryState {
                 }
                 PolicySubject::Site | PolicySubject::Domain(_) => continue,
             };
-            // The owner was added or renamed between two pages. Its entry must not get a second one.
+            // The link's account or alias was added or renamed during the paged read. Abort rather
+            // than create a duplicate.
             *link.ok_or(Outcome::Superseded)? = Some(StoredLink { value, bytes });
         }
         Ok(())

@@ -16,7 +16,7 @@ use crate::{
     state::{Account, Alias, DirectoryState, read_epoch},
 };
 
-/// Makes accounts and groups local, together with their further addresses. An account is left
+/// Makes accounts and groups local, together with their secondary addresses. An account is left
 /// without a main password, and stays enabled or disabled.
 pub async fn unlink(
     directory: &dyn AccountDirectory,

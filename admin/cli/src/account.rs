@@ -130,7 +130,7 @@ pub enum Command {
          it to the account's owner."
     )]
     Lockout(LockoutArguments),
-    /// Retire the account of a user who has left: end all logins, and pass the mail on
+    /// Offboard a user who has left: end all logins, and optionally forward or hand over the mail
     #[command(
         after_help = "Example:\n  mailrook account offboard alice@example.org --forward-to bob@example.org \\\n    \
          --auto-reply 'Alice has left. Bob will answer you.' --hand-over-to bob@example.org\n\nThe user's own \
@@ -145,8 +145,8 @@ pub enum Command {
         /// Email address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
-        /// Storage quota, such as 5GB; "none" for no limit; "default" for the domain's or site's;
-        /// unchanged if omitted
+        /// Storage quota, such as 5GB; "none" for no limit; "default" to inherit the domain or
+        /// site quota; unchanged if omitted
         #[arg(required_unless_present = "messages", value_parser = quota::parse_size)]
         size: Option<LimitSetting>,
         /// Maximum number of messages, "none" or "default"; unchanged if omitted

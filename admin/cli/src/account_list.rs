@@ -19,8 +19,7 @@ pub struct ListArguments {
     /// Filter by domain
     #[arg(long, value_parser = Domain::parse)]
     domain: Option<Domain>,
-    /// List only the N fullest accounts (20 without N): by the used part of their quota, then by
-    /// size
+    /// List only the N fullest accounts (default 20), by percentage of quota used, then by size
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "20", value_parser = clap::value_parser!(u32).range(1..))]
     fullest: Option<u32>,
 }

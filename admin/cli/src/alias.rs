@@ -39,7 +39,7 @@ pub enum Command {
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
     },
-    /// Show or set who may write to an alias
+    /// Show or set who may send mail to an alias
     #[command(
         after_help = "Examples:\n  mailrook alias senders all@example.org local\n  mailrook alias senders \
          board@example.org members auditor@firm.example\n  mailrook alias senders all@example.org \
@@ -49,7 +49,7 @@ pub enum Command {
         /// Alias address
         #[arg(value_parser = Address::parse)]
         alias: Address,
-        /// New list: anyone, or any of local, members, addresses and @domains
+        /// Allowed senders: anyone, or any of local, members, addresses and @domains
         senders: Vec<String>,
     },
     /// Remove targets from an alias, or the whole alias

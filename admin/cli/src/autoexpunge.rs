@@ -24,7 +24,7 @@ pub enum Command {
          into the mailbox."
     )]
     Set(SetArguments),
-    /// List the ages that are set
+    /// List the configured autoexpunge ages
     #[command(after_help = "Example:\n  mailrook autoexpunge list")]
     List,
 }
@@ -39,10 +39,12 @@ pub struct SetArguments {
     /// Account to change, instead of the site
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     account: Option<Address>,
-    /// Age for Trash, such as 30d or 2w; "never"; or "default" for the domain's or site's
+    /// Delete mail in Trash after this time, such as 30d or 2w; "never"; or "default" to inherit
+    /// the domain or site setting
     #[arg(long, value_name = "AGE", value_parser = parse_days)]
     trash: Option<LimitSetting>,
-    /// Age for Junk, such as 30d or 2w; "never"; or "default" for the domain's or site's
+    /// Delete mail in Junk after this time, such as 30d or 2w; "never"; or "default" to inherit
+    /// the domain or site setting
     #[arg(long, value_name = "AGE", value_parser = parse_days)]
     junk: Option<LimitSetting>,
     /// Do not ask for confirmation

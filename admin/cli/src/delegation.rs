@@ -26,14 +26,14 @@ pub enum Command {
         /// Account to share
         #[arg(value_parser = parse_address)]
         owner: Address,
-        /// Account that gets access, or an alias whose members do
+        /// Account to grant access to, or an alias to grant it to all members
         #[arg(value_parser = parse_address)]
         grantee: Address,
         /// Access to grant
         #[arg(ignore_case = true)]
         access: Access,
     },
-    /// Revoke the share of a whole account
+    /// Stop sharing an account's mailboxes with an account or group
     #[command(
         after_help = "Example:\n  mailrook account unshare alice@example.org bob@example.org\n\n\
          Shares of single mailboxes remain; see `mailrook mailbox shares`."
@@ -46,7 +46,7 @@ pub enum Command {
         #[arg(value_parser = parse_address)]
         grantee: Address,
     },
-    /// List the shares of whole accounts
+    /// List the shares that cover all mailboxes of an account
     #[command(
         after_help = "Examples:\n  mailrook account shares\n  mailrook account shares bob@example.org --json"
     )]
@@ -69,10 +69,10 @@ pub enum SendAsCommand {
          mailrook account send-as add sales@example.org sales@example.org      every member of the alias"
     )]
     Add {
-        /// Account that may send, or an alias whose members may
+        /// Account to grant the permission to, or an alias to grant it to all members
         #[arg(value_parser = parse_address)]
         account: Address,
-        /// Address to send from: that of an account or alias
+        /// Account or alias address to send from
         #[arg(value_parser = parse_address)]
         address: Address,
     },
@@ -84,7 +84,7 @@ pub enum SendAsCommand {
         /// Account or alias that has the permission
         #[arg(value_parser = parse_address)]
         account: Address,
-        /// Address that it may no longer send from
+        /// Sender address to revoke the permission for
         #[arg(value_parser = parse_address)]
         address: Address,
     },
@@ -93,7 +93,8 @@ pub enum SendAsCommand {
         after_help = "Examples:\n  mailrook account send-as list\n  mailrook account send-as list bob@example.org --json"
     )]
     List {
-        /// Show only the permissions of this account and its groups, and those to send as it
+        /// Show only the permissions held by this account or its groups, or granted for its
+        /// address
         #[arg(value_parser = parse_address)]
         account: Option<Address>,
     },

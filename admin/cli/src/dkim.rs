@@ -89,13 +89,13 @@ pub struct RotateArguments {
     /// Signing domain
     #[arg(value_parser = parse_domain)]
     domain: Domain,
-    /// Create a successor for each key that has signed for this long
+    /// Rotate each key after it has been active for this long
     #[arg(long, group = "change", value_name = "TIME", value_parser = crate::point_in_time::parse_span)]
     every: Option<TimeSpan>,
-    /// Create successors for the active keys now
+    /// Start rotating the active keys now
     #[arg(long, group = "change")]
     now: bool,
-    /// End the schedule and any rotation in progress
+    /// Turn off scheduled rotation, and cancel any rotation in progress
     #[arg(long, group = "change", conflicts_with_all = ["every", "now"])]
     off: bool,
 }

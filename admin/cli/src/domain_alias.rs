@@ -18,7 +18,7 @@ use super::{
 /// Subcommands of `mailrook domain alias`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add a domain in which every address of another domain exists too
+    /// Add an alias domain, which mirrors all addresses of an existing domain
     #[command(
         after_help = "Example:\n  mailrook domain alias add example.net example.org\n\nMail for \
          alice@example.net then reaches alice@example.org, who may also send from that address and \
@@ -28,7 +28,7 @@ pub enum Command {
         /// Name of the alias domain
         #[arg(value_parser = parse_domain)]
         alias: Domain,
-        /// Existing domain whose addresses it gets
+        /// Existing domain that the alias domain points to
         #[arg(value_parser = parse_domain)]
         domain: Domain,
     },

@@ -23,14 +23,14 @@ pub enum Command {
          Without --domain or --account, the journal covers the whole site."
     )]
     Add(JournalArguments),
-    /// Stop a journal
+    /// Stop sending copies of mail to an archive
     #[command(
         after_help = "Examples:\n  mailrook journal remove archive@example.org\n  \
          mailrook journal remove legal@example.org --account alice@example.org\n\n\
          Reports that are already queued are still delivered."
     )]
     Remove(JournalArguments),
-    /// List the journals, and reports that cannot be delivered
+    /// List the journals, and any undeliverable journal reports
     #[command(after_help = "Examples:\n  mailrook journal list\n  mailrook journal list --json")]
     List,
 }
@@ -38,7 +38,7 @@ pub enum Command {
 /// Destination and scope of a journal.
 #[derive(Debug, Args)]
 pub struct JournalArguments {
-    /// Local account or remote address that gets the reports
+    /// Local account or remote address that receives the journal reports
     #[arg(value_parser = new_address::parse)]
     to: Address,
     /// Cover only the mail of this domain

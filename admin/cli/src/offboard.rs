@@ -25,7 +25,7 @@ pub struct OffboardArguments {
     /// Forward new mail to this address; may be repeated
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = Address::parse_lenient)]
     forward_to: Vec<Address>,
-    /// Answer new mail with this text
+    /// Text of an automatic reply to new mail
     #[arg(long, value_name = "TEXT")]
     auto_reply: Option<String>,
     /// Give this account full access to all mailboxes

@@ -28,11 +28,11 @@ pub enum Command {
          overrides the site's."
     )]
     Default {
-        /// Domain whose default is meant, instead of the site's
+        /// Apply to this domain's default quota instead of the site's
         #[arg(long, value_parser = parse_domain)]
         domain: Option<Domain>,
-        /// Storage quota, such as 5GB; "none" for no limit; "default" for the site's; unchanged if
-        /// omitted
+        /// Storage quota, such as 5GB; "none" for no limit; "default" to inherit the site quota;
+        /// unchanged if omitted
         #[arg(value_parser = parse_size)]
         size: Option<LimitSetting>,
         /// Maximum number of messages, "none" or "default"; unchanged if omitted

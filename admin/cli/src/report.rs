@@ -60,14 +60,14 @@ pub enum MailboxCommand {
     /// Read reports from an account, in addition to the postmasters' accounts
     #[command(after_help = "Example:\n  mailrook report mailbox add dmarc@example.org")]
     Add {
-        /// Account, or an alias whose accounts to add
+        /// Account to read reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
     },
     /// Stop reading reports from an added account
     #[command(after_help = "Example:\n  mailrook report mailbox remove dmarc@example.org")]
     Remove {
-        /// Account, or an alias whose accounts to remove
+        /// Account to stop reading reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
     },

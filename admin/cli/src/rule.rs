@@ -42,7 +42,7 @@ pub enum Command {
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
-    /// Show which rule would decide on a message, and why
+    /// Show which rule would apply to a message, and why
     #[command(
         after_help = "Examples:\n  mailrook rule test --sender a@spam.example --recipient alice@example.org\n  \
          mailrook rule test --sender a@partner.example --proven --recipient team@example.org --client 192.0.2.7"
@@ -75,10 +75,10 @@ pub struct AddArguments {
     /// Envelope recipient, or the address that it resolves to; same forms as --sender
     #[arg(long, group = "condition", value_name = "PATTERN")]
     recipient: Option<String>,
-    /// Header field that contains a text, in which * stands for any text
+    /// Header field and the text that it must contain; * is a wildcard
     #[arg(long, group = "condition", value_name = "NAME: TEXT")]
     header: Option<String>,
-    /// Treatment of the matching mail
+    /// Action to take on matching mail
     #[arg(long, value_enum, ignore_case = true)]
     action: RuleAction,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub struct AddArguments {
     /// Note for administrators
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
-    /// Text that a reject rule replies to the sender
+    /// SMTP reply text for a reject rule
     #[arg(long, value_name = "TEXT")]
     message: Option<String>,
 }
@@ -109,10 +109,10 @@ pub struct TestArguments {
     /// IP address of the SMTP client
     #[arg(long, value_name = "IP")]
     client: Option<IpAddr>,
-    /// Header field; may be repeated. Without a From, the sender is the author
+    /// Header field; may be repeated. From defaults to the envelope sender
     #[arg(long, value_name = "NAME: VALUE")]
     header: Vec<String>,
-    /// Assume that SPF or DKIM proves the sender
+    /// Assume that SPF or DKIM authenticates the sender
     #[arg(long)]
     proven: bool,
     /// Assume that this account submits the message

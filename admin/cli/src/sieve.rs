@@ -63,7 +63,7 @@ pub enum Command {
         #[arg(long)]
         activate: bool,
     },
-    /// Make a script the one that filters an account's mail
+    /// Set an account's active script, which filters its incoming mail
     #[command(after_help = "Example:\n  mailrook sieve activate alice@example.org rules")]
     Activate {
         /// Email address of the account

@@ -45,10 +45,11 @@ const HEAVY_QUEUE_MAX: usize = 256;
 /// same time, and a site script that adds a field makes one for every member of a group.
 const EDITED_BYTES_MAX: u64 = 256 << 20;
 
-/// Maximum tracking IDs that this process remembers as guesses: some 20 MB.
+/// Maximum tracking IDs that this process caches: about 20 MB.
 const GUESSES_MAX: u64 = 100_000;
 
-/// Time for which the failure of a shared script counts as a problem, unless the scripts change.
+/// Time for which a failed site or domain script is reported as a problem, unless the scripts
+/// change.
 const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(3600);
 
 /// Maximum time that a status request waits for the version of the shared scripts.
@@ -63,7 +64,7 @@ pub struct SieveDependencies {
     pub store: SieveStore,
     /// Mailboxes.
     pub mailstore: Arc<dyn Mailstore>,
-    /// Directory; the cached one.
+    /// Cached account directory.
     pub directory: Arc<dyn AccountDirectory>,
     /// Rules and keys for outbound mail.
     pub outbound: Arc<dyn Outbound>,
@@ -110,14 +111,15 @@ pub(crate) struct Attempt<'a> {
     version: u64,
 }
 
-/// Knowledge about a recipient that earlier attempts have gained.
+/// State of a recipient that carries over between delivery attempts.
 #[derive(Default)]
 pub(crate) struct Knowledge {
     scripts: Option<Arc<ScriptSet>>,
     is_stale: bool,
     /// True if the scripts exceed the budget of an async thread.
     pub(crate) is_heavy: bool,
-    /// Tracking IDs that the shard has corrected, each with true if it is recorded.
+    /// Tracking IDs that were guessed wrongly, each with the shard's answer: true if it is
+    /// recorded.
     corrected: BTreeMap<TrackingId, bool>,
     /// Tracking IDs that the current attempt depends on.
     pub(crate) assumed: BTreeMap<TrackingId, bool>,
@@ -333,7 +335,8 @@ impl Attempt<'_> {
             return Ok(Preparation::TooHeavy);
         };
         let plan = self.plan(&chain, &outcome, knowledge).await;
-        // No command is sent, so the shard could never report that the user has changed the scripts.
+        // On error, drop the cached scripts: no command reaches the shard, so it cannot report that
+        // they are stale.
         let plan = plan.inspect_err(|_| cache.forget(self.copy.account))?;
         Ok(Preparation::Planned(Box::new(plan)))
     }

@@ -1,4 +1,4 @@
-//! Runs a recipient's chain and answers its questions.
+//! Runs a recipient's script chain, and performs the lookups that the scripts need.
 //!
 //! A run starts on the async thread with a small budget, which ordinary scripts never exhaust. One
 //! that does starts again on a separate thread, where each account has one run at a time.
@@ -28,7 +28,7 @@ use crate::{
     scripts::Chain,
 };
 
-/// Steps for each script on an async thread: about a millisecond.
+/// Step budget per script on an async thread: about a millisecond.
 const INLINE_STEPS_MAX: u64 = 1_000_000;
 
 /// Maximum deliveries to one account that wait for a heavy run, and their maximum wait. Further
@@ -95,7 +95,7 @@ impl Attempt<'_> {
 
     fn job(&self, chain: &Arc<Chain>) -> Job {
         let mut limits = self.service.dependencies.store.run_limits();
-        // Zero forbids redirects to users, not to the site. `plan` enforces that.
+        // A limit of zero applies only to users' scripts, not the site's, so `plan` enforces it.
         if limits.redirects_max == 0 {
             limits.redirects_max = Limits::default().redirects_max;
         }
@@ -145,7 +145,8 @@ impl Attempt<'_> {
         run
     }
 
-    /// Answers a question. `mailboxes` holds the account's mailboxes once they have been read.
+    /// Performs a lookup for a script. `mailboxes` holds the account's mailboxes once they have
+    /// been read.
     async fn answer(
         &self,
         question: &Question,
@@ -226,7 +227,7 @@ impl Job {
             limits,
             trace: false,
         };
-        // Otherwise the message could never be delivered, to this or any other recipient.
+        // An uncaught panic would make the message undeliverable to all its recipients.
         catch_unwind(AssertUnwindSafe(|| {
             mailrook_sieve::run(&entries, &input, facts)
         }))

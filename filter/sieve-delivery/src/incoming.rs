@@ -4,14 +4,14 @@ use mailrook_filter_api::SenderAuthentication;
 use mailrook_store_api::shard::{MessageProvenance, QueuedDsnNotify, TransportRequirements};
 use mailrook_types::{Address, ReversePath};
 
-/// Circumstances of a message that are the same for all recipients.
+/// Delivery context that all recipients of a message share.
 #[derive(Clone, Debug)]
 pub struct IncomingMail<'a> {
     /// ID of the message in the mail log.
     pub log_id: &'a str,
     /// Envelope sender.
     pub sender: &'a ReversePath,
-    /// Findings on arrival. [`IncomingRecipient::is_junk`] takes the place of its `is_junk`.
+    /// Results of the checks at reception. [`IncomingRecipient::is_junk`] overrides its `is_junk`.
     pub provenance: MessageProvenance,
     /// Full authentication results, which only the receiving session has.
     pub authentication: Option<&'a SenderAuthentication>,
@@ -23,11 +23,11 @@ pub struct IncomingMail<'a> {
     pub return_full: Option<bool>,
     /// SMTP extensions that a redirect needs.
     pub requirements: TransportRequirements,
-    /// True if another account's script redirected the message here.
+    /// True if the message was redirected by another local account's script.
     pub is_local_redirect: bool,
 }
 
-/// Circumstances of a message for one account.
+/// Delivery context of one recipient account.
 #[derive(Clone, Debug)]
 pub struct IncomingRecipient<'a> {
     /// Address of the account.

@@ -37,7 +37,7 @@ impl MessageText {
         self.copied_bytes.fetch_add(bytes, Relaxed) < bytes_max
     }
 
-    /// Ends all reservations.
+    /// Releases the memory reserved for edited copies.
     pub(crate) fn release_copies(&self) {
         self.copied_bytes.store(0, Relaxed);
     }
@@ -90,7 +90,7 @@ impl MessageText {
     }
 }
 
-/// Does work that is linear in `bytes`, on a blocking thread if there are many.
+/// Runs work whose cost is linear in `bytes`; on a blocking thread if the input is large.
 ///
 /// # Errors
 /// The work panicked, or the process is shutting down.

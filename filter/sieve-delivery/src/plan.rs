@@ -145,7 +145,7 @@ impl Attempt<'_> {
                 planner.plan.actions.rejection = Some(reject_reply_text(reason));
                 planner.plan.events.push(Event::Rejected(None));
             }
-            // The notice is about a message that was kept.
+            // The failure notice says that the message was kept, so a rejected message gets none.
             None if planner.is_rejected() => {}
             None => planner.tell_owner().await?,
         }
@@ -270,8 +270,8 @@ impl Planner<'_> {
         entry.is_none_or(|entry| entry.is_users)
     }
 
-    /// Counts the recipients of a user's action against the hourly limit, or explains why they do
-    /// not fit.
+    /// Counts the recipients of a user's action against the hourly limit, or explains that they
+    /// exceed it.
     fn reserve_recipients(&mut self, action: &Action, recipients: usize) -> Result<(), String> {
         if !self.is_users(action) || recipients == 0 {
             return Ok(());

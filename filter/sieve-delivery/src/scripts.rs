@@ -17,7 +17,7 @@ use tokio::{sync::Mutex, task::spawn_blocking};
 
 use crate::account_locks::AccountLocks;
 
-/// Memory for the scripts of accounts, and again for shared ones: thousands of typical scripts.
+/// Size of each cache, for account scripts and for shared ones: thousands of typical scripts.
 const CACHE_BYTES_MAX: u64 = 128 << 20;
 
 /// Estimated memory of a cache entry apart from its scripts.
@@ -85,7 +85,7 @@ impl ScriptCache {
         }
     }
 
-    /// Returns the account's scripts as last seen; `None` is the guess that it has none.
+    /// Returns the account's cached scripts. On `None`, delivery assumes that it has none.
     pub(crate) fn cached(&self, account: AccountId) -> Option<Arc<ScriptSet>> {
         self.accounts.get(&account)
     }
@@ -108,7 +108,7 @@ impl ScriptCache {
         }
         let snapshot = match self.store.for_delivery(account).await {
             Ok(snapshot) => snapshot,
-            // The delivery reports that.
+            // The delivery itself reports the missing account.
             Err(SieveError::NoSuchAccount) => SieveSnapshot::default(),
             Err(error) => return Err(StoreError::Unavailable(error.to_string())),
         };
@@ -121,7 +121,8 @@ impl ScriptCache {
         Ok(Some(set))
     }
 
-    /// Puts the site's and the domain's scripts of `version` around an account's `own`.
+    /// Builds the chain: the site and domain scripts at `version`, before and after the account's
+    /// `own`.
     pub(crate) async fn chain(
         &self,
         own: Option<Arc<ScriptSet>>,
@@ -188,7 +189,8 @@ impl Chain {
         set.as_ref()?.by_name.get(&script.name).cloned()
     }
 
-    /// Describes an error in a line of the script at `index`. A setting has no lines to show.
+    /// Describes an error in a line of the script at `index`. Generated vacation and forwarding
+    /// scripts get no line number.
     pub(crate) fn failure(&self, index: usize, line: u32, cause: &str) -> Failure {
         let entry = self.scripts.get(index);
         let setting = entry.and_then(|entry| entry.setting);

@@ -9,7 +9,7 @@ use crate::{
     writer::{HeaderWriter, digest, one_line, text_entity},
 };
 
-/// Setting that runs as a script, which its owner never sees.
+/// Account setting that is implemented as a generated script, hidden from the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// Forwarding of all mail.
@@ -23,9 +23,9 @@ pub enum Setting {
 pub struct ScriptFailure<'a> {
     /// Name of the script.
     pub script: &'a str,
-    /// Setting that the script stands for.
+    /// Setting from which the script was generated, if any.
     pub setting: Option<Setting>,
-    /// Error, with its line unless it is a setting's.
+    /// Error text, with a line number unless the script is generated.
     pub error: &'a str,
 }
 

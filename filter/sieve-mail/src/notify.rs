@@ -15,7 +15,7 @@ const URI_FIELDS_MAX: usize = 16;
 /// Maximum length of the name of a field from the URI.
 const FIELD_NAME_LEN_MAX: usize = 76;
 
-/// Builds the notification about the trigger.
+/// Builds the notification about the incoming message.
 ///
 /// Loops are prevented by `Auto-Submitted`: a notification has it, and a message that has it causes
 /// no notification. The caller applies the site's rules for forwarding to the recipients.

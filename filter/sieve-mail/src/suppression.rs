@@ -32,7 +32,7 @@ pub enum Suppression {
     /// The filter classified the message as spam.
     #[error("the message is spam")]
     Spam,
-    /// The sender's domain disowns the message.
+    /// The message fails the SPF or DMARC policy of the sender's domain.
     #[error("the sender's address is forged")]
     ForgedSender,
     /// Nothing proves that the sender sent the message.

@@ -43,7 +43,7 @@ pub enum SenderTrust {
     Verified,
     /// Nothing is known: the domain publishes no policy, or the message came by LMTP.
     Unknown,
-    /// The sender's domain disowns the message, by SPF or DMARC.
+    /// The message fails the SPF or DMARC policy of the sender's domain.
     Forged,
 }
 

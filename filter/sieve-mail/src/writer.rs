@@ -123,7 +123,7 @@ fn bracketed(id: &[u8]) -> Option<String> {
         .then(|| format!("<{}>", String::from_utf8_lossy(id)))
 }
 
-/// Entity of the type `text/{subtype}`, in seven bits.
+/// Builds a 7-bit MIME entity of type `text/{subtype}`.
 pub(crate) fn text_entity(subtype: &str, text: &str) -> Vec<u8> {
     entity(
         &format!("text/{subtype}; charset=utf-8"),
@@ -131,7 +131,7 @@ pub(crate) fn text_entity(subtype: &str, text: &str) -> Vec<u8> {
     )
 }
 
-/// Entity in seven bits. The lines of `body` end with CRLF.
+/// Builds a 7-bit MIME entity. The lines of `body` end with CRLF.
 pub(crate) fn entity(media_type: &str, body: &[u8]) -> Vec<u8> {
     let is_plain = body.is_ascii() && !has_long_line(body) && !mailrook_mime::requires_binary(body);
     let (encoding, body) = match is_plain {
@@ -173,7 +173,7 @@ pub(crate) fn one_line(text: &str) -> String {
     }
 }
 
-/// Digest of a list, in which the borders between the items count.
+/// Hashes a list of items, including the boundaries between them.
 pub(crate) fn digest(items: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_derive_key("mailrook sieve mail 1");
     for item in items {

@@ -38,7 +38,7 @@ pub enum SieveError {
     /// No code; `invalidSieve`. Displays one error per line.
     #[error("{0}")]
     InvalidScript(CompileErrors),
-    /// Invalid or forbidden vacation or forwarding: `invalidProperties`.
+    /// Invalid or forbidden vacation or forwarding settings: `invalidProperties`.
     #[error("{reason}")]
     InvalidSetting {
         /// JMAP name of the property: `subject`, `textBody`, `htmlBody`, `fromDate`, `toDate` or

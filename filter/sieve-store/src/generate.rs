@@ -9,8 +9,9 @@ use crate::{AccountSieve, Forwarding, Vacation};
 /// Body of a reply for which the user gave no text (RFC 8621 §8).
 const DEFAULT_TEXT: &str = "I am away and will read your message when I return.";
 
-/// Returns the script for an account's vacation, or `None` if it is off. The script checks the
-/// dates itself. Its handle changes with the setting, so senders get a new reply after an edit.
+/// Returns the script for an account's vacation reply, or `None` if it is off. The script checks
+/// the dates itself. Its handle changes with the setting, so senders get a new reply after an
+/// edit.
 pub fn vacation_script(sieve: &AccountSieve) -> Option<String> {
     let vacation = &sieve.vacation;
     if !vacation.is_enabled {
@@ -31,8 +32,8 @@ pub fn vacation_script(sieve: &AccountSieve) -> Option<String> {
     ))
 }
 
-/// Returns the script for a forwarding, or `None` if it is off. Without `keep_copy`, the script
-/// cancels the implicit keep.
+/// Returns the script for the forwarding settings, or `None` if forwarding is off. Without
+/// `keep_copy`, the script cancels the implicit keep.
 pub fn forwarding_script(forwarding: &Forwarding) -> Option<String> {
     if forwarding.targets.is_empty() {
         return None;

@@ -45,7 +45,7 @@ impl SieveStore {
         self.find_includer(texts, roots, true, name).await
     }
 
-    /// Warns of missing includes, which are no error on upload (RFC 6609 §3.2). Without an
+    /// Warns of missing includes, which are not an error on upload (RFC 6609 §3.2). Without an
     /// account, only global ones are checked.
     pub(crate) async fn check_includes(
         &self,

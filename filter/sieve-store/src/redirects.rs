@@ -1,5 +1,5 @@
-//! Checks of the targets of redirects and forwarding. Delivery has the last word, so a target that
-//! is already stored is never refused: the user must be able to change the rest.
+//! Validation of redirect and forwarding targets. Delivery checks them again, so a target that is
+//! already stored is never refused: it must not block the user's other edits.
 
 use std::collections::HashSet;
 

@@ -24,7 +24,8 @@ impl SieveStore {
         self.change(account, change, None).await.map(drop)
     }
 
-    /// Sets the forwarding of an account that has never had one. Its targets may be restored later.
+    /// Restores the forwarding settings, unless the account has ever had any. The target accounts
+    /// may be restored later.
     pub async fn restore_forwarding(
         &self,
         account: AccountId,

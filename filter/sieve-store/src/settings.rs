@@ -8,15 +8,15 @@ use crate::{Forwarding, SieveChanged, SieveError, SieveStore, Vacation};
 /// Maximum length of a vacation subject: one header line (RFC 5322 §2.1.1).
 pub const VACATION_SUBJECT_BYTES_MAX: usize = 998;
 
-/// Maximum size of a vacation's text body, and of its HTML body: several pages.
+/// Maximum size of a vacation reply's text body, and of its HTML body: several pages.
 pub const VACATION_BODY_BYTES_MAX: usize = 32 << 10;
 
 /// End of the year 9999, the last that a Sieve date can express.
 const DATE_MAX: Timestamp = Timestamp::from_secs(253_402_300_799);
 
 impl SieveStore {
-    /// Replaces the vacation. `if_in_state` refers to `vacation_state`. To change only some fields,
-    /// read it with [`SieveStore::list`] and pass that state.
+    /// Replaces the vacation settings. `if_in_state` refers to `vacation_state`. To change only
+    /// some fields, read them with [`SieveStore::list`] and pass that state.
     pub async fn set_vacation(
         &self,
         account: AccountId,
@@ -28,7 +28,7 @@ impl SieveStore {
         self.change(account, change, if_in_state).await
     }
 
-    /// Replaces the forwarding, without repeated targets. `if_in_state` refers to
+    /// Replaces the forwarding settings, dropping duplicate targets. `if_in_state` refers to
     /// `forwarding_state`.
     ///
     /// # Errors
@@ -50,13 +50,13 @@ impl SieveStore {
         self.change(account, change, if_in_state).await
     }
 
-    /// Checks a vacation as [`SieveStore::set_vacation`] does, without storing it.
+    /// Validates vacation settings as [`SieveStore::set_vacation`] does, without storing them.
     pub fn check_vacation(&self, vacation: &Vacation) -> Result<(), SieveError> {
         check_vacation(vacation)
     }
 
     /// Checks the targets that are not in `stored` as [`SieveStore::set_forwarding`] does, and
-    /// returns all without repetitions.
+    /// returns all targets, deduplicated.
     pub async fn check_forwarding(
         &self,
         account: AccountId,

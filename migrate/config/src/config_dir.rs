@@ -12,7 +12,8 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Configuration directory, which may be a copy from another machine.
 pub(crate) struct ConfigDir {
     dir: PathBuf,
-    /// Usual place of the directory, by which its files refer to each other.
+    /// Standard path of the directory, such as `/etc/postfix`, which its files use to refer to
+    /// each other.
     original: &'static str,
 }
 
@@ -33,8 +34,8 @@ impl ConfigDir {
         }
     }
 
-    /// Finds a file that the configuration names. A relative path, and a path below the directory's
-    /// usual place, lead into this directory.
+    /// Resolves a path from the configuration. Relative paths, and paths under the standard
+    /// location, resolve into this directory.
     pub(crate) fn locate(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         self.dir

@@ -109,7 +109,7 @@ impl Plan {
         self.not_needed.insert(setting.name.clone());
     }
 
-    /// Accounts for a setting that no rule has translated. The names in `not_needed` and `advice` are
+    /// Classifies a setting that no rule has translated. The names in `not_needed` and `advice` are
     /// separated by spaces, and may contain one `*`.
     pub(crate) fn classify(
         &mut self,

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) dry_run: bool,
-    /// Counts by folder name here.
+    /// Counts by local folder name.
     #[serde(serialize_with = "as_list")]
     folders: BTreeMap<MailboxName, Counts>,
     /// Messages that the source had deleted, but not yet removed from its files.
@@ -38,7 +38,7 @@ impl Report {
         self.folders.entry(name.clone()).or_default()
     }
 
-    /// Records a failure that is not one message's.
+    /// Records a failure that is not specific to one message.
     pub(crate) fn fail(&mut self, problem: Problem) {
         self.failures.push(problem);
     }

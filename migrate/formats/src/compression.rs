@@ -36,7 +36,7 @@ impl Container {
     }
 }
 
-/// True if a file that starts like this would not be read as it is.
+/// True if the bytes start with the magic number of a compressed or encrypted file.
 pub(crate) fn has_magic_number(start: &[u8]) -> bool {
     Container::detect(start).is_some()
 }

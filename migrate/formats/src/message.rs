@@ -19,7 +19,7 @@ pub struct Folder {
     pub uid_validity: Option<UidValidity>,
     /// UIDNEXT, above the UIDs of all messages.
     pub uid_next: Option<Uid>,
-    /// Rights of others than the owner.
+    /// Rights of users other than the owner.
     pub acl: Vec<AclEntry>,
 }
 
@@ -69,7 +69,7 @@ pub enum Label {
 /// Item that a folder's reader finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A message, after its location in the files.
+    /// A message's location in the files, and the message.
     Message(String, Message),
     /// A message that was deleted, but is still in the file.
     Deleted,

@@ -27,7 +27,7 @@ pub struct SpillMap<V> {
     failure: Option<Problem>,
 }
 
-/// Database in a file without a name. Its only transaction is never committed.
+/// Database in an unnamed temporary file. Its only transaction is never committed.
 struct SpillFile {
     transaction: WriteTransaction,
     _database: Database,

@@ -57,7 +57,7 @@ macro_rules! call {
 
 impl AccountMail {
     /// Opens an account through the admin API, for import and export. All calls are refused unless
-    /// the account's home is here.
+    /// the account's home is this cluster.
     pub fn connect(client: AdminClient, user: Address) -> AccountMail {
         AccountMail(Arc::new(Target::Remote {
             client,
@@ -104,7 +104,7 @@ impl AccountMail {
         Ok(AccountMail(Arc::new(Target::Local(local))))
     }
 
-    /// Reads the last claim; `None` if there never was one.
+    /// Reads the account's migration fence; `None` if it has never been claimed.
     pub async fn fence(&self) -> Result<Option<MigrationFence>, MailError> {
         call!(self, Request::Fence, Fence)
     }
@@ -164,11 +164,12 @@ impl AccountMail {
         call!(self, Request::Acl(folder.id), Acl)
     }
 
-    /// Creates a folder and its parents if they are missing, and adopts the source's `numbers` if
-    /// the folder has never held a message. Call it again in each pass with the current numbers.
+    /// Creates a folder and its parents if they are missing, and adopts the source's UIDVALIDITY and
+    /// UIDNEXT (`numbers`) if the folder has never held a message. Call it again in each pass with
+    /// the current numbers.
     ///
     /// Under an exclusive fence, UIDNEXT is adopted at once, and a folder is reset first if it is
-    /// empty, or holds only copies from under another UIDVALIDITY. A folder that has received any
+    /// empty, or holds only copies made under another UIDVALIDITY. A folder that has received any
     /// other message is never reset: it reports `keeps_uids: false`, also after a rollback. Then
     /// rename it (renaming INBOX moves its messages) or reset it, and open it again.
     ///
@@ -298,7 +299,8 @@ pub async fn serve_request(stores: Stores, body: &[u8]) -> Vec<u8> {
         })?;
         let account = stores.directory.account_by_address(&user).await?;
         let account = account.ok_or(MailError::NoSuchAccount)?;
-        // An import would be invisible, and an export incomplete.
+        // For an account on a back end, imported mail would be invisible, and an export
+        // incomplete.
         let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
         if !is_allowed {
             return Err(MailError::Refused(format!(

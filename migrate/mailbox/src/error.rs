@@ -13,7 +13,7 @@ pub enum MailError {
     /// taken effect; repeating it is safe.
     #[error("{0}")]
     Unavailable(String),
-    /// The fencing token is no longer the account's. The worker must stop.
+    /// The fencing token is stale. The worker must stop.
     #[error("another worker has taken over the account's migration")]
     Superseded,
     /// The account does not exist.

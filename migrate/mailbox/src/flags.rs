@@ -2,12 +2,12 @@
 
 use mailrook_types::{Flags, Keyword, SystemFlags};
 
-/// Flags of a message here, and the changes that were needed.
+/// Local flags of a message, and the renames that were needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MappedFlags {
     /// Flags to store.
     pub flags: Flags,
-    /// Flags that are no valid keywords, each with the keyword that replaces it. To be reported.
+    /// Flags that are not valid keywords, each with the keyword that replaces it. To be reported.
     pub renamed: Vec<(String, Keyword)>,
 }
 

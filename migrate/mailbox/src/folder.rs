@@ -68,7 +68,7 @@ pub struct OpenedFolder {
 /// Holder of rights to a folder (RFC 4314 §2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grantee {
-    /// One user, by the address of the account here.
+    /// One user, by local account address.
     User(Address),
     /// All users of the owner's domain.
     Anyone,

@@ -1,7 +1,8 @@
 //! Mapping of another server's folder names to ours, and back.
 //!
-//! Clients cache by folder name, so a name changes only if it is invalid here. The result depends
-//! only on the set of folders, not on their order, so every pass of a migration maps alike.
+//! Clients cache by folder name, so a name changes only if it is invalid in Mailrook. The result
+//! depends only on the set of folders, not on their order, so every pass of a migration maps
+//! alike.
 
 use std::{collections::HashSet, fmt};
 
@@ -104,10 +105,10 @@ pub struct ForeignFolder {
     pub special_use: Option<SpecialUse>,
 }
 
-/// Folder as it is stored here.
+/// Local name and special use of a source folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MappedFolder {
-    /// Name here, unique among the mapped folders.
+    /// Local name, unique among the mapped folders.
     pub name: MailboxName,
     /// Special use, stated or guessed from the name, unique among the mapped folders.
     pub special_use: Option<SpecialUse>,
@@ -179,7 +180,7 @@ pub fn map_folders(folders: &[ForeignFolder], encoding: NameEncoding) -> Vec<Map
         }
     }
     for (special_use, usual_names) in USUAL_NAMES {
-        // A stated use ranks before every guess.
+        // A special use that the source declares beats one guessed from the name.
         let ranked = order
             .iter()
             .filter_map(|at| match folders[*at].special_use {

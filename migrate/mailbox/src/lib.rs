@@ -4,7 +4,7 @@
 //! [`AccountMail`] has the same methods inside the server ([`AccountMail::claim`]) and in a command
 //! that calls the admin API ([`AccountMail::connect`]). To copy a folder:
 //!
-//! 1. [`map_folders`] gives its name and special use here.
+//! 1. [`map_folders`] gives its local name and special use.
 //! 2. [`AccountMail::open_folder`] creates it, and adopts its UIDVALIDITY if possible.
 //! 3. [`AccountMail::add_messages`] writes its messages in batches, by ascending UID.
 //! 4. [`AccountMail::finish_folder`] makes its UIDNEXT visible.

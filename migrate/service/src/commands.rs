@@ -29,13 +29,13 @@ use crate::{
 /// Number of accounts that a command handles concurrently.
 const CONCURRENCY: usize = 32;
 
-/// Time for a dry run of one account, within the timeout of an admin request.
+/// Timeout for one account's dry run; shorter than that of an admin request.
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Reason why a command does nothing for one account.
 #[derive(Debug)]
 enum Refusal {
-    /// The account is already where the command would take it.
+    /// The account is already in the requested state.
     Unneeded,
     /// The command does not apply to such an account.
     Skipped(&'static str),
@@ -263,7 +263,7 @@ impl MigrationService {
         );
         let mut record = match record {
             None => new,
-            // The numbers go on, so that no job of the earlier migration matches the record.
+            // Keep the counters, so that no job of the earlier migration matches the new record.
             Some(ended) if ended.has_ended() => Migration {
                 request_number: ended.request_number,
                 token: ended.token,

@@ -89,7 +89,8 @@ pub(crate) trait Engine: Send + Sync + 'static {
         source: &'a Source,
     ) -> BoxFuture<'a, Result<Survey, SyncError>>;
 
-    /// Opens the account's shard to its user and to deliveries. Does not need the back end.
+    /// Lifts the exclusive fence, so that the user and deliveries can write. Does not need the
+    /// back end.
     fn release(&self, account: AccountId, token: u64) -> BoxFuture<'_, Result<(), SyncError>>;
 
     /// Deletes the account's checkpoint.
@@ -203,7 +204,7 @@ impl AccountEngine for Mutex<AccountSync> {
     }
 }
 
-/// Stands in for the back end in calls that only write here.
+/// Stands in for the back end in calls that only write to the local store.
 struct NoServer;
 
 impl OldServer for NoServer {

@@ -1,5 +1,5 @@
-//! One turn of work on one migration: it claims the account, repairs what a predecessor has left,
-//! and then runs the request or a routine pass.
+//! A migration job: it claims the account, cleans up after an interrupted job, and then runs the
+//! request or a routine pass.
 //!
 //! A job may be dropped at any `await`, and a dropped or deposed job's writes may still arrive
 //! later. Claiming renews the account's home epoch, which fences the directory at once. The epoch
@@ -32,7 +32,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay after a refusal. Frequent wrong logins would lock the account or ban this node.
 pub(crate) const REFUSED_DELAY: Duration = Duration::from_secs(3_600);
 
-/// Time for logging out of the back end.
+/// Timeout for logging out of the back end.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum length of a stored error, which may quote the back end.

@@ -21,8 +21,8 @@ use crate::{
     table::{decode, encode},
 };
 
-/// Time after which a silent holder is replaced. It leaves most of the 30 seconds that a login waits
-/// for a switching account.
+/// Time without a renewal after which another node may take the lease. Well below the 30 seconds
+/// that a login waits during a cutover or rollback.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
 /// Interval of renewals, and of the polls of other nodes.
@@ -42,7 +42,7 @@ pub(crate) struct Lease {
     pub tally: Tally,
 }
 
-/// Stored, so variants are only appended.
+/// Lease holder. Stored, so variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Holder {
     /// The node with this name.

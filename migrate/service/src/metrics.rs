@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::MigrationService;
 
-/// Upper bounds of the buckets for pauses, in seconds.
+/// Histogram buckets for the login pause of a cutover or rollback, in seconds.
 const PAUSE_BUCKETS: [f64; 7] = [0.1, 0.25, 0.5, 1.0, 5.0, 30.0, 600.0];
 
 /// Counters of the jobs that ran on this node.

@@ -28,7 +28,7 @@ pub(crate) struct Migration {
     pub attempts: u32,
     /// Fencing token of the last job: a home epoch of the account.
     pub token: u64,
-    /// Number of writes, which tells the newer of two versions.
+    /// Write counter, which orders the versions of the record.
     pub revision: u64,
     pub started: Timestamp,
     /// End of the last pass that had no error.
@@ -83,7 +83,8 @@ pub(crate) struct Counts {
     pub seconds_left: Option<u64>,
 }
 
-/// Named failures and notes. They are kept apart from the record, which must stay small.
+/// Descriptions of failed items, and notes. They are kept apart from the record, which must stay
+/// small.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Findings {
     /// Failures of the last pass.
@@ -127,12 +128,12 @@ impl Migration {
         }
     }
 
-    /// True if nothing is left to do, ever.
+    /// True if the migration has ended and no work remains.
     pub fn has_ended(&self) -> bool {
         self.phase.is_final() && self.request.is_none()
     }
 
-    /// True if a forced rollback has left items that may exist only here.
+    /// True if a forced rollback has left items that may exist only in this cluster.
     pub fn has_leftovers(&self) -> bool {
         self.phase == Phase::RolledBack && self.failed > 0
     }

@@ -26,7 +26,8 @@ use crate::{
     service::SETTING_CHANGES,
 };
 
-/// Interval between passes over an account, and so the longest delay of a straggler.
+/// Interval between passes over an account, and so the longest delay of mail that reaches the back
+/// end after the cutover.
 pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
 
 /// First delay after an error, and after a cutover, when deliveries may still be in flight.
@@ -40,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Kind of work. Each has its own slots, so that first copies, which may take days, delay neither a
-/// cutover nor a straggler.
+/// cutover nor the fetching of late mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     Change,
@@ -269,7 +270,7 @@ impl Scheduler {
 /// Time until the next pass, after one that had no error.
 fn interval(record: &Migration, now: Timestamp) -> Duration {
     match record.phase {
-        // Stragglers are most likely just after the cutover.
+        // Late deliveries to the back end are most likely just after the cutover.
         Phase::CutOver { at, .. } => (now.distance(at) / 2).clamp(DELAY_MIN, FOLLOW_INTERVAL),
         _ => FOLLOW_INTERVAL,
     }

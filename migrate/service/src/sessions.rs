@@ -37,8 +37,8 @@ impl ClusterSessionCloser {
         loop {
             let page = self.0.list(filter.clone(), None, None).await?;
             if page.sessions.is_empty() {
-                // A dead node must not block the switch. One that only we cannot reach reads the
-                // revocation log.
+                // A dead node must not block the switch. A node that is only partitioned from this
+                // one ends the sessions when it reads the revocation log.
                 if !page.unreached.is_empty() {
                     sleep_until(revoked).await;
                 }

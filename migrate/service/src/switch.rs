@@ -24,11 +24,12 @@ use crate::{
     record::Phase,
 };
 
-/// Time for the last changes of a cutover: less than the 30 seconds that a login waits.
+/// Timeout for copying the last changes of a cutover: less than the 30 seconds that a login waits.
 pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Time for copying the changes back. Days of mail cannot be copied beforehand, because the back
-/// end must not change while the account may still stay here. A later rollback continues.
+/// Timeout for copying changes back in a rollback. They cannot be copied in advance, because the
+/// back end must not change while the account may still stay in this cluster. After a timeout, the
+/// next rollback resumes the copy.
 pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Number of interruptions after which a switch is aborted. Each attempt disconnects the user.
@@ -49,7 +50,8 @@ impl Job {
     }
 
     pub async fn roll_back(&mut self, force: bool) -> Result<(), JobError> {
-        // This pass shows that the back end works. Items that it cannot fetch are there anyway.
+        // This pass shows that the back end works. Items that it cannot fetch are already on the
+        // back end.
         if let Some(why) = self.prepare(Step::Stragglers, true).await? {
             return self.abort("rollback", &why).await;
         }
@@ -98,7 +100,8 @@ impl Job {
         };
         let objection = objection(&outcome, force);
         if objection.is_none() {
-            // The count is part of the commit: it protects what a forced rollback leaves here.
+            // Commit the failure count too: it keeps a new migration from deleting mail that a
+            // forced rollback did not copy back.
             let failed = outcome.as_ref().map_or(0, |report| report.failed);
             self.save(|record| (record.phase, record.failed) = (phase, failed))
                 .await?;

@@ -148,7 +148,8 @@ fn key(kind: u8, account: AccountId) -> Vec<u8> {
     [&[kind][..], &account.0.to_be_bytes()].concat()
 }
 
-/// Returns the end of a final record's retention. Leftovers are on record until the next migration.
+/// Returns the expiry time of an ended migration's record. It does not expire if a forced rollback
+/// has left mail behind.
 fn expiry(record: &Migration) -> Option<Timestamp> {
     let expires = record.phase.is_final() && !record.has_leftovers();
     expires.then(|| Timestamp::now().saturating_add(ENDED_RETENTION))

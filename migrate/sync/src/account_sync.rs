@@ -88,14 +88,15 @@ impl AccountSync {
         }
     }
 
-    /// Lists what would be copied. Writes nothing on either side; the account need not exist here.
+    /// Lists what would be copied. Writes nothing on either side; the local account need not
+    /// exist.
     pub async fn survey(&mut self) -> Result<Survey, SyncError> {
         survey(&mut self.worker.remote).await
     }
 
     /// Makes the local account a mirror of the old one, including ACLs, scripts and UIDLs. A later
-    /// pass reads only the folders that have changed. The first pass is refused if the account
-    /// already has mail here, which the mirror would remove.
+    /// pass reads only the folders that have changed. The first pass is refused if the local
+    /// account already has mail, which the mirror would remove.
     pub async fn sync(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
         pass.mirror(Depth::Changes, &mut self.gmail).await?;
@@ -131,9 +132,9 @@ impl AccountSync {
         pass.finish().await
     }
 
-    /// Applies the changes since the cutover to the old server. Nothing else may write to the
-    /// account here meanwhile. If the report is complete, the home may change back; then call
-    /// [`forget`](crate::forget). Otherwise the account can return to service here, and a later call continues.
+    /// Applies the changes since the cutover to the old server. Nothing else may write to the local account
+    /// meanwhile. If the report is complete, the home may change back; then call [`forget`](crate::forget).
+    /// Otherwise the account can return to service in this cluster, and a later call continues.
     pub async fn sync_back(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Rollback, Pace::Urgent).await?;
         pass.sync_back().await?;
@@ -141,9 +142,9 @@ impl AccountSync {
     }
 
     /// Lifts the exclusive fence that the other calls put on the account's shard, so that the user
-    /// and deliveries can write here. Call it whenever the home becomes "here": after a cutover or
-    /// an incomplete rollback. [`AccountSync::fetch_stragglers`] implies it. The caller must not
-    /// claim the shard's fence itself: this crate derives those tokens.
+    /// and deliveries can write. Call it whenever the home becomes this cluster: after a cutover
+    /// or an incomplete rollback. [`AccountSync::fetch_stragglers`] implies it. The caller must
+    /// not claim the shard's fence itself: this crate derives those tokens.
     pub async fn release(&mut self) -> Result<(), SyncError> {
         let worker = &mut self.worker;
         let token = worker.options.fencing_token;

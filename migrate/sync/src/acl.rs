@@ -1,4 +1,4 @@
-//! Access control lists (RFC 4314), in both directions. An entry that has no equivalent here is
+//! Access control lists (RFC 4314), in both directions. An entry that has no local equivalent is
 //! noted, and stays as it is on the old server.
 
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use crate::{
     remote::imap,
 };
 
-/// Users of the old server, as far as they have been looked up in the directory.
+/// Cache of directory lookups for the old server's users.
 struct Users {
     owner: Address,
     addresses: HashMap<String, Option<Address>>,
@@ -146,7 +146,8 @@ impl Pass<'_> {
                 None => return Ok(Err("there is no such account here")),
             }
         };
-        // Negative rights (RFC 4314 §2) do not exist here. Nobody may gain a right by that.
+        // Mailrook has no negative rights (RFC 4314 §2). Dropping them must not give anyone more
+        // rights.
         for denied in all.iter().filter(|other| other.identifier.starts_with('-')) {
             let name = &denied.identifier[1..];
             let is_other_user = name != identifier && self.address_of(name, users).await?.is_some();
@@ -167,7 +168,7 @@ impl Pass<'_> {
         })))
     }
 
-    /// Finds a user's account. A name without a domain is in the owner's.
+    /// Finds a user's account. A name without a domain is in the owner's domain.
     async fn address_of(
         &mut self,
         name: &str,
@@ -234,7 +235,8 @@ impl Pass<'_> {
             return Ok(());
         }
         for change in changes {
-            // Until the command has succeeded, the record says that the old server's entry differs.
+            // Record the entry as out of sync until SETACL succeeds, so that a retry sends it
+            // again.
             self.record_rights(
                 at,
                 SharedRights {

@@ -1,7 +1,7 @@
 //! Downloading of messages in batches, so that the store writes one while the next arrives.
 //!
 //! All messages are requested at once. If that fails, or leaves some out, the suspects are fetched
-//! singly, so that one bad message costs only itself.
+//! singly, so that one bad message does not fail the others.
 
 use std::time::Duration;
 
@@ -167,7 +167,7 @@ impl Download<'_> {
         let mut batch = std::mem::take(&mut self.batch);
         if !batch.messages.is_empty() || !batch.failures.is_empty() {
             batch.messages.sort_by_key(|message| message.uid);
-            // The receiver has its own error if it is gone.
+            // If the receiver is gone, it has failed and reports its own error.
             let _ = self.batches.send(batch).await;
         }
         (self.bytes, self.started) = (0, Instant::now());

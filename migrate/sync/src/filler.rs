@@ -11,10 +11,10 @@ use crate::{
     uid_ranges::take_first,
 };
 
-/// Fillers that are appended at once.
+/// Maximum filler messages that are appended at once.
 const APPENDS_MAX: u32 = 100;
 
-/// Fillers that exist at once. Copies of copies reach this in a few commands.
+/// Maximum filler messages in a folder. Repeated COPY reaches this in a few commands.
 const FILLERS_MAX: u32 = 10_000;
 
 const HEADER: &str = "X-Mailrook-Filler: 1\r\n\

@@ -5,7 +5,7 @@
 //! | dry run | any | [`AccountSync::survey`] |
 //! | copy and follow | old server | [`AccountSync::sync`], [`AccountSync::verify`] |
 //! | cutover | switching | [`AccountSync::final_delta`], then [`AccountSync::release`] |
-//! | rollback period | here | [`AccountSync::fetch_stragglers`] |
+//! | rollback period | this cluster | [`AccountSync::fetch_stragglers`] |
 //! | rollback | switching | [`AccountSync::sync_back`] |
 //! | end | any | [`forget`] |
 //!

@@ -1,4 +1,4 @@
-//! The pass that makes the account here a mirror of the old one.
+//! The pass that makes the local account a mirror of the old one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -108,7 +108,8 @@ impl Pass<'_> {
             .collect();
         for (planned, status) in plan.folders.iter().zip(statuses) {
             let mut link = known.get(&planned.source).cloned();
-            // The labels that are folders decide which messages are archived.
+            // Rescan Gmail's All Mail if the folder list has changed: it determines which messages
+            // count as archived.
             if let Some(link) = link
                 .as_mut()
                 .filter(|_| planned.is_all_mail && !has_same_folders)
@@ -203,7 +204,7 @@ impl Pass<'_> {
         });
     }
 
-    /// Records which messages of a failed folder are here, in case the cutover is forced.
+    /// Records which messages of a failed folder have been copied, in case the cutover is forced.
     async fn link_failed_folder(&mut self, planned: &PlannedFolder) -> Result<(), SyncError> {
         let folders = self.mail.folders().await?.folders;
         let Some(folder) = folders
@@ -217,7 +218,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Replaces the links that have the same folder on either side.
+    /// Stores a link, replacing any that has the same local or remote folder.
     pub fn put_link(&mut self, mut link: Link) {
         let links = &mut self.checkpoint.links;
         links.retain(|other| other.source == link.source || other.name != link.name);
@@ -333,7 +334,7 @@ fn is_unchanged(
             .is_some_and(|marks| marks.modseq.is_some() || marks.messages == 0)
 }
 
-/// True if the folder here is as the last pass left it, and has its special use.
+/// True if the local folder is as the last pass left it, and has its special use.
 pub(crate) fn is_unchanged_here(planned: &PlannedFolder, link: &Link, folder: &Folder) -> bool {
     (link.mailbox, link.local_modseq) == (Some(folder.id), folder.highest_modseq)
         && (planned.special_use.is_none() || planned.special_use == folder.special_use)

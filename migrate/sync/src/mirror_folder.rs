@@ -35,13 +35,13 @@ impl GmailIndex {
     }
 }
 
-/// A folder during its pass.
+/// State of a folder while it is mirrored.
 struct Scan<'a> {
     plan: &'a Plan,
     planned: &'a PlannedFolder,
     folder: Folder,
     here: UidSet,
-    /// Messages that belong here.
+    /// UIDs that the local folder should have.
     wanted: UidSet,
     gmail: &'a mut GmailIndex,
 }
@@ -65,7 +65,8 @@ impl Pass<'_> {
             uid_next: listing.uid_next,
             highest_modseq: listing.modseq.unwrap_or_default(),
         };
-        // Opening is a commit, and without CONDSTORE the last delta visits every folder.
+        // Avoid reopening an unchanged folder: that costs a Raft commit, and without CONDSTORE the
+        // final pass visits every folder.
         let current = known.as_ref().filter(|(link, folder)| {
             let last = link
                 .marks
@@ -123,7 +124,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Opens the folder here under the old server's numbers.
+    /// Opens the local folder with the old server's UIDVALIDITY and UIDNEXT.
     async fn open_mirror(
         &mut self,
         planned: &PlannedFolder,
@@ -270,7 +271,8 @@ impl Pass<'_> {
         written.and(downloaded)
     }
 
-    /// Copies the Gmail messages that are here under another label, and removes them from `missing`.
+    /// Copies the Gmail messages that are already stored under another label, and removes them from
+    /// `missing`.
     async fn copy_known(&mut self, scan: &mut Scan<'_>, missing: &mut UidSet) -> Result<(), Fault> {
         let mut rest = missing.clone();
         while !scan.gmail.0.is_empty()

@@ -27,7 +27,7 @@ pub(crate) enum Purpose {
     Rollback,
 }
 
-/// The account here, claimed by this worker.
+/// The local account, claimed by this worker.
 pub(crate) struct Claim {
     pub mail: AccountMail,
     pub checkpoint: Checkpoint,
@@ -91,7 +91,7 @@ impl Claim {
     }
 }
 
-/// Refuses to mirror over mail that may exist only here.
+/// Refuses to mirror over mail that may exist only in the local account.
 async fn require_only_copies(mail: &AccountMail, checkpoint: &Checkpoint) -> Result<(), SyncError> {
     let is_copy = |folder: &Folder| {
         let mut links = checkpoint.links.iter();
@@ -179,7 +179,7 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Stores messages. Returns the UIDs, on the old server, of those that are here now.
+    /// Stores messages. Returns the old server's UIDs of those that are now stored locally.
     pub async fn write(
         &mut self,
         messages: Vec<FetchedMessage>,

@@ -1,4 +1,4 @@
-//! The folders of the old server that belong to the account, and their names here.
+//! The folders of the old server that belong to the account, and their local names.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -98,7 +98,7 @@ impl Plan {
             .collect()
     }
 
-    /// Names here by name on the old server.
+    /// Maps the old server's folder names to local names.
     pub fn names(&self) -> BTreeMap<Vec<u8>, MailboxName> {
         let pairs = self
             .folders

@@ -25,7 +25,7 @@ impl ProgressHandle {
 pub struct Progress {
     /// Messages on the old server.
     pub messages_total: u64,
-    /// Messages that are here, including those of earlier passes.
+    /// Messages copied so far, including those of earlier passes.
     pub messages_done: u64,
     /// Messages copied since the [`AccountSync`](crate::AccountSync) was created.
     pub copied: u64,

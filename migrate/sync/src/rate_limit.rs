@@ -18,7 +18,7 @@ pub struct RateLimit(Arc<Mutex<Budget>>);
 #[derive(Debug, Default)]
 struct Budget {
     bytes_per_second: Option<u64>,
-    /// Time at which everything consumed so far is paid for.
+    /// Time at which the bytes transferred so far are within the rate limit again.
     paid_at: Option<Instant>,
     /// Signals a new limit to those who wait.
     changes: watch::Sender<()>,

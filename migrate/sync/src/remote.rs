@@ -81,8 +81,8 @@ impl OldServer for OldServerEndpoints {
     }
 }
 
-/// Runs a command until it is not throttled. After `once`, a lost connection is a failure;
-/// otherwise the command must be idempotent, and is repeated on a new connection.
+/// Runs a command, retrying while the server throttles it. With `once`, a lost connection is a
+/// failure; otherwise the command must be idempotent, and is repeated on a new connection.
 macro_rules! imap {
     (once $remote:expr, $client:ident => $command:expr) => {
         $crate::remote::imap!(@ 0, $remote, $client => $command)

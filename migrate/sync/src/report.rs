@@ -22,13 +22,13 @@ pub struct SyncReport {
     pub copied: u64,
     /// Size of the copied messages.
     pub copied_bytes: u64,
-    /// Messages whose flags it changed.
+    /// Messages whose flags this operation changed.
     pub flags_changed: u64,
-    /// Messages that it removed.
+    /// Messages that this operation removed.
     pub removed: u64,
     /// Number of items that failed. The next operation retries them.
     pub failed: u64,
-    /// The first [`FINDINGS_MAX`] of them.
+    /// The first [`FINDINGS_MAX`] failures.
     pub failures: Vec<Finding>,
     /// Deliberate deviations, such as a renamed folder. They are not failures.
     pub notes: Vec<Finding>,
@@ -142,7 +142,7 @@ pub struct Survey {
 pub struct SurveyedFolder {
     /// Name on the old server.
     pub source: String,
-    /// Name here.
+    /// Local name.
     pub name: String,
     /// Special-use attribute, such as `\Sent`.
     pub special_use: Option<&'static str>,

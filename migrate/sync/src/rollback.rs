@@ -3,10 +3,11 @@
 //! Both sides have given out UIDs from the cutover point on, under the same UIDVALIDITY, and
 //! clients have cached ours. So the old server must end up with no message in that range:
 //!
-//! 1. Its stragglers are fetched, which makes the account here complete.
+//! 1. Its stragglers (mail delivered there after the cutover) are fetched, which completes the
+//!    local account.
 //! 2. Its UIDNEXT is raised to ours.
 //! 3. Every message that it lacks is appended, the stragglers too.
-//! 4. Only then are the stragglers' originals, and the messages deleted here, expunged.
+//! 4. Only then are the stragglers' originals, and the messages deleted locally, expunged.
 //! 5. Step 3 is repeated: an expunge in a virtual folder also removes the original.
 //!
 //! Before each APPEND, the checkpoint records the messages' fingerprints. After a crash, step 1
@@ -130,7 +131,7 @@ impl Pass<'_> {
         result
     }
 
-    /// Reads the current counters of a folder here.
+    /// Reads the current counters of a local folder.
     async fn current(&mut self, folder: &Folder) -> Result<Folder, Fault> {
         Ok(self
             .mail
@@ -139,7 +140,8 @@ impl Pass<'_> {
             .folder)
     }
 
-    /// Runs steps 2 and 3 for one folder, and stores the changed flags.
+    /// Raises the old server's UIDNEXT for one folder, and sends it the changed flags and missing
+    /// messages (steps 2 and 3).
     async fn return_messages(
         &mut self,
         plan: &Plan,
@@ -150,7 +152,8 @@ impl Pass<'_> {
         let (listing, folder) = self.clear_cached_uids(plan, at, folder).await?;
         let here = self.mail.uids(&folder).await?;
         let link = &mut self.checkpoint.links[at];
-        // After an abandoned rollback, this side has given out the UIDs of its copies too.
+        // After an aborted rollback, the local folder may have assigned the UIDs that the copies
+        // got on the old server.
         let floor = floor(plan, link, &folder);
         link.returned.retain(|local, there| {
             there >= floor && here.contains(local) && listing.uids.contains(there)
@@ -173,7 +176,8 @@ impl Pass<'_> {
         Ok(self.save().await?)
     }
 
-    /// Runs step 5 for one folder.
+    /// Appends the messages that an expunge in a virtual folder has removed from this one (step
+    /// 5).
     async fn restore_missing(
         &mut self,
         plan: &Plan,
@@ -364,7 +368,7 @@ impl Pass<'_> {
         appended.into_iter().map(outcome).collect()
     }
 
-    /// Runs step 4 for one folder, and verifies the result.
+    /// Expunges a folder's obsolete messages on the old server (step 4), and verifies the result.
     async fn remove_obsolete(
         &mut self,
         plan: &Plan,
@@ -429,8 +433,8 @@ impl Pass<'_> {
 pub(crate) const NO_UIDPLUS: &str =
     "a rollback is impossible: the old server lacks the IMAP extension UIDPLUS";
 
-/// Returns the UID below which clients may know messages of ours under the old server's name and
-/// UIDVALIDITY for this folder.
+/// Returns the lowest UID that the old server may assign in this folder. Clients may have cached
+/// lower ones for local messages, under the same UIDVALIDITY.
 fn floor(plan: &Plan, link: &Link, folder: &Folder) -> Uid {
     let is_all_mail = plan
         .folder(&link.source)
@@ -441,12 +445,12 @@ fn floor(plan: &Plan, link: &Link, folder: &Folder) -> Uid {
     }
 }
 
-/// Returns the messages here that have the same UID on the old server, if it still has them.
+/// Returns the local messages that have the same UID on the old server, if it still has them.
 fn shared_uids(link: &Link, here: &UidSet) -> UidSet {
     here.intersection(&below(link.shared_below))
 }
 
-/// Returns the UIDs on the old server of the messages here, as far as they have been returned.
+/// Returns the old server's UIDs of the local messages that it had or that were copied back.
 fn expected_uids(link: &Link, here: &UidSet) -> UidSet {
     let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
     shared_uids(link, here).union(&returned)

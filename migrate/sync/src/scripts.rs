@@ -1,4 +1,5 @@
-//! Sieve scripts, in both directions. The folder names in them follow the folders.
+//! Sync of Sieve scripts in both directions. Folder names in scripts are rewritten to match
+//! renamed folders.
 
 use std::collections::BTreeMap;
 
@@ -179,7 +180,8 @@ impl Pass<'_> {
             let source = link.map_or_else(|| plan.source_name(&name), |link| link.source.clone());
             Some(utf7::decode(&source).map_or(source, String::into_bytes))
         };
-        // Until a script's command has succeeded, the record says that it differs.
+        // Record each script as out of sync until its command succeeds, so that a retry sends it
+        // again.
         let unsent = now.iter().filter(|script| !before.contains(script));
         let unsent: Vec<_> = unsent.map(|(name, _)| name.clone()).collect();
         let record = &mut self.checkpoint.scripts;

@@ -216,7 +216,8 @@ impl Pass<'_> {
     }
 }
 
-/// Accounts for a message that came from here, and returns true if it is one.
+/// Returns true for a filler or a copy of a local message, and records in the link that it need
+/// not be fetched.
 fn account_for_own(link: &mut Link, message: &FetchedMessage, present: &HashSet<[u8; 32]>) -> bool {
     let body = message.body.as_deref().unwrap_or_default();
     let date = message.date.filter(|_| !link.sending.is_empty());

@@ -46,7 +46,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Returns the user's subscriptions to own folders on the old server, with their names here.
+    /// Returns the user's subscriptions to own folders on the old server, with their local names.
     async fn remote_subscriptions(
         &mut self,
         plan: &Plan,
@@ -74,7 +74,7 @@ impl Pass<'_> {
         Ok(subscriptions)
     }
 
-    /// Returns the subscriptions here, except to default folders that the old server lacks: mail
+    /// Returns the local subscriptions, except to default folders that the old server lacks: mail
     /// may be filed there, so clients should show them.
     fn local_subscriptions(&self, list: &FolderList) -> BTreeSet<MailboxName> {
         let mut names: BTreeSet<_> = list.subscriptions.iter().cloned().collect();

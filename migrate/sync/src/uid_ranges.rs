@@ -27,7 +27,7 @@ pub(crate) fn span(uids: &UidSet) -> UidSet {
     })
 }
 
-/// Pairs of a UID here and a UID on the old server, as runs in which both count up.
+/// Map from local UIDs to the old server's, stored as runs of consecutive UIDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UidPairs(Vec<(Uid, Uid, u32)>);
 

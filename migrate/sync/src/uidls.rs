@@ -1,4 +1,4 @@
-//! POP3 UIDLs. A client that finds other ones than before downloads the whole maildrop again.
+//! POP3 UIDLs. If they change, a client downloads the whole maildrop again.
 //!
 //! The old server's POP3 list is matched with INBOX: by the UIDL itself if it has a known format,
 //! and otherwise by header and size.

@@ -18,7 +18,7 @@ use mailrook_store_api::meta::{
 
 use super::outage;
 
-/// Time for everything before the login: DNS, TCP, TLS and the greeting.
+/// Timeout for everything before the login: DNS, TCP, TLS and the greeting.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Placeholder for a port that must be passed on but is not known. Dovecot rejects port 0.

@@ -72,7 +72,7 @@ impl ExternalBackends {
     }
 
     pub(super) async fn probe_due(&self, mut records: Vec<BackendRecord>, hostname: &Domain) {
-        // After a cutover, a back end still checks the passwords that are not known here.
+        // After a cutover, a back end still checks the passwords that Mailrook has not stored yet.
         records.retain(|record| record.is_in_use() || self.health.fails_logins(record));
         let is_used = |name: &String| records.iter().any(|record| record.backend.name == *name);
         self.connectors.lock().retain(|name, _| is_used(name));

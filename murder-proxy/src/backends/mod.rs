@@ -29,7 +29,7 @@ use health::{BackendHealth, LoginOutcome};
 pub use probe::{check_backend, check_backend_login};
 use relay::Relay;
 
-/// Time for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
+/// Timeout for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of logins of one user and client address that wait for a back end. This ends a

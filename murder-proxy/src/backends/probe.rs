@@ -26,7 +26,7 @@ use super::{
 /// Maximum length of an SMTP reply, with all its lines.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 
-/// Time to wait for the reply to a logout.
+/// Timeout for the reply to a logout.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Probes all servers of a back end. `hostname` is this node's name, for EHLO. The primary of a

@@ -24,10 +24,11 @@ use tokio::{
 /// Size of one read: two TLS records (RFC 8446 §5.1).
 const READ_BYTES: usize = 32 << 10;
 
-/// Silence of the back end after which an ending session counts as between responses.
+/// Time without data from the back end after which a closing session assumes that the last
+/// response is complete.
 const QUIET_TIME: Duration = Duration::from_millis(250);
 
-/// Time for closing the client's connection. A client that is reading needs none.
+/// Timeout for closing the client's connection, in case the client has stopped reading.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connection to a back end that has accepted a login.
@@ -95,7 +96,7 @@ async fn copy(client: &mut RelayedClient, backend: &mut RawConnection) -> io::Re
     let mut active_at = Instant::now();
     loop {
         let both = poll_fn(|cx| {
-            // If the back end has stopped reading, its last words are still passed on.
+            // If the back end has stopped reading, its remaining output is still relayed.
             if let Poll::Ready(Err(_)) = upstream.poll_copy_and_close(cx, near, far) {
                 upstream.is_closed = true;
             }

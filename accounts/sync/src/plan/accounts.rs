@@ -47,7 +47,7 @@ impl<'a> Planner<'a> {
         let owner = PolicySubject::Account(record.id);
         step.expect_link(owner.clone(), account.link.as_ref());
 
-        // An offboarded account gets its password back only if it is named.
+        // An offboarded account gets its LDAP password back only if `--adopt` names it.
         let has_password = record.ldap_id().is_some();
         let is_named = entry.user.is_some() && self.adoption.names(&record.address);
         let adopts = !has_password && (stored.is_none() || is_named);
@@ -126,8 +126,9 @@ impl<'a> Planner<'a> {
     pub(super) fn add_account(&mut self, at: usize, user: &User, address: &Address) {
         let mut step = Step::of(&self.entries[at]);
         self.make_room(address, at, &mut step);
-        // The mail of the domain's unknown users is at its back end, and must stay reachable.
-        // Under the address of another account, though, it is that account's mail.
+        // Until now this was an unknown user, whose mail is on the domain's back end and must stay
+        // reachable. But if another account had the address, that mail belongs to the other
+        // account.
         let is_reused = self.state.account_at(&address.to_lowercase()).is_some();
         let domain = self.state.domains.get(&address.domain);
         let backend = domain.filter(|_| !is_reused);
@@ -157,7 +158,7 @@ impl<'a> Planner<'a> {
         step.finish(&mut self.plan.accounts);
     }
 
-    /// Makes a step depend on the account being linked as the earlier steps leave it.
+    /// Adds the precondition that the account's link is as the earlier steps leave it.
     pub(super) fn expect_account(&self, account: &Account, step: &mut Step) {
         let stored = account.link.as_ref().map(|link| &link.bytes);
         step.edits.push(DirectoryEdit::ExpectPolicy {
@@ -200,8 +201,8 @@ fn lock_out(entry: &Entry<'_>, record: &AccountRecord, step: &mut Step) {
     }
 }
 
-/// Brings the quota and the link up to date, and names what differs. A quota that was set here
-/// stays unless the entry has one.
+/// Updates the quota and the link, and describes the changes. A locally set quota is kept unless
+/// the LDAP entry has one.
 fn update_settings(
     user: &User,
     record: &AccountRecord,

@@ -1,4 +1,4 @@
-//! Edits that move addresses between entries, and that keep an entry's further addresses.
+//! Edits that move addresses between entries, and that maintain an entry's secondary addresses.
 
 use mailrook_store_api::meta::{AliasTarget, DirectoryEdit, PolicySubject};
 use mailrook_types::{Address, LocalPart};
@@ -22,7 +22,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Gives an account or a group a spare address. A listed entry moves on in its own step.
+    /// Renames an account or group to a spare address. If its entry is still in LDAP, the entry's
+    /// own step assigns the final address.
     fn move_aside(&mut self, at: usize, from: &Address, taker: usize, step: &mut Step) {
         let entries = self.entries;
         let entry = &entries[at];
@@ -84,7 +85,7 @@ impl Planner<'_> {
         self.mains[at] = main;
     }
 
-    /// Makes the further addresses of a listed entry point to `main`, and removes those it dropped.
+    /// Points an entry's secondary addresses to `main`, and removes those no longer in LDAP.
     pub(super) fn update_aliases(&mut self, at: usize, main: &AliasTarget, step: &mut Step) {
         let entries = self.entries;
         let entry = &entries[at];
@@ -132,7 +133,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Removes a further address. Local aliases that name it are pointed to the entry's main one.
+    /// Removes a secondary address. Local aliases that target it are pointed to the main address.
     pub(super) fn remove_further(&mut self, at: usize, alias: &Alias, step: &mut Step) {
         let (address, main) = (&alias.address, &self.mains[at]);
         let successor = match self.entries[at].account {
@@ -154,7 +155,7 @@ impl Planner<'_> {
         self.holders.remove(&address.to_lowercase());
     }
 
-    /// Describes what the removal of an alias changes besides the alias.
+    /// Describes the side effects of removing an alias.
     pub(super) fn describe_dependents(&self, alias: &Address, has_successor: bool) -> Vec<String> {
         let key = alias.to_lowercase();
         let mut details = Vec::new();

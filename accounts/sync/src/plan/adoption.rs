@@ -1,4 +1,4 @@
-//! Gives entries the local accounts and aliases that an administrator has selected.
+//! Links the local accounts and aliases selected with `--adopt` to their LDAP entries.
 
 use std::collections::{HashMap, HashSet};
 
@@ -7,7 +7,7 @@ use mailrook_types::Address;
 use super::entries::Entry;
 use crate::{Problem, Selection, state::DirectoryState};
 
-/// Selection with addresses as keys.
+/// The `--adopt` selection, with normalized addresses.
 pub(super) struct Adoption {
     all: bool,
     named: HashSet<Address>,
@@ -23,7 +23,7 @@ impl Adoption {
         Adoption { all, named }
     }
 
-    /// True if the administrator gave this very address.
+    /// True if the administrator named this address explicitly.
     pub(super) fn names(&self, address: &Address) -> bool {
         !self.named.is_empty() && self.named.contains(&address.to_lowercase())
     }
@@ -55,7 +55,8 @@ impl Adoption {
                     entry.list = state.aliases.get(&main).filter(|list| list.link.is_none());
                 }
             }
-            // A further address is adopted only if no recipient changes.
+            // The alias for a secondary address is adopted only if that does not change its
+            // target.
             let present = entry.present();
             for key in entry
                 .further

@@ -6,8 +6,8 @@
 //! 1. A local account or alias keeps its address.
 //! 2. An entry keeps an address that it has and still lists.
 //! 3. An entry that is denied a new main address keeps its old one.
-//! 4. A main address beats a further one, and for a main address, an enabled entry beats a disabled
-//!    one. In a tie nobody gets the address, because a guess would misdirect mail.
+//! 4. A main address beats a secondary one, and for a main address, an enabled entry beats a
+//!    disabled one. In a tie nobody gets the address, because a guess would misdirect mail.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,19 +19,20 @@ use crate::{
     state::{Alias, DirectoryState},
 };
 
-/// Present user of an address, with the index of its entry.
+/// Current holder of an address, with the index of its entry.
 #[derive(Clone, Copy)]
 pub(super) enum Holder<'a> {
     /// Account or alias that the sync does not move.
     Local,
     /// Account of a user, or alias of a group.
     Main(usize),
-    /// Further address.
+    /// Secondary address.
     Further(usize, &'a Alias),
 }
 
-/// Keeps the address of each account that a back end knows by it: after a rename, its sessions and
-/// its migration would reach another user's mail there. The new address becomes a further one.
+/// Postpones the rename of accounts whose back-end login derives from their address: their
+/// sessions and migration would reach another user's mail. The new address becomes a secondary
+/// one.
 pub(super) fn defer_renames(state: &DirectoryState, entries: &mut [Entry<'_>]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for entry in entries {
@@ -77,7 +78,8 @@ pub(super) fn holders<'a>(
     holders
 }
 
-/// Takes from each entry the addresses that it is denied, and returns the keys of all granted ones.
+/// Resolves address conflicts: removes denied addresses from each entry, and returns all granted
+/// ones, normalized.
 pub(super) fn settle(
     state: &DirectoryState,
     holders: &HashMap<Address, Holder<'_>>,
@@ -170,7 +172,7 @@ impl Claims<'_, '_, '_> {
         }
     }
 
-    /// Returns the further addresses that are denied, with their entries and the causes.
+    /// Returns the secondary addresses that are denied, with their entries and the causes.
     fn settle_further(&self) -> Vec<(usize, Address, String)> {
         let mut claims: HashMap<Address, Vec<usize>> = HashMap::new();
         for (at, entry) in self.entries.iter().enumerate() {
@@ -194,7 +196,7 @@ impl Claims<'_, '_, '_> {
         denied
     }
 
-    /// Decides a claim if the holder of the address keeps it.
+    /// Decides a claim to an address that its current holder keeps; otherwise returns `None`.
     fn by_holder(&self, claimant: usize, key: &Address) -> Option<Result<(), String>> {
         let (at, is_main) = match self.holders.get(key)? {
             Holder::Local => return Some(Err(self.is_local(key))),
@@ -209,7 +211,7 @@ impl Claims<'_, '_, '_> {
                 false => Err(self.belongs_to(key, at)),
             });
         }
-        // A rename here would leave the old mail under this address at the back end.
+        // Renaming the account would leave its mail under the old address on the back end.
         let record = &holder.account?.record;
         if !is_main || holder.is_listed() {
             return None;

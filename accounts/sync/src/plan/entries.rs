@@ -15,10 +15,10 @@ use crate::{
     state::{Account, Alias, DirectoryState},
 };
 
-/// Maximum number of further addresses of an entry, which must all fit in one log entry.
+/// Maximum secondary addresses per LDAP entry; they must fit in one Raft log entry.
 pub(crate) const ALIASES_MAX: usize = 500;
 
-/// One stable ID, known to the source, the directory or both.
+/// User or group, identified by its stable ID, that exists in LDAP, the directory or both.
 #[derive(Default)]
 pub(super) struct Entry<'a> {
     pub(super) id: &'a str,
@@ -26,11 +26,11 @@ pub(super) struct Entry<'a> {
     pub(super) dn: &'a str,
     /// The user, if it is listed with a local address. Otherwise the entry counts as vanished.
     pub(super) user: Option<&'a User>,
-    /// The group, under the same condition.
+    /// The group, if it is listed with a local address.
     pub(super) group: Option<&'a Group>,
     /// Main address, in its primary domain; `None` once the entry is denied it.
     pub(super) wanted: Option<Address>,
-    /// Further addresses, likewise. Those that the entry is denied are removed.
+    /// Secondary addresses, in their primary domains. Denied ones are removed.
     pub(super) further: Vec<Address>,
     /// Indexes of the users in a group, through all nested groups.
     pub(super) members: Vec<usize>,
@@ -39,7 +39,7 @@ pub(super) struct Entry<'a> {
     pub(super) duplicates: Vec<&'a Account>,
     /// Alias that lists a group's members.
     pub(super) list: Option<&'a Alias>,
-    /// Aliases for further addresses.
+    /// Aliases for secondary addresses.
     pub(super) aliases: Vec<&'a Alias>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Entry<'a> {
         account.or(self.list.map(|list| &list.address))
     }
 
-    /// Name of the entry in problems.
+    /// Name under which problems with the entry are reported.
     pub(super) fn subject(&self) -> String {
         match (self.dn, self.present()) {
             ("", Some(address)) => address.to_string(),
@@ -64,7 +64,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// All entries, with what was noticed while they were collected.
+/// All entries, and the problems found while collecting them.
 pub(super) struct Entries<'a> {
     pub(super) all: Vec<Entry<'a>>,
     pub(super) skipped: u64,
@@ -222,7 +222,8 @@ impl<'a> Entries<'a> {
             let (at, address) = (self.index_of(id), &account.record.address);
             let entry = &mut self.all[at];
             let is_wanted = (entry.wanted.as_ref()).is_some_and(|wanted| same(wanted, address));
-            // A restore adds the link last, so an account that has one only has a similar name.
+            // A restore adds the link last, so a linked account is never a staging account,
+            // whatever its name.
             let is_staged = account.link.is_none()
                 && address.local.as_str().starts_with(RESTORE_STAGING_PREFIX);
             if is_staged && !is_wanted {

@@ -90,7 +90,7 @@ impl Planner<'_> {
 
     fn rename_group(&mut self, at: usize, from: Address, to: &Address, step: &mut Step) {
         match self.holders.get(&to.to_lowercase()).copied() {
-            // The further address is merged, so that it keeps its own grants and restrictions.
+            // The secondary address is merged, so that it keeps its own grants and restrictions.
             Some(Holder::Further(holder, alias)) if holder == at => {
                 step.expect_link(PolicySubject::Alias(to.clone()), alias.link.as_ref());
                 step.edits.push(DirectoryEdit::SetTargets {
@@ -137,7 +137,7 @@ impl Planner<'_> {
         members
     }
 
-    /// Plans the end of the aliases of an entry that has no account and gets no main address.
+    /// Plans the removal of the aliases of an entry that has no account and gets no main address.
     ///
     /// A vanished group stays as an alias without members while anything refers to it. Otherwise it
     /// would return without its grants, and open to all senders.

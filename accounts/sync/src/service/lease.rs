@@ -1,6 +1,6 @@
 //! The lease that lets one node at a time sync.
 //!
-//! The holder rewrites the state regularly. Another node takes over when it has seen the same value
+//! The holder rewrites the state regularly. Another node takes over once it has seen the same value
 //! for [`LEASE`] on its own clock, so clocks are never compared. The lease only saves duplicate
 //! work: the directory itself refuses the writes of a sync that another one has overtaken.
 
@@ -20,7 +20,7 @@ use super::{
     state::{STATE_KEY, State, Success, encode, store_run},
 };
 
-/// Time after which a silent holder is replaced.
+/// Time without a renewal after which another node may take the lease.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
 
 /// Interval of renewals.
@@ -72,7 +72,7 @@ impl<'a> Lease<'a> {
         .await
     }
 
-    /// Renews the lease until another node has it.
+    /// Renews the lease until another node takes it over.
     pub async fn renew_until_lost(&mut self) {
         while self.is_own() {
             sleep(RENEW_INTERVAL).await;

@@ -56,7 +56,7 @@ impl From<SyncReport> for AccountSyncReport {
     }
 }
 
-/// Builds the report of a sync that ended without one.
+/// Builds the report for a sync that failed without producing one.
 pub(super) fn failed(why: &str) -> AccountSyncReport {
     AccountSyncReport {
         outcome: AccountSyncOutcome::Failed,

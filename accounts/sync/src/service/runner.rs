@@ -22,10 +22,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause between attempts to get a lease that another node holds.
 const CONTENDED_PAUSE: Duration = Duration::from_millis(500);
 
-/// Time for which a requested sync waits for the lease.
+/// Timeout for a requested sync to acquire the lease.
 const LEASE_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
-/// One node's part in the schedule.
+/// Sync scheduler of one node.
 pub(super) struct Runner<'a> {
     service: &'a SyncService,
     lease: Lease<'a>,
@@ -45,7 +45,8 @@ impl<'a> Runner<'a> {
     pub async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
         loop {
             let pause = self.sync_if_due().await.unwrap_or_else(|error| {
-                // `status` reports an unreachable store, and a sync that becomes stale.
+                // Debug level is enough: `mailrook status` reports an unreachable store and a
+                // stale sync.
                 debug!(%error, "cannot get the lease on the LDAP sync");
                 POLL_INTERVAL
             });

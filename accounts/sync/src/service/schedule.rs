@@ -1,8 +1,8 @@
 //! The time at which a node starts the next scheduled sync.
 //!
 //! The node that ran the last sync is due first, so it keeps the job, and one LDAP server's view
-//! does not alternate with another's. Nodes with other settings than the last completed sync stand
-//! back: each would undo the other's changes.
+//! does not alternate with another's. Nodes whose settings differ from those of the last completed
+//! sync wait longer, or the nodes would undo each other's changes.
 
 use std::time::Duration;
 
@@ -13,16 +13,17 @@ use serde_json::json;
 
 use super::state::State;
 
-/// Time by which other nodes are due later than the one that ran the last sync.
+/// Extra delay for the nodes that did not run the last sync.
 const STEP_IN_DELAY: Duration = Duration::from_secs(30);
 
 /// Pause after a failed sync. Other nodes, which may reach LDAP, try after half of it.
 const RETRY_PAUSE: Duration = Duration::from_secs(120);
 
-/// Intervals without a sync after which it is stale, and nodes with other settings take over.
+/// Number of missed intervals after which the sync is stale, and nodes with different settings may
+/// take over.
 const OVERDUE_INTERVALS: u32 = 3;
 
-/// Minimum of that time, which outlasts a restart.
+/// Minimum time before the sync counts as stale; longer than a restart.
 const OVERDUE_MIN: Duration = Duration::from_secs(60);
 
 /// The parts of `[ldap]` that concern the sync.
@@ -80,7 +81,8 @@ impl SyncSettings {
             // A sync that was interrupted is repeated as soon as its lease has expired.
             _ => Duration::ZERO,
         };
-        // By distance, so that a time from a clock that ran ahead does not stop the schedule.
+        // Use the absolute difference, so that a timestamp in the future does not stall the
+        // schedule.
         let regular = pause.saturating_sub(now.distance(state.written));
         match &state.last_success {
             // A node's own new settings replace its old ones.

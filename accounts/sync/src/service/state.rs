@@ -26,7 +26,7 @@ const RUN_KEY: &[u8] = b"r";
 /// Size to which a stored run is shortened, well below the limit of a table entry.
 const RUN_BYTES_MAX: usize = 256 << 10;
 
-/// Age of the last renewal from which the holder is no longer shown as running.
+/// Time without a lease renewal after which the sync is no longer shown as running.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
 
 /// Lease on the sync, and the summary of the last one. Every write is a compare-and-swap, so only

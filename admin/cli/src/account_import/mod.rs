@@ -37,7 +37,7 @@ pub struct ImportArguments {
     file: PathBuf,
     #[command(flatten)]
     defaults: Defaults,
-    /// Show what was understood and what would change, and change nothing
+    /// Show the parsed accounts and the changes without making them
     #[arg(long)]
     dry_run: bool,
 }
@@ -45,7 +45,7 @@ pub struct ImportArguments {
 /// Values for rows that lack them.
 #[derive(Debug, Default, Args)]
 struct Defaults {
-    /// Domain of user names that have none
+    /// Domain to append to user names without one
     #[arg(long, value_parser = Domain::parse)]
     domain: Option<Domain>,
     /// Scheme of passwords without a prefix, such as PLAIN, CRYPT or SHA512
@@ -54,7 +54,7 @@ struct Defaults {
     /// Unit of quotas that are plain numbers, such as B, KiB or MB
     #[arg(long, value_parser = values::unit, value_name = "UNIT")]
     quota_unit: Option<String>,
-    /// Back end at which the new accounts live until they are migrated
+    /// Back end that hosts the new accounts until they are migrated
     #[arg(long, value_name = "NAME")]
     backend: Option<String>,
 }

@@ -24,14 +24,15 @@ pub struct SyncArguments {
     /// Proceed even if many accounts would be disabled
     #[arg(long)]
     force: bool,
-    /// Link local accounts and aliases, or only these, to the entries that have their addresses;
-    /// the LDAP password replaces the local one
+    /// Link local accounts and aliases (all, or those given) to the LDAP entries with the same
+    /// addresses; the LDAP password replaces the local one
     #[arg(long, value_name = "ADDRESS", num_args = 0.., value_parser = Address::parse_lenient)]
     adopt: Option<Vec<Address>>,
     /// Show the result of the last sync instead of starting one
     #[arg(long, conflicts_with_all = ["dry_run", "force", "adopt", "explain"])]
     status: bool,
-    /// Follow one login name or address through LDAP and the accounts, without changing anything
+    /// Show each step of the LDAP and account lookup for a login name or address, without changing
+    /// anything
     #[arg(long, value_name = "LOGIN", conflicts_with_all = ["dry_run", "force", "adopt"])]
     explain: Option<String>,
     /// With --explain: prompt for the user's password, and try it

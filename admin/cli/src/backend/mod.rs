@@ -51,7 +51,7 @@ pub enum Command {
         /// Name of the back end
         name: String,
     },
-    /// Connect to each server of a back end from this node
+    /// Test the connection from this node to each server of a back end
     #[command(
         after_help = "Examples:\n  mailrook backend check old\n  mailrook backend check old --user \
          alice@example.org\n\nExits with status 1 if a check fails."
@@ -63,7 +63,7 @@ pub enum Command {
         #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
-    /// Make a back end the home of an account, or of a domain's unknown users
+    /// Route logins and mail to a back end, for an account or for a domain's unknown users
     #[command(
         after_help = "Examples:\n  mailrook backend assign old example.org\n  mailrook backend assign old \
          alice@example.org --login alice\n\nAdds the account if it does not exist, and closes its \
@@ -75,14 +75,15 @@ pub enum Command {
         /// Address of an account, or a domain
         #[arg(value_name = "ADDRESS|DOMAIN", value_parser = Users::parse)]
         users: Users,
-        /// The account's login name there, if it does not follow the login format
+        /// The account's login name on the back end, if it does not follow the login format
         #[arg(long, value_name = "NAME")]
         login: Option<String>,
-        /// Proceed even if the account has mail here, or is in a cutover
+        /// Proceed even if the account has mail in this cluster, or is in a cutover
         #[arg(long)]
         force: bool,
     },
-    /// Serve an account here, or reject a domain's unknown users again
+    /// Stop routing to a back end: serve an account locally, or reject a domain's unknown users
+    /// again
     #[command(
         after_help = "Example:\n  mailrook backend unassign example.org\n\nNo mail is copied: for that, use \
          `mailrook migrate`."
@@ -95,7 +96,7 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Remove a back end; no account or domain may live there
+    /// Remove a back end; no account or domain may still be assigned to it
     #[command(after_help = "Example:\n  mailrook backend remove old")]
     Remove {
         /// Name of the back end

@@ -36,7 +36,7 @@ pub struct Settings {
     /// SMTP server that takes the users' mail; port 25 by default
     #[arg(long, group = "delivery", value_name = "SERVER", value_parser = |text: &str| SMTP.parse(text))]
     smtp: Option<BackendServer>,
-    /// Pass mail on to the MX hosts of this domain that are preferred to the cluster
+    /// Act as backup MX: relay mail to this domain's higher-priority MX hosts
     #[arg(long, group = "delivery", value_name = "DOMAIN", value_parser = Domain::parse)]
     backup_mx: Option<Domain>,
     /// Ask the server about each recipient before accepting mail; yes by default
@@ -45,7 +45,7 @@ pub struct Settings {
     /// Trust only the CAs, or the self-signed certificate, in this PEM file
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Name in the servers' certificates, if it is not their host
+    /// Name to expect in the servers' certificates, if it differs from the host name
     #[arg(long, value_name = "NAME")]
     tls_name: Option<String>,
     /// Method of passing on the client's address; xclient by default
@@ -54,7 +54,7 @@ pub struct Settings {
     /// Form of login names: %u is the address (the default), %n its local part, %d its domain
     #[arg(long, value_name = "FORMAT")]
     login_format: Option<String>,
-    /// User that may log in as any other; asks for its password
+    /// Master user, who may log in as any user; prompts for the password
     #[arg(long, group = "credentials", value_name = "NAME")]
     master_user: Option<String>,
     /// Form of the master login: plain (the default), 'user*master' or 'master\user'

@@ -18,7 +18,7 @@ use super::{CliError, Context};
 /// Subcommands of `mailrook migrate`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Copy accounts from their back end, and keep following their changes
+    /// Copy accounts from their back end, and keep them in sync
     #[command(
         after_help = "Examples:\n  mailrook migrate start --domain example.org --dry-run\n  mailrook \
          migrate start --domain example.org --rate 20MB\n  mailrook migrate start \
@@ -34,7 +34,7 @@ pub enum Command {
          alice@example.org\n\nExits with status 1 if a migration has a problem."
     )]
     Status(selection::Selection),
-    /// Make this cluster the home of accounts that have been copied
+    /// Switch copied accounts over from their back end to this cluster
     #[command(
         after_help = "Examples:\n  mailrook migrate cutover alice@example.org\n  mailrook migrate \
          cutover --domain example.org --rollback-period 14d\n\nEnds the account's sessions, and \
@@ -44,8 +44,8 @@ pub enum Command {
     Cutover {
         #[command(flatten)]
         arguments: change::Arguments,
-        /// Time for which the account can be rolled back, and mail that still reaches the back end
-        /// is fetched
+        /// Period during which a rollback is possible, and mail that still reaches the back end is
+        /// fetched
         #[arg(long, value_parser = TimeSpan::parse, value_name = "TIME", default_value = "7d")]
         rollback_period: TimeSpan,
         /// Cut over even if some items could not be copied
@@ -73,7 +73,7 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Print the settings and commands that match a Postfix and Dovecot configuration
+    /// Translate a Postfix and Dovecot configuration into Mailrook settings and commands
     #[command(
         after_help = "Example:\n  mailrook migrate config --postfix /etc/postfix --dovecot /etc/dovecot > \
          migrate.sh\n\nChanges nothing, and needs no server. Prints a shell script to review, which ends \

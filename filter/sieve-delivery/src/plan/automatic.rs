@@ -20,8 +20,8 @@ use mailrook_types::{Address, ReversePath};
 use super::{Planner, event::Event};
 use crate::delivery::Attempt;
 
-/// Maximum header recipients that are looked up to see if they are the account's. The envelope
-/// recipient is looked up in any case.
+/// Maximum header recipients that are checked for being aliases of the account. The envelope
+/// recipient is always checked.
 const ALIAS_LOOKUPS_MAX: usize = 32;
 
 /// Interval between notices about the same script.

@@ -6,10 +6,10 @@ use mailrook_types::{Address, MailboxName};
 
 use crate::SieveMetrics;
 
-/// Effect of an action. Texts are reasons for not sending something.
+/// Effect of an action. String fields give the reason why mail was not sent.
 pub(crate) enum Event {
     Kept,
-    /// Kept because nobody would learn of a failed redirect.
+    /// Kept because a failed redirect would cause no bounce.
     KeptForLackOfBounce,
     Filed(MailboxName),
     Discarded,

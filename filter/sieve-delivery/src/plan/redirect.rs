@@ -32,8 +32,8 @@ struct Redirect<'a> {
     target: Address,
     local: Vec<Address>,
     remote: Vec<Address>,
-    /// True if the target is a group with the account itself, which keeps the message instead of
-    /// getting it a second time.
+    /// True if the target is a group that includes the account itself, which keeps the message
+    /// instead of getting it a second time.
     includes_owner: bool,
 }
 
@@ -41,7 +41,7 @@ struct Redirect<'a> {
 enum Refusal {
     /// The owner is told, because the redirect will not work as intended.
     Fault(String),
-    /// The redirect works as intended: it leaves out this message.
+    /// This message is deliberately not redirected; the owner is not notified.
     Expected(&'static str),
 }
 
@@ -69,7 +69,8 @@ impl Planner<'_> {
         let original = self.original_header().await?;
         let mut is_complete = true;
         let mut groups: Vec<Vec<Redirect<'_>>> = Vec::new();
-        // The engine limits each script alone. `site_refusal` explains a limit of zero.
+        // The engine limits only each script, not the chain. `site_refusal` explains a limit of
+        // zero.
         let max = self
             .attempt
             .service
@@ -315,7 +316,7 @@ impl Planner<'_> {
                 provenance.sender = SenderStatus::Verified;
             }
         }
-        // Deleting the marks must not open a loop.
+        // A script that deletes `Delivered-To` fields must not defeat loop detection.
         let (mut marks, left) = (fields(original, MARK_FIELD), fields(header, MARK_FIELD));
         marks.retain(|mark| !left.contains(mark));
         let head = marks.concat().into();
@@ -369,7 +370,7 @@ impl Planner<'_> {
                 (kind.to_owned(), named)
             }
         };
-        // The delivery to this account has already been reported as the success.
+        // A success DSN covers the delivery to this account, so the redirect requests none.
         let notify = recipient.notify.map(|notify| QueuedDsnNotify {
             success: false,
             ..notify
@@ -405,7 +406,7 @@ fn fields<'a>(header: &'a [u8], name: &str) -> Vec<&'a [u8]> {
     named.map(|field| field.raw).collect()
 }
 
-/// Returns the fields that speak for the author: all but trace fields and `X-` fields.
+/// Returns the fields attributed to the author: all but trace fields and `X-` fields.
 fn authors_fields(header: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_authors = |field: &HeaderField<'_>| {
         !matches!(field.name, [b'x' | b'X', b'-', ..])

@@ -54,7 +54,7 @@ const NOT_NEEDED: &str = "
     service*/ssl userdb*
 ";
 
-/// Settings, with the items that describe what Mailrook always does.
+/// Settings, each with the values that match Mailrook's built-in behaviour.
 const BUILT_IN_VALUES: [(&str, &str); 7] = [
     ("auth_mechanisms", "plain login scram-sha-256"),
     ("ssl", "yes required"),
@@ -97,7 +97,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
 ];
 
-/// Settings that no rule has taken yet.
+/// Settings that have not been translated yet.
 struct Settings(Vec<Setting>);
 
 impl Settings {

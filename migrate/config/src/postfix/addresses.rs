@@ -49,7 +49,7 @@ pub(super) fn add_domains(main: &mut MainCf<'_>, plan: &mut Plan) -> HostedDomai
     }
 }
 
-/// Takes a list of domains. Names of the machine that the Internet cannot reach are left out.
+/// Takes a list of domains, omitting the machine's non-public host names.
 pub(super) fn listed_domains(main: &mut MainCf<'_>, name: &str, plan: &mut Plan) -> Vec<Domain> {
     let Some(list) = main.take(name, plan) else {
         return Vec::new();
@@ -229,7 +229,7 @@ fn add_aliases(aliases: &Aliases, plan: &mut Plan) {
     }
 }
 
-/// An alias that names itself, or has the address of an account, is the account's forwarding.
+/// An alias that targets itself, or has an account's address, becomes that account's forwarding.
 fn add_alias(address: &Address, targets: &[Address], plan: &mut Plan) {
     let others = targets.iter().filter(|to| to.to_lowercase() != *address);
     let operands: Vec<&Address> = [address].into_iter().chain(others).collect();

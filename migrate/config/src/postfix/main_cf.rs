@@ -19,7 +19,7 @@ pub(super) struct MainCf<'a> {
     pub(super) dir: &'a ConfigDir,
     /// Values by name, for references.
     values: HashMap<String, String>,
-    /// Parameters that no rule has taken yet, in the order of the file.
+    /// Parameters that have not been translated yet, in file order.
     pub(super) remaining: Vec<Setting>,
 }
 

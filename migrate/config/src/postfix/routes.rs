@@ -27,7 +27,7 @@ struct Routes<'a> {
     plan: &'a mut Plan,
     /// Entries of `smtp_sasl_password_maps`.
     logins: Vec<Setting>,
-    /// Indices of the logins that a route has.
+    /// Indices of the logins that a route uses.
     used_logins: HashSet<usize>,
     backends: HashSet<String>,
 }

@@ -5,7 +5,7 @@ use toml::Value;
 use super::main_cf::MainCf;
 use crate::{config_dir::Setting, plan::Plan};
 
-/// Parameters with a key of the same meaning, and the conversion of the value.
+/// Postfix parameter, the equivalent Mailrook key, and the function that converts the value.
 type Rule = (&'static str, &'static str, fn(&str) -> Option<Value>);
 
 const RULES: &[Rule] = &[
@@ -41,7 +41,7 @@ const RULES: &[Rule] = &[
     ("smtp_tls_CAfile", "outgoing.ca_file", text),
 ];
 
-/// Parameters, with the values that describe what Mailrook always does.
+/// Parameters, each with the values that match Mailrook's built-in behaviour.
 const BUILT_IN_VALUES: [(&str, &[&str]); 7] = [
     ("recipient_delimiter", &["+"]),
     ("mailbox_size_limit", &["0"]),
@@ -52,7 +52,7 @@ const BUILT_IN_VALUES: [(&str, &[&str]); 7] = [
     ("local_transport", LOCAL_DELIVERY),
 ];
 
-/// Beginnings of the transports that deliver to mailboxes on the same machine.
+/// Prefixes of the transports that deliver to mailboxes on the same machine.
 pub(super) const LOCAL_DELIVERY: &[&str] = &["virtual", "local", "dovecot", "lmtp:unix:"];
 
 /// Restrictions that Mailrook always applies, or that its spam filter replaces.

@@ -30,7 +30,7 @@ use crate::{
     report::{Report, fatal},
 };
 
-/// Maximum attempts in a row that get no further in a folder.
+/// Maximum consecutive attempts at a folder that make no progress.
 const FRUITLESS_ATTEMPTS_MAX: u32 = 3;
 
 /// Maximum bytes read for a password, in case the wrong input is piped in.
@@ -44,14 +44,15 @@ struct Remote {
     existing: Vec<ListEntry>,
 }
 
-/// State of a folder that outlasts an attempt.
+/// Export state of a folder, kept across attempts.
 #[derive(Default)]
 struct Progress {
     copied: u64,
     /// Messages that the last attempt found at the destination or appended.
     arrived: u64,
     failures: BTreeMap<Uid, String>,
-    /// True once a connection has broken: a message that breaks it again is then known.
+    /// True after a lost connection: messages are then appended one at a time, to identify any
+    /// that breaks it.
     appends_singly: bool,
 }
 

@@ -41,7 +41,7 @@ pub struct ExportArguments {
     /// CA certificates for the IMAP server, in PEM, instead of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// For an account that lives at a back end, export the copy that its migration left here
+    /// For an account hosted on a back end, export the local copy made by its migration
     #[arg(long)]
     local_copy: bool,
 }
@@ -90,7 +90,8 @@ pub fn run_export(arguments: &ExportArguments, context: &Context) -> Result<(), 
     report.finish(&context.output, result, "exported", remedy)
 }
 
-/// An export is no snapshot: a message that is moved meanwhile may be missed in both folders.
+/// Warns of folders that gained messages during the export. Folders are read one after another, so
+/// a message that is moved meanwhile may be missed in both.
 fn warn_of_new_mail(before: &FolderList, after: &FolderList, report: &mut Report) {
     let state = |folder: &Folder| (folder.id, folder.uid_next);
     let known: HashSet<_> = before.folders.iter().map(state).collect();

@@ -52,7 +52,7 @@ type AccountResults<'a> = Vec<(&'a MailboxLocation, UidSet)>;
 
 pub(crate) fn run(arguments: &ResultsExportArguments, context: &Context) -> Result<(), CliError> {
     let (out, output) = (&arguments.out, &context.output);
-    // Before the search, which may take long.
+    // Check the directory before the search, which may be slow.
     create_empty_directory(&out.path).map_err(|error| {
         CliError::Refused(format!("cannot write {}: {error}", out.path.display()))
     })?;

@@ -9,14 +9,14 @@ use mailrook_migrate_mailbox::{BATCH_BYTES, BATCH_MESSAGES, MessageOrigin, inter
 use mailrook_types::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 
-/// Messages that are sent together, and what the reader found between them.
+/// Messages that are sent together, and the problems found while reading them.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) messages: Vec<Pending>,
     pub(super) failures: Vec<Problem>,
     pub(super) warnings: Vec<Problem>,
     pub(super) deleted: u64,
-    /// True for the last batch. Without it, the reader has died.
+    /// True for the last batch. If the channel closes before it, the reader thread has died.
     pub(super) is_last: bool,
     /// In the last batch, the reason why the rest of the folder was not read.
     pub(super) aborted: Option<Problem>,

@@ -84,7 +84,7 @@ impl FolderImport<'_, '_> {
                 break;
             }
         }
-        // A file whose messages all went elsewhere is no folder.
+        // Create no folder for a file whose messages all went to other folders.
         if this.opened.is_empty() || this.opened.contains_key(&target.name) {
             this.finish(&target, &metadata).await?;
         }
@@ -269,7 +269,7 @@ impl FolderImport<'_, '_> {
             Some(()) => Ok(false),
             None => self.uidls.insert(text, ()).map(|()| true),
         });
-        // If that is unknown, the UIDL is kept: a repeated one is far less likely than a good one.
+        // If the duplicate check fails, keep the UIDL: duplicates are rare.
         let is_new = is_new.unwrap_or_else(|problem| {
             self.import.report.warn(problem);
             true
@@ -334,7 +334,7 @@ impl FolderImport<'_, '_> {
     }
 }
 
-/// A login name without a domain is taken to be in the owner's.
+/// A login name without a domain is taken to be in the owner's domain.
 fn parse_acl_entry(entry: &AclEntry, owner: &Address) -> Result<(Grantee, Rights), String> {
     let user = |text: &str| {
         Address::parse(text)

@@ -35,7 +35,7 @@ pub struct ImportArguments {
     /// Mail to import: maildir:DIR, mbox:FILE, or mbox:DIR for a directory of mbox files
     #[arg(long, value_name = "SOURCE", value_parser = Files::parse)]
     from: Files,
-    /// Folder instead of INBOX for a single mbox file or the root of a Maildir, and parent of all others
+    /// Import under this folder; a single mbox file or the Maildir root goes into it instead of INBOX
     #[arg(long, value_name = "FOLDER", value_parser = MailboxName::parse)]
     into: Option<MailboxName>,
     /// Read all mail and show what would be imported, but change nothing
@@ -102,7 +102,7 @@ async fn import(
     folders.sort_by_key(|(_, target)| target.special_use.is_none());
     for (folder, target) in folders {
         let name = target.name.clone();
-        // Files that record no subscriptions show all their folders.
+        // If the source records no subscriptions, subscribe to every folder.
         let result = FolderImport::run(&mut import, folder, target, subscriptions.is_none()).await;
         import.report.isolate(&name, result)?;
     }

@@ -1,4 +1,4 @@
-//! Names and special uses that the source's folders get here.
+//! Mapping of source folders to local names and special uses.
 
 use std::collections::HashMap;
 

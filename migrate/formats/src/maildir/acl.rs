@@ -39,7 +39,7 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
                 rights: rights.trim().to_owned(),
             });
         }
-        // In Dovecot, a user's entry replaces that of `anyone`. Here they add up.
+        // In Dovecot, a user's entry replaces that of `anyone`. Mailrook grants the union of both.
         if let Some(anyone) = acl.iter().find(|entry| entry.grantee == "anyone")
             && file == DOVECOT_FILE
             && !folder.join(DETAILS_FILE).exists()

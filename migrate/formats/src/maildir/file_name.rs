@@ -32,7 +32,7 @@ pub(super) fn split(name: &str) -> (&str, &str) {
         .unwrap_or((name, ""))
 }
 
-/// Time at which the file was created, with which a unique name starts.
+/// Parses the creation time at the start of a unique name.
 pub(super) fn creation_time(unique: &str) -> Option<Timestamp> {
     // 1995 to 2106. Maildir is not older, so other numbers are counters.
     let seconds: u32 = unique.split(['.', '_']).next()?.parse().ok()?;

@@ -37,7 +37,7 @@ type Listing = SpillMap<Vec<OsString>>;
 
 struct Reader {
     directory: PathBuf,
-    /// Numbers, unique name and path of the unread messages, by [`reading_order`].
+    /// UID and POP3 metadata, unique name and path of the unread messages, by [`reading_order`].
     pending: SpillMap<(Numbers, String, OsString)>,
     /// Listing that was made when a file turned out to be renamed.
     relisted: Option<Listing>,

@@ -16,7 +16,7 @@ use crate::{Problem, SpillMap, files};
 
 pub(super) const DOVECOT_FILE: &str = "dovecot-uidlist";
 
-/// Numbers of a folder and its messages.
+/// UIDVALIDITY, UIDNEXT and message UIDs of a folder.
 #[derive(Debug, Default)]
 pub(super) struct UidList {
     pub(super) validity: Option<UidValidity>,
@@ -27,7 +27,7 @@ pub(super) struct UidList {
     pub(super) messages: SpillMap<Numbers>,
 }
 
-/// Numbers of a message.
+/// UID and POP3 metadata of a message.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Numbers {
     pub(super) uid: Option<Uid>,

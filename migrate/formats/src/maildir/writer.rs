@@ -23,7 +23,7 @@ pub(crate) struct Writer {
     validity: UidValidity,
     uid_list: BufWriter<File>,
     details: BufWriter<File>,
-    /// Keywords of the letters from `a` on.
+    /// Keywords in the order of their flag letters, starting at `a`.
     keywords: Vec<String>,
     written: u64,
 }

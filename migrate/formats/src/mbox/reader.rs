@@ -114,7 +114,7 @@ fn read_folder(first: &RawMessage) -> (Folder, bool) {
             ..Folder::default()
         })
     };
-    // Mail that was received is no placeholder, whatever fields its sender gave it.
+    // A received message is never the folder's pseudo-message, whatever fields its sender added.
     match find("X-IMAP")
         .filter(|_| find("Received").is_none())
         .and_then(parse)

@@ -34,7 +34,7 @@ pub(super) fn date(line: &[u8]) -> Option<Timestamp> {
     (3..words.len()).find_map(|at| {
         let word = |at: usize| words.get(at).map_or("", String::as_str);
         let (time, next, last) = (word(at), word(at + 1), word(at + 2));
-        // Text goes on after a date.
+        // A line that continues after the date is body text.
         if !time.contains(':') || words.len() > at + 4 {
             return None;
         }

@@ -1,7 +1,7 @@
 //! Finds the boundaries of messages in a stream.
 //!
-//! `Content-Length` decides if a separator or the end follows there: Dovecot does not quote `From `
-//! lines in a body. Otherwise a separator needs an empty line before it, and a date.
+//! `Content-Length` is trusted if it points to a separator or the end of the file: Dovecot does not
+//! quote `From ` lines in a body. Otherwise a separator needs an empty line before it, and a date.
 
 use std::{fmt, io, io::Read};
 

@@ -92,7 +92,7 @@ pub fn write_plain(out: &mut impl Write, date: Timestamp, content: &[u8]) -> io:
 }
 
 fn write_separator(out: &mut impl Write, date: Timestamp) -> io::Result<()> {
-    // Readers take no other line for a separator than one with a year from 1900 to 9999.
+    // Readers recognise a separator only if its year is between 1900 and 9999.
     let seconds = date.as_secs().clamp(0, 253_402_300_799);
     let date = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
     // RFC 4155 Appendix A: the time is in UTC, formatted as by ctime(3).

@@ -127,7 +127,7 @@ impl LocalAccount {
         &*self.stores.mailstore
     }
 
-    /// True if the cluster can hold adopted data at all.
+    /// True if the cluster's feature level supports import and migration.
     async fn has_level(&self) -> Result<bool, MailError> {
         Ok(self.store().has_feature_level(LEVEL_ADOPTION).await?)
     }

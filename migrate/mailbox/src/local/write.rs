@@ -27,7 +27,7 @@ const COMMAND_ITEMS: usize = 1_000;
 /// Size of a run of messages that are parsed and compressed together.
 const PREPARED_BYTES: usize = 128 << 10;
 
-/// Number of threads that do so while earlier messages are being committed.
+/// Number of threads that parse and compress while earlier messages are being committed.
 const PREPARED_AT_ONCE: usize = 2;
 
 type Prepared = (UidChoice, Arc<PreparedMessage>, Flags, Timestamp);

@@ -55,9 +55,10 @@ pub(super) enum Consumer {
 
 /// New states of the data types that have changed.
 pub(super) struct StateChange {
-    /// States by account id and data type. An account that the user has lost is named with none.
+    /// States by account id and data type. An account that the user can no longer access is listed
+    /// without states.
     pub(super) changed: Map<String, Value>,
-    /// Position after this change.
+    /// Push state from which a client resumes after this change.
     pub(super) push_state: String,
 }
 

@@ -1,7 +1,7 @@
 //! Changes of the accounts that are shared with the user.
 //!
 //! The list of accounts only says where to look. Each state is read with the user's current rights
-//! just before it is reported, so nothing follows a revocation.
+//! just before it is reported, so nothing is pushed after a share is revoked.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Consumer, JmapServer, digest_of};
 
-/// Interval at which a connection looks at the node's cached list of shared accounts.
+/// Interval at which a connection checks the node's cached list of shared accounts.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for reading an account, which delays the changes of the others meanwhile.
@@ -33,7 +33,7 @@ pub(super) struct SharedAccounts {
     types: Vec<&'static str>,
     consumer: Consumer,
     accounts: BTreeMap<AccountId, WatchedAccount>,
-    /// Time of the next look at the list; `None` before the first.
+    /// Time of the next check of the shared account list; `None` before the first.
     list_at: Option<Instant>,
 }
 
@@ -133,7 +133,7 @@ impl SharedAccounts {
     }
 
     /// Schedules a read of each account that has entered or left the list, and returns the time of
-    /// the next look at it.
+    /// the next check.
     fn compare_with(&mut self, listed: &[SharedAccount]) -> Instant {
         let now = Instant::now();
         let due = || WatchedAccount {
@@ -157,14 +157,15 @@ impl SharedAccounts {
         *self.list_at.insert(now + interval)
     }
 
-    /// Stores a reading, and returns what the client is to be told of the account.
+    /// Stores the states read from an account, and returns those to push to the client.
     fn record(&mut self, owner: AccountId, reading: Reading) -> Option<TypeStates> {
         let account = self.accounts.get_mut(&owner)?;
         let Some((watch, states)) = reading else {
             account.read_at = Some(Instant::now() + RETRY_PAUSE);
             return None;
         };
-        // A connected client rereads the session when an account is named; a phone need not wake.
+        // Listing an account without states makes a connected client refetch the JMAP session.
+        // That is not worth waking a phone by push.
         let names_account = self.consumer != Consumer::Subscription;
         let Some(mut states) = states else {
             self.accounts.remove(&owner)?.told?;
