@@ -332,7 +332,8 @@ impl StoreServices {
             others.tls.shutdown().await;
             others.neighbours.remember();
         }
-        if timeout(STORE_STOP_MAX, self.node.shutdown()).await.is_err() {
+        let stopped = self.node.shutdown_and_purge_log();
+        if timeout(STORE_STOP_MAX, stopped).await.is_err() {
             warn!("closing the store timed out; the next start replays the Raft log");
         }
     }

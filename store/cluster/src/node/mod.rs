@@ -21,6 +21,7 @@ mod replica_restart;
 mod replicas;
 mod request_handlers;
 mod scrub;
+mod shutdown_purge;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -309,6 +310,16 @@ impl Node {
     /// Drains in-flight proposals, flushes every group and closes the directory, so that the next
     /// startup has nothing to replay. Idempotent.
     pub async fn shutdown(&self) {
+        self.close(false).await;
+    }
+
+    /// Shuts down, and deletes the Raft log's files if no replica or backup needs their entries. A
+    /// backup must have called [`Node::keep_log_after`] by now.
+    pub async fn shutdown_and_purge_log(&self) {
+        self.close(true).await;
+    }
+
+    async fn close(&self, purges_log: bool) {
         self.leader_failover.abort();
         self.replica_restarts.abort();
         let upkeep = self.stop_maintenance();
@@ -317,7 +328,9 @@ impl Node {
         drop(self.inner.replica_changes.lock().await);
         // Closing a group cancels its compactions, which a maintenance thread may be waiting for.
         let groups = self.inner.groups();
+        let is_purge_due = purges_log && shutdown_purge::is_due(&self.inner, &groups);
         futures::future::join_all(groups.iter().map(|group| group.shutdown())).await;
+        let is_purged = is_purge_due && shutdown_purge::purge_entries(&groups).await;
         let inner = Arc::clone(&self.inner);
         let closed = run_blocking(move || {
             for thread in upkeep {
@@ -325,9 +338,14 @@ impl Node {
                     tracing::error!("a maintenance thread panicked");
                 }
             }
-            let first = inner.log.store().is_ok();
+            let log = inner.log.store();
             inner.log.close();
-            if first {
+            if let Ok(log) = log {
+                if is_purged && let Err(error) = log.rewrite_files() {
+                    tracing::warn!(%error, "cannot delete old Raft log files");
+                }
+                // Closing truncates the files, whose lengths are recorded below.
+                drop(log);
                 // All written entries are durable and reported.
                 let groups = inner.groups();
                 let knows_all = inner.damaged.lock().is_empty();

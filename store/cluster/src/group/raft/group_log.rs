@@ -253,6 +253,31 @@ impl GroupLog {
         read.map(Some)
     }
 
+    /// Queues the deletion of flushed entries. While Raft runs, only openraft may call this.
+    pub(crate) async fn purge_entries(&self, upto: LogId) {
+        {
+            let mut inner = self.inner.lock();
+            inner.last_purged = inner.last_purged.max(Some(upto));
+            inner.last = inner.last.max(Some(upto));
+            inner.cache.drop_before(upto.index + 1);
+        }
+        let group = log_group_id(self.shard);
+        // Write the purge record first: entries before it may still exist, but entries after it
+        // must not be missing. A compaction beyond the last entry must also precede any entries
+        // appended after a snapshot, or the log would have a gap.
+        self.write_in_background(RaftLogWrite::PutRecord {
+            group,
+            key: RaftLogRecordKey::LastPurged,
+            value: encode_log_id(&upto),
+        })
+        .await;
+        self.write_in_background(RaftLogWrite::Compact {
+            group,
+            first_kept: upto.index + 1,
+        })
+        .await;
+    }
+
     /// Last purged entry; 0 for none.
     pub(crate) fn purged_index(&self) -> u64 {
         let purged = self.inner.lock().last_purged;
@@ -471,27 +496,7 @@ impl RaftLogStorage<RaftTypes> for GroupLog {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        {
-            let mut inner = self.inner.lock();
-            inner.last_purged = inner.last_purged.max(Some(upto));
-            inner.last = inner.last.max(Some(upto));
-            inner.cache.drop_before(upto.index + 1);
-        }
-        let group = log_group_id(self.shard);
-        // Write the purge record first: entries before it may still exist, but entries after it
-        // must not be missing. A compaction beyond the last entry must also precede any entries
-        // appended after a snapshot, or the log would have a gap.
-        self.write_in_background(RaftLogWrite::PutRecord {
-            group,
-            key: RaftLogRecordKey::LastPurged,
-            value: encode_log_id(&upto),
-        })
-        .await;
-        self.write_in_background(RaftLogWrite::Compact {
-            group,
-            first_kept: upto.index + 1,
-        })
-        .await;
+        self.purge_entries(upto).await;
         Ok(())
     }
 }

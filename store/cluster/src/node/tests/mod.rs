@@ -20,6 +20,7 @@ mod machine;
 mod power;
 mod recover;
 mod scrub;
+mod shutdown_purge;
 #[path = "../../../../transport/tests/tls_network/slow_clock.rs"]
 mod slow_clock;
 mod space;
