@@ -32,9 +32,11 @@ use super::request_handler::{
     AdminError, AdminResult, PAGE, RequestHandler, meta_scope, unexpected_answer,
 };
 
-/// Maximum message bytes per store command, unless a single message is larger. This keeps commands
-/// few, while each delays others by only tens of milliseconds.
-const COMMAND_BYTES: usize = 1 << 20;
+/// Maximum message bytes per store command, unless a single message is larger. Up to 384 KiB fit in
+/// one Raft log entry. More would be uploaded first, which hashes and stores every body twice.
+const COMMAND_BYTES: usize = 376 << 10;
+/// Allowance for a message's digest, sizes, date and flags in a command.
+const MESSAGE_FIELDS_BYTES: usize = 128;
 /// Number of parts of a batch that are validated concurrently.
 const PREPARED_AT_ONCE: usize = 2;
 
@@ -450,7 +452,7 @@ fn split_for_commands(uids: &[u32], octets: &[u8]) -> Result<Vec<Vec<StoredMessa
     let mut bytes = 0;
     for (uid, message) in uids.iter().zip(messages) {
         let uid = Uid::new(*uid).ok_or_else(|| zero("UID"))?;
-        let len = stored_len(&message);
+        let len = stored_len(&message) + MESSAGE_FIELDS_BYTES;
         bytes += len;
         match parts.last_mut() {
             Some(part) if bytes <= COMMAND_BYTES => part.push((uid, message)),

@@ -234,6 +234,9 @@ fn has_no_words(line: &str) -> bool {
 /// if `first` does not start one.
 fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
     let has_rule = first.starts_with("-----") || first.starts_with("_____");
+    if !has_rule && !is_field(first) {
+        return 0;
+    }
     let blank = following
         .iter()
         .take(HEADER_LINES_MAX)
@@ -247,7 +250,7 @@ fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
     let has_time = all().any(has_time);
     let is_header = match has_rule {
         true => fields.len() >= 2 && (has_address || has_time),
-        false => is_field(first) && fields.len() >= 2 && has_address && has_time,
+        false => fields.len() >= 2 && has_address && has_time,
     };
     if is_header { blank + fields.len() } else { 0 }
 }

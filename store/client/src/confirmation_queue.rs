@@ -19,7 +19,7 @@ use std::{
 use mailrook_mailbox::{DeduplicationKey, DeliveryAckConfirmation};
 use mailrook_types::{AccountId, ShardId};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
 
 /// Time for which confirmations wait to be piggybacked on a delivery. Under load, a delivery
 /// arrives within a few milliseconds.
@@ -51,6 +51,8 @@ struct PendingConfirmations {
     under_way: BTreeMap<u64, Vec<DeliveryAckConfirmation>>,
     /// True while a task sends the confirmations that are not piggybacked on a delivery.
     has_task: bool,
+    /// Time at which a command last took all waiting confirmations.
+    emptied_at: Option<Instant>,
 }
 
 impl PendingConfirmations {
@@ -162,6 +164,9 @@ impl ConfirmationQueue {
             let must = pending.waiting.partition_point(&concerns);
             let take = pending.waiting.len().min(max.max(must));
             taken.extend(pending.waiting.drain(..take));
+            if pending.waiting.is_empty() {
+                pending.emptied_at = Some(Instant::now());
+            }
         }
         // Also copy the in-flight confirmations that affect the delivery, including those sent to
         // the account's previous shard.
@@ -189,6 +194,15 @@ impl ConfirmationQueue {
             number,
             carried,
         }
+    }
+
+    /// Time for which a shard's queued confirmations may still wait for a delivery.
+    pub(crate) fn remaining_delay(&self, shard: ShardId) -> Duration {
+        let shards = self.shards.lock();
+        let emptied_at = shards.get(&shard).and_then(|pending| pending.emptied_at);
+        emptied_at.map_or(Duration::ZERO, |at| {
+            BATCH_DELAY.saturating_sub(at.elapsed())
+        })
     }
 
     /// Returns true while confirmations are queued or in flight, since in-flight ones may be
@@ -244,6 +258,7 @@ impl ConfirmationBatch<'_> {
         {
             let back = taken.into_iter().filter(|c| back.contains(c));
             pending.waiting.extend(back);
+            pending.emptied_at = None;
         }
     }
 
@@ -263,6 +278,7 @@ impl Drop for ConfirmationBatch<'_> {
                 && let Some(taken) = pending.under_way.remove(&self.number)
             {
                 pending.waiting.extend(taken);
+                pending.emptied_at = None;
             }
         }
         self.queue.batch_ended.notify_waiters();
@@ -303,6 +319,27 @@ mod tests {
         assert_eq!(queue.not_yet_stored(&[confirmation(1)]), [confirmation(1)]);
         batch.complete();
         assert!(queue.not_yet_stored(&[confirmation(1)]).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deliveries_postpone_the_separate_command() {
+        let queue = ConfirmationQueue::default();
+        queue.add(SHARD, &(1..=100).map(confirmation).collect::<Vec<_>>());
+        along(&queue, 200).complete();
+        assert_eq!(
+            queue.remaining_delay(SHARD),
+            Duration::ZERO,
+            "some are left"
+        );
+        let batch = along(&queue, 200);
+        tokio::time::advance(BATCH_DELAY / 4).await;
+        assert_eq!(queue.remaining_delay(SHARD), BATCH_DELAY * 3 / 4);
+        batch.complete_except(&[confirmation(100)]);
+        assert_eq!(
+            queue.remaining_delay(SHARD),
+            Duration::ZERO,
+            "one came back"
+        );
     }
 
     #[test]

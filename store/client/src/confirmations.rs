@@ -172,6 +172,12 @@ fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFutur
             if !inner.confirmations.keep_task(shard) {
                 return;
             }
+            // While deliveries take the confirmations along, they need no log entries of their own.
+            let remaining = inner.confirmations.remaining_delay(shard);
+            if !remaining.is_zero() {
+                pause = remaining;
+                continue;
+            }
             let sent = StoreClient { inner }
                 .send_waiting_confirmations(shard)
                 .await;
@@ -179,7 +185,7 @@ fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFutur
                 Ok(true) => BATCH_DELAY,
                 // The accounts are moving. Moves usually finish soon, but each attempt costs a Raft
                 // log entry.
-                Ok(false) => (2 * pause).min(RETRY),
+                Ok(false) => (2 * pause).clamp(BATCH_DELAY, RETRY),
                 Err(error) => {
                     tracing::debug!(%shard, %error, "cannot store delivery confirmations");
                     RETRY

@@ -30,6 +30,9 @@ use crate::data_dir::DirLock;
 
 const APPLIED: &[u8] = b"applied";
 
+/// Upper bound on the tag, column family and lengths of a write in RocksDB's batch format.
+const WRITE_FRAMING_BYTES: usize = 24;
+
 /// Polling interval for flush completion, when RocksDB does not report failures.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -39,6 +42,8 @@ const FLUSH_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// A group's RocksDB database. Each read sees the latest data.
 pub(crate) struct RocksDbStore {
     pub(super) db: DB,
+    /// Default options for lookups, which would otherwise each allocate their own.
+    read_options: ReadOptions,
     empty_ranges: EmptyRanges,
     /// True if opened without paranoid checks, in which case RocksDB does not report a failed flush
     /// to the waiting caller.
@@ -136,7 +141,14 @@ impl StateStore for RocksDbStore {
             self.space(KeySpace::Body)?,
         ];
         let _writing = self.empty_ranges.begin_write(&batch);
-        let mut writes = WriteBatch::default();
+        // Growing the batch would copy its bodies.
+        let keys = batch
+            .iter()
+            .map(|(_, key, _)| key.len())
+            .chain([APPLIED.len()]);
+        let key_bytes: usize = keys.map(|len| len + WRITE_FRAMING_BYTES).sum();
+        let mut writes =
+            WriteBatch::with_capacity_bytes(key_bytes + batch.value_bytes() + record.len());
         for (space, key, write) in batch.into_writes() {
             let handle = match space {
                 KeySpace::Index => &spaces[0],
@@ -240,6 +252,7 @@ impl RocksDbStore {
         let db = open().map_err(|error| kv_error(&error))?;
         Ok(RocksDbStore {
             db,
+            read_options: ReadOptions::default(),
             empty_ranges: EmptyRanges::default(),
             hides_errors,
             closed: AtomicBool::new(false),
@@ -360,7 +373,7 @@ impl RocksDbStore {
 impl ReadView for RocksDbStore {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         self.db
-            .get_cf(&self.space(space)?, key)
+            .get_cf_opt(&self.space(space)?, key, &self.read_options)
             .map_err(|error| kv_error(&error))
     }
 
