@@ -5,13 +5,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use futures::{StreamExt, TryStreamExt, future::try_join, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
     DmarcSource, DmarcSummary, REPORT_ROWS_MAX, ReportCoverage, ReportSelection, TlsFailure,
     TlsSessions, TlsSummary, UnreadableReportInfo,
 };
 use mailrook_reports::received::{
-    ReportArchive, ReportKind, ReportedDisposition, ReportedResult, ReportedTlsPolicy,
+    ArchivedReport, ReportArchive, ReportKind, ReportedDisposition, ReportedResult,
+    ReportedTlsPolicy,
 };
 use mailrook_store_api::StoreError;
 use mailrook_types::{Domain, Timestamp};
@@ -22,10 +23,8 @@ const SUMMED_ROWS_MAX: usize = 100_000;
 const REPORTERS_MAX: usize = 20;
 /// Name of the reporter in rows beyond [`SUMMED_ROWS_MAX`].
 const OTHER_REPORTERS: &str = "other";
-/// Number of days that are read concurrently for one domain, at up to 160 KiB each.
-const DOMAIN_DAYS_AT_ONCE: usize = 32;
-/// The same for all domains, where each day is a scan of all shards.
-const SITE_DAYS_AT_ONCE: usize = 4;
+/// Number of days whose unreadable reports are read concurrently.
+const DAYS_AT_ONCE: usize = 32;
 
 pub(super) async fn summarize_dmarc(
     archive: &ReportArchive,
@@ -154,7 +153,7 @@ pub(super) async fn summarize_tls(
 }
 
 /// Calls `visit` with the domain, reporter, result and count of each selected row, the latest day
-/// first. Only a few days' reports are in memory at a time.
+/// first.
 async fn visit_rows(
     archive: &ReportArchive,
     kind: ReportKind,
@@ -170,20 +169,19 @@ async fn visit_rows(
         since: days.first().unwrap_or(&now).rfc3339(),
         ..ReportCoverage::default()
     };
-    let only = selection.domain.as_ref();
-    let read = |day| try_join(archive.reports(kind, day, only), archive.unreadable(day));
-    let reads = Vec::from_iter(days.into_iter().rev().map(read));
-    let at_once = only.map_or(SITE_DAYS_AT_ONCE, |_| DOMAIN_DAYS_AT_ONCE);
-    let mut reads = stream::iter(reads).buffered(at_once);
-    while let Some((domains, unreadable)) = reads.try_next().await? {
-        for (domain, reports) in domains {
-            coverage.reports += reports.len() as u64;
-            for report in reports {
-                for (result, count) in report.rows.iter() {
-                    visit(&domain, &report.reporter, result, count);
-                }
+    let add = |domain: &Domain, reports: Vec<ArchivedReport>| {
+        coverage.reports += reports.len() as u64;
+        for report in reports {
+            for (result, count) in report.rows.iter() {
+                visit(domain, &report.reporter, result, count);
             }
         }
+    };
+    let only = selection.domain.as_ref();
+    archive.visit_reports(kind, &days, only, add).await?;
+    let reads = Vec::from_iter(days.iter().rev().map(|day| archive.unreadable(*day)));
+    let mut reads = stream::iter(reads).buffered(DAYS_AT_ONCE);
+    while let Some(unreadable) = reads.try_next().await? {
         coverage.unreadable_count += unreadable.named.len() as u64 + unreadable.more;
         let named = unreadable.named.into_iter().rev();
         coverage

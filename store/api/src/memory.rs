@@ -23,7 +23,7 @@ use mailrook_mailbox::{
     DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_LATE_TRANSMISSIONS,
     MaildropLockCommand, MaildropLockReply, NewMessage, QuotaLimit, ReplacementMessage,
     ShardAnswer, ShardCommand, ShardQuery, ShardReply, ShardStateMachine, SharedTableCommand,
-    SharedTableId, SharedTableOp, SharedTableReply, SieveActions,
+    SharedTableId, SharedTableOp, SharedTableReply, SieveActions, TablePage,
 };
 use mailrook_meta::{
     AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
@@ -736,6 +736,26 @@ impl SharedTables for MemoryCluster {
                     .into_iter()
                     .map(|(_, key, value)| (key, value))
                     .collect()),
+                other => Err(unexpected_reply(&other)),
+            }
+        }
+        .boxed()
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: std::ops::Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        async move {
+            match self.shard_query(&ShardQuery::TableRange {
+                table,
+                keys,
+                slots: (0..mailrook_mailbox::limits::TABLE_SLOTS).collect(),
+                limit,
+            })? {
+                ShardAnswer::TableRange { page, .. } => Ok(page),
                 other => Err(unexpected_reply(&other)),
             }
         }

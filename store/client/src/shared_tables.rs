@@ -3,19 +3,24 @@
 //! Slots may move while in use. A shard that lacks one of the slots refuses the whole command
 //! permanently, and the changes are sent to the slots' new shards as a new operation.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
-    CommandRefusal, ShardAnswer, ShardCommand, ShardQuery, ShardReply, SharedTableCommand,
-    SharedTableId, SharedTableOp, SharedTableReply, limits::TABLE_ENTRY_BYTES_MAX,
-    slot_of_table_key,
+    CommandRefusal, LEVEL_TABLE_RANGES, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply, TablePage,
+    TablePageBuilder, limits::TABLE_ENTRY_BYTES_MAX, slot_of_table_key,
 };
 use mailrook_meta::ShardSlotMap;
-use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
+use mailrook_store_api::{
+    OperationTracker, SharedTables, StoreError, StoreFuture, scan_descending_by_prefix,
+};
 use mailrook_types::ShardId;
 
 use crate::{StoreClient, client::unexpected_reply};
+
+/// Number of shards that a range scan queries concurrently. Each answers with up to 4 MiB.
+const SHARDS_AT_ONCE: usize = 8;
 
 /// Table, key and change of one entry.
 type TableUpdate = (SharedTableId, Vec<u8>, SharedTableOp);
@@ -179,12 +184,8 @@ impl StoreClient {
         limit: u32,
         found: &mut Vec<KeyValue>,
     ) -> Result<Vec<u16>, StoreError> {
-        let mut by_shard: BTreeMap<ShardId, Vec<u16>> = BTreeMap::new();
-        for slot in wanted {
-            by_shard.entry(slots.shard_of(slot)).or_default().push(slot);
-        }
         let mut left = Vec::new();
-        for (shard, slots) in by_shard {
+        for (shard, slots) in slots_by_shard(slots, wanted) {
             let room = remaining_limit(limit, found);
             if room == 0 {
                 return Ok(Vec::new());
@@ -206,6 +207,53 @@ impl StoreClient {
         }
         Ok(left)
     }
+
+    async fn scan_descending_now(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> Result<TablePage, StoreError> {
+        if !self.is_at_level(LEVEL_TABLE_RANGES).await? {
+            return scan_descending_by_prefix(self, table, keys, limit).await;
+        }
+        let mut move_wait = self.begin_move_wait();
+        let mut map = self.slot_map().await?;
+        let mut left: Vec<u16> = map.slots().map(|(slot, _)| slot).collect();
+        let mut merged = TablePageBuilder::new(limit);
+        loop {
+            let mut queries = Vec::new();
+            for (shard, slots) in slots_by_shard(&map, std::mem::take(&mut left)) {
+                let query = ShardQuery::TableRange {
+                    table,
+                    keys: keys.clone(),
+                    slots,
+                    limit,
+                };
+                queries.push(async move { self.inner.groups.shard_query(shard, &query).await });
+            }
+            let mut answers = stream::iter(queries).buffer_unordered(SHARDS_AT_ONCE);
+            while let Some(answer) = answers.try_next().await? {
+                let ShardAnswer::TableRange { page, elsewhere } = answer else {
+                    return Err(unexpected_reply(&answer));
+                };
+                merged.merge(page);
+                left.extend(elsewhere);
+            }
+            if left.is_empty() {
+                return Ok(merged.finish());
+            }
+            map = self.refresh_slot_map(&mut move_wait).await?;
+        }
+    }
+}
+
+fn slots_by_shard(map: &ShardSlotMap, slots: Vec<u16>) -> BTreeMap<ShardId, Vec<u16>> {
+    let mut by_shard: BTreeMap<ShardId, Vec<u16>> = BTreeMap::new();
+    for slot in slots {
+        by_shard.entry(map.shard_of(slot)).or_default().push(slot);
+    }
+    by_shard
 }
 
 /// Refuses entries too large to move with their slot.
@@ -245,5 +293,14 @@ impl SharedTables for StoreClient {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         self.scan_now(table, prefix, limit).boxed()
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.scan_descending_now(table, keys, limit).boxed()
     }
 }

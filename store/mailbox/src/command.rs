@@ -492,6 +492,9 @@ pub const LEVEL_KEYWORD_RECLAIM: u32 = 13;
 /// Feature level since which [`ShardQuery::KeywordCandidates`](crate::ShardQuery::KeywordCandidates) exists.
 pub const LEVEL_KEYWORD_SEARCH: u32 = 13;
 
+/// Feature level since which [`ShardQuery::TableRange`](crate::ShardQuery::TableRange) exists.
+pub const LEVEL_TABLE_RANGES: u32 = 13;
+
 impl AccountOperation {
     /// True if the operation contains a mailbox name that versions below [`LEVEL_TRASH_ROOM`]
     /// reject.

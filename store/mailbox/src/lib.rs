@@ -51,6 +51,7 @@ mod sieve;
 mod sieve_actions;
 mod sieve_records;
 mod state_machine;
+mod table_page;
 mod table_slots;
 #[cfg(test)]
 mod testing;
@@ -79,9 +80,9 @@ pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
     BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_KEYWORD_SEARCH,
     LEVEL_LATE_TRANSMISSIONS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE,
-    LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef, NewMailbox, NewMessage,
-    NewMessageBody, QuotaLimit, ReplacementMessage, RestoredNumbers, SERVER_MAILBOX_ID,
-    ShardCommand, UploadChunkCommand,
+    LEVEL_TABLE_RANGES, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef,
+    NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage, RestoredNumbers,
+    SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
 };
 pub use contacts::{
     CardId, CardOutcome, CardWrite, ContactsChanged, ContactsOperation, ContactsPage,
@@ -138,4 +139,5 @@ pub use sieve_actions::{
     TrackingId,
 };
 pub use state_machine::ShardStateMachine;
+pub use table_page::{TablePage, TablePageBuilder};
 pub use thread_keys::read_thread_keys;

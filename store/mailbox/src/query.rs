@@ -1,6 +1,8 @@
 //! Queries of a shard and their answers. Both are sent between nodes, so new variants are only
 //! appended, as in [`crate::command`].
 
+use std::ops::Range;
+
 use mailrook_types::{
     AccountId, BlobHash, Flags, Keyword, MailboxId, MailboxName, MessageId, ModSeq, Rights,
     SpecialUse, SystemFlags, ThreadId, Timestamp, Uid, UidSet, UidValidity,
@@ -11,7 +13,7 @@ use crate::{
     AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery, BodyChunk,
     ContactsPage, ContactsQuery, EmailChanges, EmailRecord, MailboxListChanges, MailboxRef,
     MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery, QuotaLimit,
-    ScriptSelection, SharedTableId, SieveSnapshot,
+    ScriptSelection, SharedTableId, SieveSnapshot, TablePage,
 };
 
 /// Query about an account, the tables or the mail queue.
@@ -348,6 +350,18 @@ pub enum ShardQuery {
         /// Keyword to search for.
         keyword: Keyword,
     },
+    /// Table entries with the greatest keys of a range. Answered by [`ShardAnswer::TableRange`].
+    /// Since [`LEVEL_TABLE_RANGES`](crate::LEVEL_TABLE_RANGES).
+    TableRange {
+        /// Table to scan.
+        table: SharedTableId,
+        /// Range of the keys.
+        keys: Range<Vec<u8>>,
+        /// Slots to scan.
+        slots: Vec<u16>,
+        /// Maximum number of entries.
+        limit: u32,
+    },
 }
 
 /// Answer to a [`ShardQuery`].
@@ -452,6 +466,13 @@ pub enum ShardAnswer {
     Adoption(AdoptionAnswer),
     /// Contact cards.
     Contacts(ContactsPage),
+    /// Last entries of a key range in the requested slots.
+    TableRange {
+        /// The entries.
+        page: TablePage,
+        /// Requested slots that are not on this shard, ascending.
+        elsewhere: Vec<u16>,
+    },
 }
 
 /// Annotation of a mailbox or of the server (RFC 5464 §3.1).

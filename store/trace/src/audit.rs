@@ -27,7 +27,7 @@ use crate::{
     event::shorten,
     layout::{NodeHash, decode, encode},
     search::before,
-    time_scan::{TimeScan, time_digits},
+    time_scan::{PAGE_ENTRIES_MAX, TimeScan, time_digits},
     writer::put,
 };
 
@@ -51,6 +51,9 @@ const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 const OVERDUE_AFTER: Duration = Duration::from_secs(10);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Number of entries in the first scan, which fills an unfiltered page.
+const FIRST_SCAN_ENTRIES: u32 = 128;
 
 /// Number of table scans after which a page ends.
 const SCANS_PER_PAGE_MAX: u32 = 100;
@@ -297,25 +300,29 @@ pub async fn read_audit(
     let oldest = before(now, AUDIT_RETENTION + CLOCK_MARGIN);
     let since = since.map_or(oldest, |since| since.max(oldest));
     let until = until.unwrap_or(now.saturating_add(CLOCK_MARGIN));
-    let mut scan = TimeScan::new(tables, AUDIT_LOG, Vec::new(), since, until);
-    let mut entries = Vec::new();
-    while let Some(page) = scan.next_page().await? {
-        for value in page {
+    let mut scan = TimeScan::new(tables, AUDIT_LOG, &[], since, until);
+    let mut page = AuditPage::default();
+    let mut limit = FIRST_SCAN_ENTRIES;
+    while let Some(values) = scan.next_page(limit).await? {
+        for value in values {
             let unreadable = || StoreError::Internal("cannot decode an audit entry".to_owned());
             let Row::V1(entry) = decode(&value).ok_or_else(unreadable)?;
-            if (since..=until).contains(&entry.at) && select(&entry) {
-                entries.push(entry);
+            if select(&entry) {
+                page.entries.push(entry);
             }
         }
-        if entries.len() >= enough || scan.scans() >= SCANS_PER_PAGE_MAX {
+        // The next page begins at a time, so a partly read millisecond is left to it.
+        page.unread_until = scan.unread_until();
+        let complete = (page.entries).partition_point(|entry| Some(entry.at) > page.unread_until);
+        if complete >= enough || scan.scans() >= SCANS_PER_PAGE_MAX {
+            page.entries.truncate(complete);
             break;
         }
+        limit = PAGE_ENTRIES_MAX;
     }
-    entries.sort_by_key(|entry| std::cmp::Reverse((entry.at, entry.serial)));
-    Ok(AuditPage {
-        entries,
-        unread_until: scan.unread_until(),
-    })
+    page.entries
+        .sort_by_key(|entry| std::cmp::Reverse((entry.at, entry.serial)));
+    Ok(page)
 }
 
 #[cfg(test)]

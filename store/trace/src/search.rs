@@ -19,7 +19,7 @@ use crate::{
         Pending, Postings, RECENT_ENTRIES_MAX, RECENT_PREFIX, SEGMENT_SPAN_MAX, Segment, SegmentId,
         TermHash, decode, parse_drops, postings_prefix,
     },
-    time_scan::TimeScan,
+    time_scan::{PAGE_ENTRIES_MAX, TimeScan},
 };
 
 /// Number of concurrent requests to the store.
@@ -249,11 +249,11 @@ impl Search<'_> {
         }
         // Postings are stored under the time of their last segment, which may be much later.
         let prefix = postings_prefix(hash.bucket());
-        let mut scan = TimeScan::new(self.tables, TRACE_INDEX, prefix, since, self.newest);
+        let mut scan = TimeScan::new(self.tables, TRACE_INDEX, &prefix, since, self.newest);
         let mut count = 0;
         while count < SEGMENTS_MAX
             && scan.scans() < SCANS_PER_TERM_MAX
-            && let Some(page) = scan.next_page().await?
+            && let Some(page) = scan.next_page(PAGE_ENTRIES_MAX).await?
         {
             for Postings::V1 { node, postings } in page.iter().filter_map(|value| decode(value)) {
                 for (_, at) in postings.into_iter().filter(|(term, _)| *term == hash) {

@@ -12,7 +12,7 @@ use mailrook_store_api::{
     SharedTables, StoreFuture,
     memory::MemoryCluster,
     policies,
-    shard::{SharedTableId, SharedTableReply},
+    shard::{SharedTableId, SharedTableReply, TablePage},
     table_ids::TRACE_INDEX,
 };
 use mailrook_types::{Address, Timestamp};
@@ -52,6 +52,16 @@ impl SharedTables for Counted {
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         SharedTables::scan(&self.store, table, prefix, limit)
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: std::ops::Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.store.scan_descending(table, keys, limit)
     }
 }
 
@@ -331,4 +341,7 @@ async fn audit_pages_list_more_than_a_scan_returns_once_each() {
     }
     let expected: Vec<_> = (0..total).rev().map(|number| number.to_string()).collect();
     assert!(listed == expected && pages > 1);
+    tables.reads.store(0, Ordering::Relaxed);
+    read_audit(&*tables, None, None, 1, |_| true).await.unwrap();
+    assert_eq!(tables.reads.load(Ordering::Relaxed), 1);
 }

@@ -1,94 +1,76 @@
 //! Reads table entries whose keys contain a time, newest first.
-//!
-//! A table scan returns an arbitrary subset once it reaches its limit, and cannot be continued. A
-//! time is therefore stored as hexadecimal digits, one per byte, so that every span of 16ⁿ
-//! milliseconds has a key prefix. A span with too many entries is read as its sixteen parts.
 
-use std::ops::RangeInclusive;
+use std::ops::Range;
 
 use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableId};
 use mailrook_types::Timestamp;
 
-/// Number of digits of a time in milliseconds. They last until the year 2527.
-const DIGITS: u32 = 11;
+/// Number of hexadecimal digits of a time in milliseconds. They last until the year 2527.
+const DIGITS: usize = 11;
 
 const TIME_MAX: i64 = (1 << (4 * DIGITS)) - 1;
 
-/// Maximum number of entries per scan. At 3 KB each, they fit in the 8 MiB of a message between nodes.
+/// Maximum number of entries per scan.
 pub(crate) const PAGE_ENTRIES_MAX: u32 = 2_000;
 
 /// Scan of the entries whose keys are a prefix followed by [`time_digits`].
 pub(crate) struct TimeScan<'a> {
     tables: &'a dyn SharedTables,
     table: SharedTableId,
-    prefix: Vec<u8>,
-    times: RangeInclusive<i64>,
-    /// Spans that are yet to be read, the newest last.
-    spans: Vec<Span>,
+    prefix_len: usize,
+    /// Keys that are yet to be read; `None` at the end.
+    unread: Option<Range<Vec<u8>>>,
+    unread_until: Option<Timestamp>,
     scans: u32,
 }
 
-/// Times that agree with `start` in all but the last `free_digits` digits.
-#[derive(Clone, Copy)]
-struct Span {
-    start: i64,
-    free_digits: u32,
-}
-
-/// Encodes a time for a key.
+/// Encodes a time for a key, one digit per byte.
 pub(crate) fn time_digits(time: Timestamp) -> Vec<u8> {
     let time = time.0.clamp(0, TIME_MAX);
-    let digit = |place: u32| (time >> (4 * place)).to_le_bytes()[0] & 0xf;
+    let digit = |place: usize| (time >> (4 * place)).to_le_bytes()[0] & 0xf;
     (0..DIGITS).rev().map(digit).collect()
 }
 
 impl<'a> TimeScan<'a> {
-    /// Prepares a scan that covers at least these times.
+    /// Prepares a scan of the times from `since` to `until`, both included.
     pub(crate) fn new(
         tables: &'a dyn SharedTables,
         table: SharedTableId,
-        prefix: Vec<u8>,
+        prefix: &[u8],
         since: Timestamp,
         until: Timestamp,
     ) -> TimeScan<'a> {
-        let (since, until) = (since.0.clamp(0, TIME_MAX), until.0.clamp(0, TIME_MAX));
-        let free_digits = (i64::BITS - (since ^ until).leading_zeros()).div_ceil(4);
-        let whole = Span {
-            start: (since >> (4 * free_digits)) << (4 * free_digits),
-            free_digits,
-        };
+        let key = |time: Timestamp| [prefix, &time_digits(time)].concat();
+        let unread =
+            (since <= until).then(|| key(since)..key(Timestamp(until.0.saturating_add(1))));
         TimeScan {
             tables,
             table,
-            prefix,
-            times: since..=until,
-            spans: (since <= until).then_some(whole).into_iter().collect(),
+            prefix_len: prefix.len(),
+            unread_until: unread.as_ref().map(|_| until),
+            unread,
             scans: 0,
         }
     }
 
-    /// Returns all values of the newest unread span, in no order; `None` at the end.
-    pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        while let Some(span) = self.spans.pop() {
-            let digits = time_digits(Timestamp(span.start));
-            let fixed = &digits[..(DIGITS - span.free_digits) as usize];
-            let prefix = [self.prefix.as_slice(), fixed].concat();
-            let found = self.tables.scan(self.table, prefix, PAGE_ENTRIES_MAX);
-            let found = found.await?;
-            self.scans += 1;
-            if found.len() < PAGE_ENTRIES_MAX as usize || span.free_digits == 0 {
-                return Ok(Some(found.into_iter().map(|(_, value)| value).collect()));
-            }
-            let free_digits = span.free_digits - 1;
-            for digit in 0..16 {
-                let start = span.start + (digit << (4 * free_digits));
-                let part = Span { start, free_digits };
-                if start <= *self.times.end() && part.end() >= *self.times.start() {
-                    self.spans.push(part);
-                }
-            }
-        }
-        Ok(None)
+    /// Returns the values of at most `limit` unread entries, the newest first; `None` at the end.
+    pub(crate) async fn next_page(
+        &mut self,
+        limit: u32,
+    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        let Some(keys) = self.unread.clone() else {
+            return Ok(None);
+        };
+        let start = keys.start.clone();
+        let page = self.tables.scan_descending(self.table, keys, limit).await?;
+        self.scans += 1;
+        self.unread = page.unread_end().map(|end| start..end);
+        self.unread_until = page.next_key.map(|key| {
+            let digits = key.iter().skip(self.prefix_len).take(DIGITS);
+            Timestamp(digits.fold(0, |time, digit| (time << 4) | i64::from(*digit)))
+        });
+        let values = page.entries.into_iter().map(|(_, value)| value);
+        Ok(Some(values.collect()))
     }
 
     /// Number of table scans so far.
@@ -96,14 +78,8 @@ impl<'a> TimeScan<'a> {
         self.scans
     }
 
-    /// Latest time that has not been read; `None` at the end.
+    /// Time of the newest unread entry; `None` at the end. Others of that time may have been read.
     pub(crate) fn unread_until(&self) -> Option<Timestamp> {
-        self.spans.last().map(|span| Timestamp(span.end()))
-    }
-}
-
-impl Span {
-    fn end(self) -> i64 {
-        self.start + (1 << (4 * self.free_digits)) - 1
+        self.unread_until
     }
 }

@@ -692,6 +692,12 @@ fn query(choices: &mut Choices<'_>) -> ShardQuery {
             table: SharedTableId(0),
             key: vec![choices.byte() & 3],
         },
+        10 if choices.flag() => ShardQuery::TableRange {
+            table: SharedTableId(choices.below(2) as u16),
+            keys: choices.bytes(1).to_vec()..choices.bytes(2).to_vec(),
+            slots: (0..4_096).step_by(choices.below(3) + 1).collect(),
+            limit,
+        },
         10 => ShardQuery::TableScanSlots {
             table: SharedTableId(choices.below(2) as u16),
             prefix: choices.bytes(1).to_vec(),

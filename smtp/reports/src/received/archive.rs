@@ -13,6 +13,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     shard::{SharedTableOp, SharedTableReply},
@@ -37,8 +38,10 @@ pub(super) const ENTRY_BYTES_MAX: usize = 160 << 10;
 const ROWS_PER_REPORT_MAX: usize = 4_000;
 /// Maximum number of unreadable reports that are named per day. The rest are only counted.
 const NAMED_PER_DAY_MAX: usize = 50;
-/// Maximum number of domains with reports on one day that are read together.
-const DOMAINS_MAX: u32 = 2_000;
+/// Number of one domain's days that are read concurrently.
+const DAYS_AT_ONCE: usize = 32;
+/// Maximum number of entries per scan of all domains.
+const PAGE_ENTRIES_MAX: u32 = 2_000;
 /// Maximum number of labels of a local domain that a subdomain's reports are attributed to.
 const LABELS_MAX: usize = 8;
 /// Maximum number of attempts to change an entry that others change too.
@@ -168,38 +171,46 @@ impl ReportArchive {
         self.update(key, day, change).await
     }
 
-    /// Reads one day's reports about a domain, or about all domains.
-    pub async fn reports(
+    /// Calls `visit` with each day's reports about a domain, or about each domain, the latest day
+    /// first. `days` are consecutive and ascending. Only a few MiB are in memory at a time.
+    pub async fn visit_reports(
         &self,
         kind: ReportKind,
-        day: Timestamp,
+        days: &[Timestamp],
         domain: Option<&Domain>,
-    ) -> Result<Vec<(Domain, Vec<ArchivedReport>)>, StoreError> {
-        let key = day_key(kind, UtcDay::from_timestamp(day), domain);
-        let entries = match domain {
-            Some(_) => {
-                let value = self.tables.get(RECEIVED_REPORTS, key.clone()).await?;
-                Vec::from_iter(value.map(|value| (key, value)))
+        mut visit: impl FnMut(&Domain, Vec<ArchivedReport>),
+    ) -> Result<(), StoreError> {
+        let key = |day: &Timestamp| day_key(kind, UtcDay::from_timestamp(*day), domain);
+        if let Some(domain) = domain {
+            let read = |day| self.tables.get(RECEIVED_REPORTS, key(day));
+            let reads = Vec::from_iter(days.iter().rev().map(read));
+            let mut reads = stream::iter(reads).buffered(DAYS_AT_ONCE);
+            while let Some(value) = reads.try_next().await? {
+                if let Some(StoredDay::V1(reports)) = value.as_deref().map(decode).transpose()? {
+                    visit(domain, reports);
+                }
             }
-            None => {
-                self.tables
-                    .scan(RECEIVED_REPORTS, key, DOMAINS_MAX + 1)
-                    .await?
-            }
-        };
-        if entries.len() > DOMAINS_MAX as usize {
-            return Err(StoreError::Unacceptable(format!(
-                "more than {DOMAINS_MAX} domains have reports; name one domain"
-            )));
+            return Ok(());
         }
-        let read = |(key, value): (Vec<u8>, Vec<u8>)| {
-            let name = String::from_utf8_lossy(key.get(DAY_PREFIX_LEN..).unwrap_or_default());
-            let domain = Domain::parse_lenient(&name)
-                .map_err(|error| StoreError::Internal(error.to_string()))?;
-            let StoredDay::V1(reports) = decode(&value)?;
-            Ok((domain, reports))
+        let (Some(first), Some(last)) = (days.first(), days.last()) else {
+            return Ok(());
         };
-        entries.into_iter().map(read).collect()
+        // A domain is UTF-8, which has no such byte.
+        let mut unread_end = Some([key(last), vec![0xff]].concat());
+        while let Some(end) = unread_end {
+            let page =
+                (self.tables).scan_descending(RECEIVED_REPORTS, key(first)..end, PAGE_ENTRIES_MAX);
+            let page = page.await?;
+            unread_end = page.unread_end();
+            for (key, value) in page.entries {
+                let name = String::from_utf8_lossy(key.get(DAY_PREFIX_LEN..).unwrap_or_default());
+                let domain = Domain::parse_lenient(&name)
+                    .map_err(|error| StoreError::Internal(error.to_string()))?;
+                let StoredDay::V1(reports) = decode(&value)?;
+                visit(&domain, reports);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the unreadable reports that arrived on a day.

@@ -288,11 +288,13 @@ async fn archive() -> (MemoryCluster, ReportArchive) {
 }
 
 async fn archived(archive: &ReportArchive, day: Timestamp) -> Vec<ArchivedReport> {
-    let domains = archive.reports(ReportKind::Dmarc, day, None).await.unwrap();
-    domains
-        .into_iter()
-        .flat_map(|(_, reports)| reports)
-        .collect()
+    let mut all = Vec::new();
+    let add = |_: &_, reports: Vec<ArchivedReport>| all.extend(reports);
+    archive
+        .visit_reports(ReportKind::Dmarc, &[day], None, add)
+        .await
+        .unwrap();
+    all
 }
 
 #[tokio::test]

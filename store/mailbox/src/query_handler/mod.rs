@@ -13,6 +13,7 @@ mod messages;
 mod no_op;
 mod queue;
 mod slots;
+mod table_range;
 mod tables;
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
@@ -191,6 +192,12 @@ fn try_execute_query(
             let scan = tables::TableScan::new(*table, prefix, *limit);
             scan.some_slots(view, time_ms, slots, after.as_ref())?
         }
+        ShardQuery::TableRange {
+            table,
+            keys,
+            slots,
+            limit,
+        } => table_range::last_entries(view, time_ms, *table, keys, slots, *limit)?,
         ShardQuery::SlotEntries {
             fenced_by,
             slots,

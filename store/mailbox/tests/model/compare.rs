@@ -461,6 +461,13 @@ fn compare_tables(ask: &impl Fn(ShardQuery) -> ShardAnswer, now: i64, reference:
                 |prefix| scan_slots(ask, SharedTableId(table), prefix, limit, &elsewhere);
             assert_eq!(by_slots(b"k"), expected);
             assert_eq!(by_slots(b"q"), []);
+            for keys in [vec![]..vec![0xff], vec![b'k', 1]..vec![b'k', 3]] {
+                let mut within = expected.clone();
+                within.retain(|(_, key, _)| keys.contains(key));
+                within.sort_by(|a, b| b.1.cmp(&a.1));
+                let found = scan_descending(ask, SharedTableId(table), keys, limit, &elsewhere);
+                assert_eq!(found, within);
+            }
             let whole = |prefix| scan(ask, SharedTableId(table), prefix, limit);
             if reference.slots.is_empty() {
                 assert_eq!(whole(b"k"), Some(expected.clone()));
@@ -543,6 +550,38 @@ fn scan_slots(
             return found;
         }
         found.extend(entries);
+    }
+}
+
+/// Reads a key range page by page.
+fn scan_descending(
+    ask: &impl Fn(ShardQuery) -> ShardAnswer,
+    table: SharedTableId,
+    mut keys: std::ops::Range<Vec<u8>>,
+    limit: u32,
+    not_here: &[u16],
+) -> Vec<Found> {
+    let mut found = Vec::new();
+    loop {
+        let query = ShardQuery::TableRange {
+            table,
+            keys: keys.clone(),
+            slots: slots_in_use(),
+            limit,
+        };
+        let ShardAnswer::TableRange { page, elsewhere } = ask(query) else {
+            panic!("not a range")
+        };
+        assert_eq!(elsewhere, not_here);
+        assert!(page.entries.len() <= limit as usize);
+        let unread_end = page.unread_end();
+        for (key, value) in page.entries {
+            found.push((slot_of_table_key(table, &key), key, value));
+        }
+        match unread_end {
+            Some(end) => keys.end = end,
+            None => return found,
+        }
     }
 }
 

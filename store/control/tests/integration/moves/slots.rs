@@ -113,6 +113,14 @@ impl Ledger {
             keys.sort();
             keys.dedup();
             assert_eq!(keys.len() as u64, KEYS, "some twice");
+            let range = b"k".to_vec()..b"l".to_vec();
+            let page = client.scan_descending(TABLES[0], range, 5).await.unwrap();
+            let listed = page.entries.into_iter().map(|(key, _)| key);
+            assert!(
+                listed
+                    .chain(page.next_key)
+                    .eq(keys.into_iter().rev().take(6))
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
