@@ -120,6 +120,8 @@ impl NodeInner {
         if started.is_running() {
             tracing::info!(%shard, "the group was restarted");
         }
+        // A failing backup would not set its retention mark again.
+        started.inherit_archived_index(&stopped);
         let replica = Arc::clone(&started);
         self.groups.write().insert(shard, started);
         // The node may have been fenced meanwhile.

@@ -448,6 +448,12 @@ impl RaftGroup {
             .store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
+    /// Retains the same entries for the backup as the replica that this one replaces.
+    pub(crate) fn inherit_archived_index(&self, stopped: &RaftGroup) {
+        let index = stopped.archived_index.load(Ordering::Relaxed);
+        self.archived_index.store(index, Ordering::Relaxed);
+    }
+
     /// Returns the last archived entry if compacting now would delete entries that the backup still
     /// needs.
     pub(crate) fn archived_before_flushed(&self) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! Tests of the log's purge at a graceful shutdown.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use super::{
     data_dirs::{ONE, applied, files_of, image_of, log_files},
@@ -50,6 +50,27 @@ async fn unarchived_entries_survive_the_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     node.keep_log_after(ONE, Some(5));
+    node.shutdown_and_purge_log().await;
+    drop(node);
+    let node = start(dir.path()).await;
+    let read = node.export_log(ONE, 5, 1).unwrap();
+    assert!(matches!(read, CommittedEntries::Read(entries) if entries[0].index == 6));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unarchived_entries_survive_a_replica_restart_and_the_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = filled(dir.path()).await;
+    node.keep_log_after(ONE, Some(5));
+    node.inner.group(ONE).unwrap().stop("test");
+    let restarted = async {
+        while !node.inner.group(ONE).unwrap().is_running() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let restarted = tokio::time::timeout(Duration::from_secs(60), restarted).await;
+    restarted.expect("the replica is restarted");
     node.shutdown_and_purge_log().await;
     drop(node);
     let node = start(dir.path()).await;
