@@ -1,7 +1,11 @@
 //! Web logins: through the login form, which starts a browser session, or per request with a
 //! password or token. They are throttled like the logins of mail clients.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use mailrook_net::LoginAttemptFacts;
 use mailrook_sasl::{ChannelBindings, password_weakness};
@@ -20,6 +24,7 @@ use crate::{
     hash_password, list_browser_sessions, log_refused_login, login, refused_login_log,
     revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
     second_factor::{self, CodeVerdict},
+    throttle_delay::wait_for_throttle,
 };
 
 /// Time after a login during which the user need not re-enter the password.
@@ -124,6 +129,15 @@ impl BrowserLogins {
             revocations,
             sessions: BrowserSessions::new(),
         })
+    }
+
+    /// Counts a token that the caller has refused as a failed login, and waits for the delay.
+    pub async fn throttle_refused_token(&self, address: IpAddr, token: &str) {
+        let secret = self.logins.cache.fingerprint(token.as_bytes());
+        let attempt = LoginAttemptFacts::at(address).with_secret(secret);
+        // Count first: a client that disconnects cancels the wait.
+        self.logins.throttle.record_failure(attempt);
+        wait_for_throttle(&self.logins.throttle, attempt, Instant::now()).await;
     }
 
     /// Starts a browser session and returns its cookie value.

@@ -112,8 +112,9 @@ impl Authentication {
             Verdict::RecentlyValid(identity) => (identity, false),
             Verdict::Invalid => {
                 // An open page keeps sending its expired cookie, which must not get its user banned.
-                if matches!(credential, Credential::Token(_)) {
+                if let Credential::Token(token) = &credential {
                     log_refused_login_as("admin", Some(client.ip), None, "token refused");
+                    delay_refusal(entry_point, client, token).await;
                 }
                 return Err(invalid(&credential));
             }
@@ -130,6 +131,21 @@ impl Authentication {
             unconfirmed: (!is_confirmed).then_some(credential),
         })
     }
+}
+
+/// Applies the login throttle to a wrong token. Tokens are too long to guess, so valid ones need no
+/// delay, which would let other clients at the same address slow monitoring down.
+async fn delay_refusal(entry_point: &AdminEntryPoint, client: &TcpClient, token: &Secret) {
+    // Failures on loopback would delay the logins of every local program, such as a webmail.
+    if client.ip.is_loopback() {
+        return;
+    }
+    let Ok(authenticator) = entry_point.authenticator() else {
+        return;
+    };
+    let logins = &authenticator.logins;
+    let delay = logins.throttle_refused_token(client.ip, token.reveal());
+    delay.await;
 }
 
 /// Returns the process on the Unix socket, with its own word for its login if the kernel gave none.

@@ -44,6 +44,21 @@ async fn token_has_its_role_until_it_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_wrong_tokens_are_delayed() {
+    let node = Node::with_administrator().await;
+    let valid = node.add_token("t", json!({"role": "site"})).await;
+    let start = Instant::now();
+    for guess in 0..10 {
+        let wrong = ("authorization", format!("Bearer mailrook_admin_{guess}"));
+        assert_eq!(node.get("/v1/session", &wrong).await.status, 401);
+    }
+    assert!(start.elapsed().as_secs() >= 10);
+    let start = Instant::now();
+    assert_eq!(node.get("/v1/session", &valid).await.status, 200);
+    assert_eq!(start.elapsed().as_secs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn token_is_stored_as_a_digest_and_expires() {
     let node = Node::with_administrator().await;
     let fields = json!({"name": "t", "grant": {"role": "site"}, "lifetime_seconds": 86_400});
