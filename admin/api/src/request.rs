@@ -268,7 +268,7 @@ pub enum AdminRequest {
     },
     /// Lets automatic rebalancing move an account again.
     MoveUnpin { address: Address },
-    /// Sets the combined rate limit of all moves; `None` removes the limit.
+    /// Sets the combined rate limit of all moves, above 0; `None` removes the limit.
     MoveRate { bytes_per_second: Option<u64> },
     /// Rebalances accounts across shards, or only returns the plan.
     Rebalance {

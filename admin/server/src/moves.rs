@@ -281,6 +281,10 @@ impl RequestHandler {
     }
 
     pub(super) async fn set_move_rate(&self, bytes_per_second: Option<u64>) -> AdminResult {
+        if bytes_per_second == Some(0) {
+            let text = "the rate must be above 0: omit it for no limit, or pause moves instead";
+            return Err(AdminError::Invalid(text.to_owned()));
+        }
         self.require_moves().await?;
         let name = SETTING_MOVE_RATE.to_owned();
         let value = bytes_per_second.map(|rate| rate.to_string().into_bytes());

@@ -309,6 +309,15 @@ impl Server {
 }
 
 #[tokio::test]
+async fn a_move_rate_of_zero_is_refused() {
+    let server = start();
+    let request = json!({"command": "move-rate", "bytes_per_second": 0});
+    let reply = server.ask(request).await;
+    let text = reply["refused"].as_str().unwrap();
+    assert!(text.contains("must be above 0"), "{text}");
+}
+
+#[tokio::test]
 async fn a_process_that_starts_says_what_it_waits_for() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("admin.sock");
