@@ -132,7 +132,10 @@ pub struct MigrationInfo {
     pub aborted: Option<String>,
     /// Number of items that the last pass could not copy.
     pub failed: u64,
-    /// The first of these items, each with its reason. Only for accounts that a request names.
+    /// True if the migration is active and has an error, an aborted step or items that failed.
+    #[serde(default)]
+    pub needs_attention: bool,
+    /// The first items that failed, each with its reason. Only for accounts that a request names.
     #[serde(default)]
     pub failures: Vec<String>,
     /// Changes that were necessary, such as renamed folders. Only for accounts that a request names.

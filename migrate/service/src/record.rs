@@ -172,7 +172,7 @@ impl Migration {
     }
 
     pub fn info(&self, findings: Findings) -> MigrationInfo {
-        MigrationInfo {
+        let mut info = MigrationInfo {
             user: self.user.clone(),
             backend: self.home.backend.clone(),
             state: self.state(),
@@ -191,12 +191,15 @@ impl Migration {
             error: self.error.clone(),
             aborted: self.aborted.clone(),
             failed: self.failed,
+            needs_attention: false,
             failures: match self.failed {
                 0 => Vec::new(),
                 _ => findings.failures,
             },
             notes: findings.notes,
-        }
+        };
+        info.needs_attention = info.has_problem();
+        info
     }
 }
 

@@ -208,6 +208,7 @@ pub(super) mod tests {
             error: None,
             aborted: None,
             failed: 0,
+            needs_attention: false,
             failures: Vec::new(),
             notes: Vec::new(),
         }

@@ -194,6 +194,7 @@ async fn outage_is_retried_soon_and_a_refused_login_only_on_request() {
         world.start().await;
         let info = world.settled().await;
         assert!(info.error.is_some() && info.state == MigrationState::Copying);
+        assert!(info.needs_attention);
         world.mail.lock().trouble = None;
         sleep(REFUSED_DELAY / 10).await;
         assert_eq!(world.info().await.error.is_none(), is_retried);

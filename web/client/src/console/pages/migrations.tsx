@@ -41,9 +41,6 @@ const LIST_POLL_MS = 10_000;
 
 const problemOf = (row: MigrationInfo) =>
   row.error ?? row.aborted ?? (row.failed > 0 ? `${plural(row.failed, "item")} not copied` : "");
-/** As `MigrationInfo::has_problem` in admin/api. A retry of an ended migration would start a new one. */
-const needsAttention = (row: MigrationInfo) =>
-  problemOf(row) !== "" && !["rolled-back", "cancelled", "finished"].includes(row.state);
 const stateOf = (row: MigrationInfo) => <Badge tone={problemOf(row) ? "warn" : "plain"}>{row.state}</Badge>;
 
 const progressOf = (row: MigrationInfo) => (
@@ -109,7 +106,7 @@ function MigrationList({ query }: { query: URLSearchParams }) {
   const load = useLoad(() => call("migration-list", {}), [], { everyMs: LIST_POLL_MS });
   const all = load.data?.migrations ?? [];
   const rows = all.filter(
-    (row) => row.user.includes(query.get("q")?.toLowerCase() ?? "") && (!query.has("problems") || needsAttention(row)),
+    (row) => row.user.includes(query.get("q")?.toLowerCase() ?? "") && (!query.has("problems") || row.needs_attention),
   );
   return (
     <>
@@ -163,7 +160,7 @@ function Migration({ user }: { user: string }) {
   return (
     <>
       <PageHeader title={user} parent={["Migrations", href(["migrations"])]}>
-        {row && needsAttention(row) && (
+        {row?.needs_attention && (
           <ActionButton label="Retry" needs="migration-start" action={() => retryMigration(user)} />
         )}
         {row && stepButtons(row)}
