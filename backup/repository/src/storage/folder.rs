@@ -8,6 +8,7 @@ use std::{
     fs::{self, File},
     io::{self, ErrorKind, Read, Seek, SeekFrom, Write},
     ops::Range,
+    os::unix::fs::{MetadataExt, lchown},
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -103,11 +104,23 @@ impl FolderStorage {
         }
     }
 
+    /// Gives a new top-level subdirectory to the repository's owner, so that the server can write
+    /// to one that root has created. A deeper path could lead through a symbolic link.
+    fn inherit_owner(&self, folder: &Path) {
+        if folder.parent() == Some(self.root.as_path())
+            && let Ok(root) = fs::metadata(&self.root)
+        {
+            // Only root may change the owner, and some file systems have none.
+            let _ = lchown(folder, Some(root.uid()), Some(root.gid()));
+        }
+    }
+
     fn write_whole(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let path = self.root.join(name);
         let folder = path.parent().unwrap_or(&self.root);
         if !folder.exists() && self.has_repository() {
             fs::create_dir_all(folder)?;
+            self.inherit_owner(folder);
             File::open(folder.parent().unwrap_or(&self.root))?.sync_all()?;
             File::open(&self.root)?.sync_all()?;
         }
@@ -304,6 +317,19 @@ fn modified_ms(about: &fs::Metadata) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subdirectory_created_by_root_belongs_to_the_repository_owner() {
+        const NOBODY: u32 = 65_534;
+        let folder = tempfile::tempdir().unwrap();
+        let owner = |path: &Path| fs::metadata(path).unwrap().uid();
+        assert!(owner(folder.path()) == 0, "[skip: needs root]");
+        fs::write(folder.path().join(FORMAT_FILE), "").unwrap();
+        lchown(folder.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+        let storage = FolderStorage::new(folder.path().to_owned());
+        storage.write("removed/verified.1", Bytes::new()).unwrap();
+        assert_eq!(owner(&folder.path().join("removed")), NOBODY);
+    }
 
     #[test]
     fn several_nodes_write_into_one_folder() {
