@@ -39,7 +39,7 @@ const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
 /// Capacity of the cache of app passwords whose use was recently recorded, about 100 bytes each.
 /// When it is full, some uses are written more often.
 const RECORDED_MAX: usize = 65_536;
-/// Maximum number of updates in one request to the shared tables.
+/// Maximum number of updates in one request to the cluster-wide tables.
 const BATCH_MAX: usize = 500;
 /// Number of rows read concurrently.
 const READ_AHEAD: usize = 16;

@@ -126,7 +126,7 @@ pub async fn add_app_password(
 /// Lists an account's app passwords with their last uses.
 ///
 /// # Errors
-/// Fails if the shared tables are unavailable.
+/// Fails if the cluster-wide tables are unavailable.
 pub async fn list_app_passwords(
     tables: &dyn SharedTables,
     record: &AccountRecord,

@@ -115,7 +115,7 @@ impl From<StoreError> for BrowserLoginFailure {
 
 impl BrowserLogins {
     /// Creates the service. Users are authenticated against the directory; sessions are stored in
-    /// the shared tables.
+    /// the cluster-wide tables.
     pub fn new(
         logins: LoginServices,
         directory: Arc<dyn AccountDirectory>,

@@ -125,7 +125,7 @@ struct NotedBind {
 /// already, and would otherwise expire.
 ///
 /// # Errors
-/// Fails if the shared tables are unavailable.
+/// Fails if the cluster-wide tables are unavailable.
 pub async fn forget_ldap_passwords(
     tables: &dyn SharedTables,
     account: AccountId,

@@ -641,7 +641,6 @@ async fn what_is_not_understood_is_said() {
     assert!(answer.contains("is not a valid domain name"), "{answer}");
 }
 
-/// A port on loopback can be reached by everybody on this machine, and by what a browser runs.
 #[tokio::test]
 async fn connection_limits_apply_to_the_port_but_not_the_socket() {
     use tokio::io::AsyncReadExt;
@@ -656,6 +655,7 @@ async fn connection_limits_apply_to_the_port_but_not_the_socket() {
     server.client.call(&AdminRequest::Status).await.unwrap();
 }
 
+/// A port on loopback can be reached by everybody on this machine, and by what a browser runs.
 #[tokio::test]
 async fn the_port_wants_its_token() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

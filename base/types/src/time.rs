@@ -70,7 +70,7 @@ impl Timestamp {
 
     /// Sets the cluster time; `None` reverts to the system clock. Nodes take the time from their
     /// peers, because a wrong or stepped local clock would bounce mail days early and expire
-    /// entries of the shared tables immediately.
+    /// entries of the cluster-wide tables immediately.
     pub fn set_cluster_time(now: Option<Timestamp>) {
         let known_ms = now.map_or(NO_CLUSTER_TIME, |now| now.0.saturating_sub(uptime_ms()));
         CLUSTER_TIME_AT_START_MS.store(known_ms, Ordering::Relaxed);

@@ -42,7 +42,7 @@ pub struct ModelStats {
 }
 
 impl JunkClassifier {
-    /// Creates a classifier backed by the shared tables. Models are loaded on demand.
+    /// Creates a classifier backed by the cluster-wide tables. Models are loaded on demand.
     pub fn new(shared: Arc<dyn SharedTables>) -> Arc<JunkClassifier> {
         let weight = |_: &AccountId, copy: &Arc<ModelCopy>| {
             let bytes = copy.counts.read().memory().max(USER_BYTES_MIN);

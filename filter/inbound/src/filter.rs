@@ -22,7 +22,7 @@ use crate::{
 pub struct SpamFilterDependencies {
     /// DNS resolver.
     pub dns: Arc<dyn Resolve>,
-    /// Cluster-wide shared tables.
+    /// Cluster-wide tables.
     pub shared: Arc<dyn SharedTables>,
     /// Classifier trained by the site's users.
     pub classifier: Arc<JunkClassifier>,

@@ -1,7 +1,7 @@
 //! Greylisting: suspicious mail is deferred, and accepted when the client retries. Real MTAs retry,
 //! most spammers do not, and the rest are on blocklists by then.
 //!
-//! The client may retry at another front end, so the state is kept in the shared table
+//! The client may retry at another front end, so the state is kept in the cluster-wide table
 //! [`GREYLIST`]. Each triplet of sender, recipient and
 //! origin has two entries with hashed keys:
 //!
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::reputation_subject::{ReputationSubject, table_key};
 
-/// Timeout for the shared tables, after which the message is accepted. Three seconds allows for a
+/// Timeout for the cluster-wide tables, after which the message is accepted. Three seconds allows for a
 /// leader election, which takes one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -105,7 +105,7 @@ impl Greylist {
     /// Decides whether to defer a message, based on its sender and recipients.
     ///
     /// # Errors
-    /// Fails if the shared tables are unreachable.
+    /// Fails if the cluster-wide tables are unreachable.
     pub async fn check(
         &self,
         origin: &ReputationSubject,

@@ -13,7 +13,7 @@
 //! - `spam_report` adds up the scores and explains them.
 //!
 //! The filter fails open: unavailable evidence adds no score and is listed in the header field, so
-//! mail is accepted even if DNS or the shared tables are unreachable.
+//! mail is accepted even if DNS or the cluster-wide tables are unreachable.
 //!
 //! *Architecture Invariant:* this crate delivers nothing and knows no sockets. It accesses the cluster's tables only
 //! through [`SharedTables`](mailrook_store_api::SharedTables), and its own state may be lost at any time.

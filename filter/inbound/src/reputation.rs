@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::reputation_subject::{ReputationSubject, table_key};
 
-/// Delay before new reputation counts are flushed to the shared table.
+/// Delay before new reputation counts are flushed to the cluster-wide table.
 pub const SYNC_DELAY: Duration = Duration::from_secs(10);
 
 /// Time for which a reputation is cached.
@@ -110,7 +110,7 @@ impl WeekCounts {
 }
 
 impl ReputationStore {
-    /// Creates a reputation store backed by the shared tables.
+    /// Creates a reputation store backed by the cluster-wide tables.
     pub fn new(shared: Arc<dyn SharedTables>) -> Arc<ReputationStore> {
         Arc::new(ReputationStore {
             shared,
@@ -125,7 +125,7 @@ impl ReputationStore {
     /// Looks up the reputation of a domain or network.
     ///
     /// # Errors
-    /// Fails if the shared tables are unreachable.
+    /// Fails if the cluster-wide tables are unreachable.
     pub async fn lookup(&self, origin: &ReputationSubject) -> Result<ReputationRecord, StoreError> {
         if let Some(known) = self.known.get(origin) {
             return Ok(known);
@@ -184,7 +184,7 @@ impl ReputationStore {
         }
     }
 
-    /// Flushes the pending reputation counts to the shared table.
+    /// Flushes the pending reputation counts to the cluster-wide table.
     pub async fn sync(&self) {
         let (begun, now) = (Instant::now(), Timestamp::now());
         let untold = mem::take(&mut *self.pending.lock());

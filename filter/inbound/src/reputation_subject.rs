@@ -38,7 +38,7 @@ impl ReputationSubject {
     }
 }
 
-/// Hashes a key for the shared tables. Hashing hides who wrote to whom, and 16 bytes make
+/// Hashes a key for the cluster-wide tables. Hashing hides who wrote to whom, and 16 bytes make
 /// collisions negligible.
 pub(crate) fn table_key(context: &str, state: &[&str]) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new_derive_key(context);

@@ -269,7 +269,7 @@ impl CertificateEntries {
             [SharedTableReply::Mismatch(_)] => Ok(false),
             // Do not include the responses in the error: they may contain private keys.
             _ => Err(StateError(
-                "unexpected response from the shared table".to_owned(),
+                "unexpected response from the cluster-wide table".to_owned(),
             )),
         }
     }

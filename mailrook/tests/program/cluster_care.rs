@@ -186,7 +186,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
 
 #[test]
 fn added_shards_get_their_slots_once_all_nodes_know_how() {
-    const MOVED: &str = "moved slots of the shared tables";
+    const MOVED: &str = "moved slots of the cluster-wide tables";
     let mut machines = Machines::new(1);
     let node = &mut machines.nodes[0];
     node.environment = vec![("MAILROOK_FEATURE_LEVEL_MAX", "2")];
@@ -219,7 +219,7 @@ fn added_shards_get_their_slots_once_all_nodes_know_how() {
         let status = node.json(&["status", "--json"])?;
         let lines = status["cluster"]["healing"].as_array().ok_or("no list")?;
         let lines = lines.iter().filter_map(|line| line.as_str());
-        let slots = lines.filter(|line| line.contains("slots of the shared tables"));
+        let slots = lines.filter(|line| line.contains("slots of the cluster-wide tables"));
         Ok(slots.map(str::to_owned).collect())
     };
     let begun = to_move(node).unwrap();

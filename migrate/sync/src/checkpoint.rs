@@ -106,7 +106,7 @@ pub(crate) struct Renaming {
     pub to: Vec<u8>,
     /// New value of [`Link::name`].
     pub name: Option<MailboxName>,
-    /// Message count and UIDNEXT before the command; no UIDNEXT if the link's UIDs were void.
+    /// Message count and UIDNEXT before the command; no UIDNEXT if the link's UIDs were invalid.
     pub counters: (Option<u32>, Option<Uid>),
 }
 

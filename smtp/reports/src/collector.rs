@@ -1,4 +1,4 @@
-//! Counts DMARC results on one front end and writes them to the shared table. TLS results are
+//! Counts DMARC results on one front end and writes them to the cluster-wide table. TLS results are
 //! counted by the outbound SMTP transport.
 
 use std::{
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// Update to the shared table.
+/// Update to the cluster-wide table.
 type TableChange = (SharedTableId, Vec<u8>, SharedTableOp);
 
 /// Collects DMARC results for the reports. Clones share their counts, which [`DmarcResultCollector::run`] writes to the
@@ -121,7 +121,7 @@ impl DmarcResultCollector {
         }
     }
 
-    /// Flushes the collected DMARC counts to the shared table.
+    /// Flushes the collected DMARC counts to the cluster-wide table.
     ///
     /// # Errors
     /// Fails if the store cannot be reached. The next call tries again.

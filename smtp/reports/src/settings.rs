@@ -40,7 +40,7 @@ impl ReportSettings {
     }
 }
 
-/// Interval between flushes of the DMARC counts to the shared table. A crash loses at most one
+/// Interval between flushes of the DMARC counts to the cluster-wide table. A crash loses at most one
 /// interval.
 pub(crate) const FLUSH_INTERVAL: Duration = Duration::from_secs(600);
 

@@ -168,7 +168,7 @@ impl SrsRewriter {
     }
 
     /// Creates the initial SRS key. Several nodes may do so concurrently: the first write to a
-    /// shared table wins, and each node copies that key to the directory setting.
+    /// cluster-wide table wins, and each node copies that key to the directory setting.
     async fn create_key(&self) -> Result<Arc<[SrsKey]>, StoreError> {
         let mut own = [0; 32];
         getrandom::fill(&mut own).map_err(|error| {

@@ -36,7 +36,7 @@ pub struct ClientUsageSync {
     process: StoreClientId,
     rate: Arc<RateLimiter>,
     notices: ClusterBroadcast,
-    /// Message and recipient usage not yet written to the shared table.
+    /// Message and recipient usage not yet written to the cluster-wide table.
     unsent: [ClientUsage; 2],
 }
 

@@ -267,7 +267,7 @@ fn check_entry_size((_, key, op): &TableUpdate) -> Result<(), StoreError> {
     let bytes = key.len() + value;
     if bytes > TABLE_ENTRY_BYTES_MAX {
         return Err(StoreError::Unacceptable(format!(
-            "a shared table entry of {bytes} bytes exceeds the limit of {TABLE_ENTRY_BYTES_MAX}"
+            "a cluster-wide table entry of {bytes} bytes exceeds the limit of {TABLE_ENTRY_BYTES_MAX}"
         )));
     }
     Ok(())

@@ -53,7 +53,7 @@ impl StoreClient {
         &self,
         move_wait: &mut MoveWait,
     ) -> Result<Arc<ShardSlotMap>, StoreError> {
-        move_wait.wait("shared table slots are").await?;
+        move_wait.wait("cluster-wide table slots are").await?;
         self.read_slot_map().await
     }
 

@@ -77,13 +77,13 @@ impl SlotMover {
                 }
                 Ok(false) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot move slots of the shared tables; will retry");
+                    tracing::warn!(%error, "cannot move slots of the cluster-wide tables; will retry");
                     break;
                 }
             }
         }
         if moves > 0 {
-            tracing::info!(moves, "moved slots of the shared tables");
+            tracing::info!(moves, "moved slots of the cluster-wide tables");
         }
     }
 
@@ -324,10 +324,10 @@ pub async fn describe_slot_moves(
     Ok(match under_way {
         None if left == 0 => None,
         None => Some(format!(
-            "{left} slots of the shared tables are being moved to other shards"
+            "{left} slots of the cluster-wide tables are being moved to other shards"
         )),
         Some(moved) => Some(format!(
-            "{left} slots of the shared tables are being moved to other shards, currently {} from \
+            "{left} slots of the cluster-wide tables are being moved to other shards, currently {} from \
              shard {} to shard {}",
             moved.slots.len(),
             moved.from,

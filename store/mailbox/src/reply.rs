@@ -158,10 +158,10 @@ pub enum CommandRefusal {
     StaleOperation,
     /// A table slot is not on this shard. Nothing was changed, and a retry would change nothing
     /// either: the client refreshes its slot map and sends a new operation to the right shard.
-    #[error("shared table slot {0} is not on this shard")]
+    #[error("cluster-wide table slot {0} is not on this shard")]
     SlotNotHere(u16),
     /// The step belongs to a slot move that has finished or did not start on this shard.
-    #[error("shared table slot {0} is not part of that move on this shard")]
+    #[error("cluster-wide table slot {0} is not part of that move on this shard")]
     StaleSlotMove(u16),
     /// The account is on another shard, or is being moved. Nothing was changed, and the refusal is
     /// not cached: the client looks up the placement and sends the same operation there.

@@ -126,7 +126,7 @@ pub(crate) fn entries(
         &prefix_end(&prefix),
         |key, value| {
             let (_, table, entry) =
-                parse_table_entry(key).ok_or(Damage("a shared table key is truncated"))?;
+                parse_table_entry(key).ok_or(Damage("a cluster-wide table key is truncated"))?;
             let next = visit(table, entry, SharedTableRecord::decode(value)?);
             complete = next.is_continue();
             Ok(next)

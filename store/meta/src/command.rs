@@ -268,7 +268,7 @@ pub enum MetaCommand {
         takeover: u32,
         /// True if the mover found the target shard already serving the account. That happens only
         /// after a commit, so the meta group had committed the move and was then recovered from a
-        /// replica without that commit. Any later decision about the move is void.
+        /// replica without that commit. Any later decision about the move is ignored.
         found_open: bool,
     },
     /// Leaves the account on the source shard.

@@ -179,7 +179,7 @@ pub enum MetaRefusal {
         level: u32,
     },
     /// Another slot move is in progress.
-    #[error("shared table slots are already being moved by move {0}")]
+    #[error("cluster-wide table slots are already being moved by move {0}")]
     SlotsMoving(u64),
     /// The move does not exist, or is no longer kept.
     #[error("there is no move {0}")]

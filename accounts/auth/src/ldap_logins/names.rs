@@ -1,6 +1,6 @@
 //! Login names of synced accounts that are not their address, in the table [`LDAP_LOGIN_NAMES`].
 //!
-//! A row names both the account and its LDAP entry, and is void unless the two are still linked.
+//! A row names both the account and its LDAP entry, and is ignored unless the two are still linked.
 //! The password is always checked against the account's own entry, so an outdated row cannot open
 //! an account to another user. Rows do not expire: each sync removes those that are outdated.
 
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// Number of parts in which the table is read; a key starts with the number of its part.
 const PARTS: u8 = 16;
-/// Maximum number of updates in one request to the shared tables.
+/// Maximum number of updates in one request to the cluster-wide tables.
 const BATCH_MAX: usize = 500;
 /// Maximum length of a name, as for logins.
 const NAME_BYTES_MAX: usize = 512;
@@ -40,8 +40,8 @@ pub(crate) struct LoginNames {
     cache: Mutex<HashMap<String, CachedName>>,
 }
 
-/// Owner of a name. It is void once the account is renamed, disabled or relinked, as the name has
-/// then probably changed hands too.
+/// Cached account for an LDAP login name. The entry is ignored once the account is renamed, disabled
+/// or linked to another LDAP entry, because the name may then belong to someone else.
 #[derive(Clone)]
 struct CachedName {
     account: AccountId,
@@ -55,7 +55,7 @@ struct CachedName {
 /// two entries claim matches nobody.
 ///
 /// # Errors
-/// Fails if the shared tables are unavailable. The next call completes the work.
+/// Fails if the cluster-wide tables are unavailable. The next call completes the work.
 pub async fn store_ldap_login_names(
     tables: &dyn SharedTables,
     users: &[User],

@@ -29,7 +29,7 @@ pub(super) type SlowHash = [u8; 32];
 /// State of one account.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct PasswordState {
-    /// Version of the credential. The state of another version is void.
+    /// Version of the credential. The state of another version is ignored.
     version: u64,
     last_good: Option<Bind>,
     /// Bind whose answer is outstanding.

@@ -1,4 +1,4 @@
-//! Cluster-wide metrics of the last day and month, kept in a shared table.
+//! Cluster-wide metrics of the last day and month, kept in a cluster-wide table.
 //!
 //! Every node adds its own samples to the same entries. A query therefore reads a fixed number of
 //! entries, however many nodes there are or have been.

@@ -2,7 +2,7 @@
 //! mailboxes.
 //!
 //! The meta group's leader visits one page of accounts per tick, so the load does not depend on
-//! the size of the site. The position is kept in a shared table, where the next leader finds it.
+//! the size of the site. The position is kept in a cluster-wide table, where the next leader finds it.
 //! Every step is idempotent, so two nodes may sweep at once.
 
 use std::time::Duration;

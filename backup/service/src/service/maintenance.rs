@@ -209,7 +209,10 @@ impl BackupService {
                 if let Some(problems) = &damage
                     && state.check.problem != damage
                 {
-                    warn!(problems, "the backup is damaged; a new snapshot repairs it");
+                    warn!(
+                        problems,
+                        "the backup is damaged; the server will take a new snapshot to repair it"
+                    );
                 }
                 // The faster of two checks counts, so that one stall does not suspend them.
                 let before = std::mem::replace(&mut state.check_took, begun.elapsed());

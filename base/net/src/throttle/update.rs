@@ -5,7 +5,7 @@ use std::{collections::HashMap, net::IpAddr};
 use sha2::{Digest, Sha256};
 
 /// Maximum addresses, users and login networks (each) per update; the rest are dropped. A full
-/// update is 300 KB, which fits in one entry of the cluster's shared tables.
+/// update is 300 KB, which fits in one entry of the cluster-wide tables.
 const ENTRIES_MAX: usize = 4_096;
 
 /// Hash of a login name, whether or not the user exists, or of a login name combined with an

@@ -75,7 +75,7 @@ pub enum DkimKeyError {
     #[error("cannot generate a key")]
     Generation,
     /// The stored value is damaged or from a newer version.
-    #[error("cannot read the stored keys")]
+    #[error("cannot read the stored DKIM keys")]
     Unreadable,
 }
 

@@ -1,5 +1,5 @@
 //! Collects TLS results for remote MX hosts, for the daily reports to domains that request them
-//! (RFC 8460). The results go into a shared table, which the report sender reads.
+//! (RFC 8460). The results go into a cluster-wide table, which the report sender reads.
 
 use std::{
     collections::{HashMap, hash_map::Entry},

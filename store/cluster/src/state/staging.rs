@@ -24,7 +24,7 @@ const KEYS: &CStr = c"rocksdb.estimate-num-keys";
 /// Initial contents of a staging store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StagingBase {
-    /// The staging store from an earlier attempt if there is one, and otherwise the group's state.
+    /// Resume the staging store of an interrupted catch-up, or else start from this replica's state.
     OwnState,
     /// Start empty, even if there was an earlier attempt.
     Empty,

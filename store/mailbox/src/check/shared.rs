@@ -179,7 +179,7 @@ fn check_slots(check: &mut InvariantCheck<'_>) -> Result<BTreeSet<u16>, KvError>
 fn check_tables(check: &mut InvariantCheck<'_>, gone: &BTreeSet<u16>) -> Result<(), KvError> {
     for (key, value) in all_key_values(check.view, KeySpace::Index, &[key::TABLE])? {
         let (slot, table, entry) =
-            parse_table_entry(&key).ok_or(Damage("a shared table key is truncated"))?;
+            parse_table_entry(&key).ok_or(Damage("a cluster-wide table key is truncated"))?;
         check.expect(slot == slot_of_table_key(table, entry), || {
             format!("an entry of {table:?} is in the wrong slot {slot}")
         });

@@ -36,7 +36,7 @@ pub(super) fn last_entries(
         let (range, direction) = ((&[key::TABLE][..], &end[..]), ScanDirection::Backward);
         scan_in(view, KeySpace::Index, range, direction, |stored, value| {
             let (slot, found_table, key) =
-                parse_table_entry(stored).ok_or(Damage("a shared table key is truncated"))?;
+                parse_table_entry(stored).ok_or(Damage("a cluster-wide table key is truncated"))?;
             let (is_here, position) = (here.contains(&slot), (found_table.0, key));
             if is_here && position >= (table.0, &keys.end[..]) {
                 next = Some(end_in(&slot));

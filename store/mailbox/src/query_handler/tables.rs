@@ -141,8 +141,8 @@ impl<'a> TableScan<'a> {
         let mut next = None;
         let end = prefix_end(&[key::TABLE]);
         scan(view, KeySpace::Index, start, &end, |stored_key, value| {
-            let (slot, table, key) =
-                parse_table_entry(stored_key).ok_or(Damage("a shared table key is truncated"))?;
+            let (slot, table, key) = parse_table_entry(stored_key)
+                .ok_or(Damage("a cluster-wide table key is truncated"))?;
             if !self.includes_slot(slot) {
                 next = self.next_slot_start(slot);
                 return Ok(ControlFlow::Break(()));

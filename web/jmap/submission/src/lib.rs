@@ -67,7 +67,7 @@ pub struct SubmissionMethods {
     pub mailstore: Arc<dyn Mailstore>,
     /// Directory of the addresses that users may send from.
     pub directory: Arc<dyn AccountDirectory>,
-    /// Shared tables, which hold the records of delayed messages.
+    /// Cluster-wide tables, which hold the records of delayed messages.
     pub tables: Arc<dyn SharedTables>,
     /// Outbound queue, from which canceled messages are removed.
     pub queue: Arc<dyn MailQueue>,

@@ -218,7 +218,7 @@ impl AnswerStore {
         let reply = self.tables.update(changes).await?.pop();
         reply.ok_or_else(|| {
             StoreError::Internal(
-                "the store returned no result for a shared table update".to_owned(),
+                "the store returned no result for a cluster-wide table update".to_owned(),
             )
         })
     }

@@ -183,7 +183,7 @@ impl IntoResponse for UnsubscribeError {
             | UnsubscribeError::Status(_) => StatusCode::FAILED_DEPENDENCY,
             UnsubscribeError::Busy => StatusCode::TOO_MANY_REQUESTS,
             UnsubscribeError::Store(error) => {
-                tracing::warn!(%error, "cannot read a message to unsubscribe");
+                tracing::warn!(%error, "one-click unsubscribe failed: cannot read the message");
                 match error {
                     StoreError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
                     _ => StatusCode::INTERNAL_SERVER_ERROR,
