@@ -2,8 +2,6 @@
 //! `mailrook_net` puts into its span. Passwords are never logged: the types that hold them print as
 //! `…`.
 
-mod recent_errors;
-
 use std::{
     fmt,
     fs::File,
@@ -12,6 +10,7 @@ use std::{
 };
 
 use mailrook_config::{LogFormat, LogLevel};
+use mailrook_health::RecentErrors;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::{
     EnvFilter, Layer, Registry,
@@ -22,8 +21,6 @@ use tracing_subscriber::{
     reload,
     util::SubscriberInitExt,
 };
-
-pub use recent_errors::{LoggedError, RecentErrors};
 
 /// Handle of the running log.
 #[derive(Clone)]

@@ -8,27 +8,37 @@
 //! *Architecture Invariant:* this crate only observes. It repairs nothing, and does not know how a
 //! verdict is shown.
 
+mod acme;
 mod catch_up;
+mod certificates;
+mod clock;
 mod garbage;
 mod history;
 mod leaderless;
+mod observed_directory;
 mod overview;
 mod partial_partition;
 mod peers;
 mod quarantine;
 mod queue_cache;
 mod queue_metrics;
+mod recent_errors;
 mod settings;
 mod trace;
 
+pub use acme::{add_order_metrics, failed_orders};
 pub use catch_up::{catch_ups, failing_catch_up};
+pub use certificates::{add_certificate_metrics, certificate_infos, log_expiring_certificates};
+pub use clock::clock_problems;
 pub use garbage::{add_garbage_metrics, garbage_problems};
 pub use history::{HistoryHealth, MailCounters, read_history, record_history};
 pub use leaderless::LeaderlessGroups;
+pub use observed_directory::ObservedDirectory;
 pub use overview::{LocalTopology, OverviewCache, StatusSource};
 pub use partial_partition::{is_cut_off_from_leader, link_problems, probe_shards};
 pub use peers::{HealthReport, HealthRequest, fetch_reports, merge_reports};
 pub use quarantine::forgotten_quarantine;
 pub use queue_cache::QueueOverviewCache;
 pub use queue_metrics::QueueMetrics;
+pub use recent_errors::{LoggedError, RecentErrors, logged_error_problem};
 pub use trace::{add_trace_metrics, unwritten_audit_entries};

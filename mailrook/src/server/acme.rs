@@ -13,16 +13,14 @@ use mailrook_acme::{
     AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, ChallengeKind, RenewalOutcome,
     SharedState, StateError, StateFuture, WantedCertificate,
 };
-use mailrook_admin_api::FailedOrderInfo;
 use mailrook_admin_server::AdminError;
 use mailrook_config::{AcmeConfig, Config};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{QueryType, open_resolver},
 };
-use mailrook_doctor::{OrderedName, renewed_before};
-use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_net::{CertificateExpiry, Certificates, ShutdownSignal, TlsAcceptor};
+use mailrook_doctor::OrderedName;
+use mailrook_net::{Certificates, ShutdownSignal, TlsAcceptor};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::{MetaAnswer, MetaQuery},
@@ -405,79 +403,6 @@ pub(super) async fn renew(
     ))
 }
 
-/// Lists the failed ACME orders and any other problems with `[acme]`, for the status.
-pub(super) fn failed_orders(running: &RunningServer) -> Vec<FailedOrderInfo> {
-    let Some(manager) = running.certificate_orders.get() else {
-        return Vec::new();
-    };
-    let problems = manager.problems().into_iter();
-    let problems = problems.map(|one| problem(one.id, one.reason, one.advice));
-    let expiries = running.expiries();
-    let files = stale_files(&running.config.read(), &expiries, Timestamp::now());
-    let states = manager.states();
-    let failed = states.into_iter().filter_map(|state| {
-        let failure = state.failure?;
-        Some(FailedOrderInfo {
-            certificate: state.id,
-            reason: failure.reason,
-            attempts: failure.attempts,
-            next_attempt: failure.next_attempt.rfc3339(),
-            expires: state.expires.map(Timestamp::rfc3339),
-            advice: None,
-        })
-    });
-    failed.chain(problems).chain(files).collect()
-}
-
-/// Certificate files that are no longer renewed, such as one left by certbot. They take precedence
-/// over ACME certificates.
-fn stale_files(
-    config: &Config,
-    expiries: &[CertificateExpiry],
-    now: Timestamp,
-) -> Vec<FailedOrderInfo> {
-    let files = config.certificate_files();
-    let is_stale = |expiry: &&CertificateExpiry| {
-        let margin = renewed_before(expiry.expires.saturating_sub(expiry.valid_from));
-        expiry.expires <= now.since_epoch() + margin
-            && (files.iter()).any(|file| file.chain.display().to_string() == expiry.name)
-    };
-    let report = |expiry: &CertificateExpiry| {
-        let reason = "this file was not renewed, and [acme] does not renew files".to_owned();
-        let advice = "Remove its [[tls.certificate]] from the configuration and run `mailrook reload`, so that [acme] takes over.";
-        problem(expiry.name.clone(), reason, advice)
-    };
-    expiries.iter().filter(is_stale).map(report).collect()
-}
-
-fn problem(certificate: String, reason: String, advice: &str) -> FailedOrderInfo {
-    FailedOrderInfo {
-        certificate,
-        reason,
-        attempts: 0,
-        next_attempt: String::new(),
-        expires: None,
-        advice: Some(advice.to_owned()),
-    }
-}
-
-/// Adds the number of failed orders for each certificate.
-pub(super) fn add_figures(page: &mut MetricsPage, manager: Option<&Arc<CertificateManager>>) {
-    let Some(manager) = manager else {
-        return;
-    };
-    let states = manager.states().into_iter().map(|state| {
-        let attempts = state.failure.map_or(0, |failure| failure.attempts);
-        (vec![("certificate", state.id)], attempts)
-    });
-    page.add(
-        MetricKind::Gauge,
-        "certificate_order_failures",
-        "Consecutive failed attempts to obtain an ACME certificate.",
-        states,
-    );
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -501,31 +426,6 @@ mod tests {
         assert_eq!(names(web), ["mx1.b.test", "mail.b.test"]);
         let own = "names = [\"imap.b.test\", \"imap.b.test\"]\n";
         assert_eq!(names(&format!("{own}{web}")), ["imap.b.test"]);
-    }
-
-    #[test]
-    fn a_file_left_by_certbot_is_reported_with_its_remedy() {
-        let text = "hostname = \"m.test\"\n[acme]\naccept_terms = true\n[[tls.certificate]]\nchain = \"/c\"\nkey = \"/k\"";
-        let config = Config::parse(text, Path::new("/etc/x.toml")).unwrap();
-        let expiries = ["/c", "ordered.test"].map(|name| CertificateExpiry {
-            name: name.to_owned(),
-            valid_from: Duration::ZERO,
-            expires: Duration::from_secs(90 * 86_400),
-        });
-        let on_day = |day: i64| stale_files(&config, &expiries, Timestamp::from_secs(day * 86_400));
-        assert_eq!(on_day(60), []);
-        for day in [89, 91] {
-            let [stale] = &on_day(day)[..] else {
-                panic!("one problem on day {day}");
-            };
-            assert!(
-                stale
-                    .advice
-                    .as_ref()
-                    .unwrap()
-                    .contains("Remove its [[tls.certificate]]")
-            );
-        }
     }
 
     #[tokio::test]

@@ -3,16 +3,14 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use mailrook_admin_api::{Finding, Severity, Subsystem};
+use mailrook_admin_api::Finding;
 use mailrook_admin_server::AdminError;
-use mailrook_cluster::{
-    CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER, NodeStatus, RaftRole,
-};
-use mailrook_doctor::clock_off;
+use mailrook_cluster::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, NodeStatus, RaftRole};
+use mailrook_health::clock_problems;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{StoreError, shard::ShardCommand};
 use mailrook_store_client::ShardClient;
-use mailrook_types::{Domain, ShardId, Timestamp, millis};
+use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -27,10 +25,6 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
 /// Time for which a Raft log's timestamps must stay ahead of the clock before they are rewound. NTP
 /// corrects a machine that booted with a past date sooner than this.
 const REWIND_AFTER: Duration = Duration::from_secs(300);
-
-/// Time for which an accepted clock jump is listed as a problem, long enough to raise an alert. The
-/// jump is often real downtime.
-const JUMP_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// Idle time after which a node writes a Raft log entry, so that the next start can check the clock
 /// against a recent timestamp.
@@ -94,50 +88,7 @@ pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus
     });
     let log_time = node.groups.iter().map(|group| group.log_time_ms).max();
     let lead = Timestamp(log_time.unwrap_or(0)).saturating_since(Timestamp::now());
-    findings(host, &clock.unwrap_or_default(), lead)
-}
-
-fn findings(host: &Domain, clock: &ClockStatus, log_lead: Duration) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let mut add = |found: String, advice: &str| {
-        let finding = Finding::new(Severity::Warning, "node", host, found);
-        findings.push(finding.with_advice(advice).in_subsystem(Subsystem::Clock));
-    };
-    if !clock.ignored_jump.is_zero() {
-        let (off, minutes) = (
-            clock_off(millis(clock.ignored_jump)),
-            JUMP_BELIEVED_AFTER.as_secs() / 60,
-        );
-        add(
-            format!(
-                "The clock of {host} has jumped, and is {off} the server's time. The jump is ignored for {minutes} minutes."
-            ),
-            "If the clock is wrong, correct it now. If it is right, wait, or restart the server.",
-        );
-    }
-    if !clock.unconfirmed_jump.is_zero() && clock.unconfirmed_for < JUMP_REPORTED_FOR {
-        let off = clock_off(millis(clock.unconfirmed_jump));
-        add(
-            format!(
-                "The clock of {host} is {off} its last known time: the server was off for that long, or the clock is wrong."
-            ),
-            "Check the date. If it is correct, this notice clears within an hour. For one day, \
-             the gap does not cause mail to bounce or backups to be pruned.",
-        );
-    }
-    if log_lead > CLOCK_JUMP_MIN {
-        let off = clock_off(-millis(log_lead));
-        add(
-            format!(
-                "The clock is {off} the newest entry of the Raft log: the clock is wrong now, or \
-                 was ahead earlier."
-            ),
-            "Correct the clocks of all nodes. The Raft log's time is rewound within minutes, or \
-             immediately by `mailrook cluster rewind-time`. Until then, logins and scheduled mail \
-             may fail.",
-        );
-    }
-    findings
+    clock_problems(host, &clock.unwrap_or_default(), lead)
 }
 
 async fn keep_time(running: &RunningServer) -> Infallible {
@@ -242,20 +193,5 @@ mod tests {
         let log_times = [(ShardId::META, Timestamp(5)), (ShardId(3), Timestamp(0))];
         let after = |ms| shard_to_tick(&log_times, Timestamp(ms).saturating_add(IDLE_MAX));
         assert_eq!((after(4), after(5)), (None, Some(ShardId(3))));
-    }
-
-    #[test]
-    fn believed_jump_is_reported_for_an_hour() {
-        let host = Domain::parse("mail.example.test").unwrap();
-        let count_after = |minutes: u64| {
-            let clock = ClockStatus {
-                unconfirmed_jump: Duration::from_secs(2 * 86_400),
-                unconfirmed_for: Duration::from_secs(minutes * 60),
-                ..ClockStatus::default()
-            };
-            findings(&host, &clock, Duration::ZERO).len()
-        };
-        assert_eq!((count_after(59), count_after(60)), (1, 0));
-        assert_eq!(findings(&host, &ClockStatus::default(), CLOCK_JUMP_MIN), []);
     }
 }

@@ -22,7 +22,6 @@ mod jmap;
 mod ldap;
 mod listen;
 mod oauth;
-mod observed_directory;
 mod outgoing;
 mod peer_requests;
 mod readiness;

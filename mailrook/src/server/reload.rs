@@ -3,11 +3,12 @@
 
 use mailrook_admin_api::ReloadResult;
 use mailrook_config::{Config, SmtpConfig};
+use mailrook_health::log_expiring_certificates;
 use mailrook_types::message_memory::smtp_memory_min;
 use serde_json::Value;
 use tracing::info;
 
-use super::{certificates::warn_of, running_server::RunningServer, settings::networks};
+use super::{running_server::RunningServer, settings::networks};
 use crate::tls;
 
 /// Setting that can be reloaded only if the memory limit allows messages of the new size.
@@ -107,7 +108,7 @@ impl RunningServer {
         reloaded.extend(live.into_iter().filter(|name| name != "tls.certificate"));
         *config = merged;
         info!(?reloaded, ?needs_restart, ?without_effect, "reloaded");
-        warn_of(&self.expiries());
+        log_expiring_certificates(&self.expiries());
         if let Some(orders) = self.certificate_orders.get().cloned() {
             // The administrator may just have fixed the cause of a failed ACME order.
             tokio::spawn(async move { orders.retry_now().await });

@@ -30,7 +30,8 @@ use mailrook_control::{AccountMoveMetrics, PAUSE_BUCKETS_MS};
 use mailrook_doctor::SiteFacts;
 use mailrook_filter::SpamFilter;
 use mailrook_health::{
-    LeaderlessGroups, OverviewCache, QueueMetrics, add_garbage_metrics, read_history,
+    LeaderlessGroups, OverviewCache, QueueMetrics, add_certificate_metrics, add_garbage_metrics,
+    add_order_metrics, read_history,
 };
 use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
@@ -47,7 +48,7 @@ use tracing::info;
 
 use super::{
     accept::SessionAcceptors,
-    acme, certificates,
+    acme,
     early_listeners::EarlyListeners,
     failed_logins, filter,
     health::{Freshness, HealthMetrics},
@@ -165,8 +166,8 @@ impl RunningServer {
             "1 if an administrator has drained this node, so that new clients go to other nodes.",
             u8::from(self.client_drain.read().is_some()),
         );
-        certificates::add_figures(page, &self.expiries());
-        acme::add_figures(page, self.certificate_orders.get());
+        add_certificate_metrics(page, &self.expiries());
+        add_order_metrics(page, self.certificate_orders.get());
         let door = &self.acceptors.door;
         let begun = MailAccessProtocol::ALL.map(|protocol| {
             (

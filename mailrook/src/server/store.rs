@@ -22,6 +22,7 @@ use mailrook_control::{
     AccountMoveMetrics, ControlService, NodeConfig, NodeCredentialStore, PeerAddressRegistry,
     PeerAdmission, RepairService,
 };
+use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
     AccountDirectory as _, StoreError,
@@ -38,7 +39,6 @@ use tracing::{info, warn};
 
 use super::{
     cluster_links::ClusterLinks,
-    observed_directory::ObservedDirectory,
     random,
     startup_status::{OPENING, StartupStatus},
 };

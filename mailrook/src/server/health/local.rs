@@ -4,7 +4,8 @@ use std::path::Path;
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
-    catch_ups, failing_catch_up, forgotten_quarantine, garbage_problems, link_problems,
+    catch_ups, certificate_infos, failed_orders, failing_catch_up, forgotten_quarantine,
+    garbage_problems, link_problems, logged_error_problem,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
@@ -12,10 +13,7 @@ use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_types::{Domain, Timestamp};
 
-use crate::{
-    logging::LoggedError,
-    server::{acme, certificates, clock, running_server::RunningServer},
-};
+use crate::server::{clock, running_server::RunningServer};
 
 impl RunningServer {
     /// Like [`RunningServer::local_status`], without the failure of a script that has been changed.
@@ -31,9 +29,11 @@ impl RunningServer {
         let node = self.node_status();
         let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
-        status.certificates = certificates::infos(&self.expiries());
+        let expiries = self.expiries();
+        status.certificates = certificate_infos(&expiries);
         status.scrub = self.scrub.status();
-        status.failed_orders = acme::failed_orders(self);
+        let orders = self.certificate_orders.get();
+        status.failed_orders = failed_orders(orders, &self.config.read(), &expiries);
         status.catch_ups = catch_ups(&self.config.read().cluster.name, node.as_ref());
         let host = &status.hostname;
         let hooks = self
@@ -72,7 +72,7 @@ impl RunningServer {
         ));
         problems.extend(self.health_metrics.history.problem(host));
         let errors = self.log.errors.list();
-        problems.extend(errors.iter().map(|error| logged_error(host, error)));
+        problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));
         status.reported_problems = problems;
         status
     }
@@ -155,18 +155,4 @@ fn spool_problems(host: &Domain, spool: &Path, health: &SpoolHealth) -> Vec<Find
         );
     }
     problems
-}
-
-fn logged_error(host: &Domain, error: &LoggedError) -> Finding {
-    let (message, last) = (&error.message, error.last.rfc3339());
-    let found = match error.count {
-        1 => format!("An error was logged at {last}: {message}."),
-        count => format!("An error was logged {count} times, last at {last}: {message}."),
-    };
-    Finding::new(Severity::Warning, "node", host, found)
-        .with_advice(
-            "See that node's log for details. Run `mailrook status --clear-errors` on that node to \
-         clear this notice.",
-        )
-        .in_subsystem(Subsystem::Log)
 }

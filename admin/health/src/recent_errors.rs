@@ -7,8 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_cluster::CHECKED_ELSEWHERE;
-use mailrook_types::Timestamp;
+use mailrook_types::{Domain, Timestamp};
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber, callsite::Identifier, field::Field};
 use tracing_subscriber::{Layer, layer::Context};
@@ -80,6 +81,21 @@ impl<S: Subscriber> Layer<S> for RecentErrors {
         };
         errors.insert(metadata.callsite(), error);
     }
+}
+
+/// Converts a logged error into a finding.
+pub fn logged_error_problem(host: &Domain, error: &LoggedError) -> Finding {
+    let (message, last) = (&error.message, error.last.rfc3339());
+    let found = match error.count {
+        1 => format!("An error was logged at {last}: {message}."),
+        count => format!("An error was logged {count} times, last at {last}: {message}."),
+    };
+    Finding::new(Severity::Warning, "node", host, found)
+        .with_advice(
+            "See that node's log for details. Run `mailrook status --clear-errors` on that node to \
+         clear this notice.",
+        )
+        .in_subsystem(Subsystem::Log)
 }
 
 #[cfg(test)]
