@@ -10,8 +10,9 @@ use mailrook_admin_api::{
 };
 use mailrook_auth::{import_hash, import_password};
 use mailrook_store_api::meta::{
-    AccountHome, AccountRecord, Credential, ExternalHome, ForeignPassword, LEVEL_FOREIGN_PASSWORDS,
-    LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount, PolicySubject,
+    AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
+    LEVEL_FOREIGN_PASSWORDS, LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal,
+    NewAccount, PolicySubject,
 };
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
@@ -81,6 +82,13 @@ impl RequestHandler {
                 "there is no domain {0}; add it: mailrook domain add {0}",
                 address.domain
             )));
+        }
+        // The directory refuses this too, but a dry run sends it no command.
+        let domain = self.directory.domain_record(&address.domain).await?;
+        if let Some(primary) = domain.and_then(|record| record.alias_of) {
+            let alias = address.domain;
+            let refusal = DomainAliasRefusal::IsAlias { alias, primary };
+            return Err(AdminError::Refused(refusal.to_string()));
         }
         if let Some(name) = &account.backend
             && self.directory.backend(name).await?.is_none()

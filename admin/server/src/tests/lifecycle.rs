@@ -196,6 +196,24 @@ async fn commands_lead_from_an_alias_domain_to_its_primary() {
     assert_eq!(shown["sending_reply"]["limits"]["messages"]["per_hour"], 7);
 }
 
+#[tokio::test]
+async fn import_and_its_dry_run_refuse_accounts_in_an_alias_domain() {
+    let server = server_with_users().await;
+    let add = json!({"alias": "b.test", "domain": "a.test"});
+    done(&server, lifecycle("domain-alias-add", add)).await;
+    let refusal = "b.test is an alias of the domain a.test: use a.test instead";
+    let failed = json!({"result": "failed", "notes": [refusal]});
+    let accounts = ["ann@b.test", "cy@b.test", "cy@a.test"].map(|it| json!({"address": it}));
+    for dry_run in [true, false] {
+        let import = json!({"command": "account-import", "accounts": accounts, "dry_run": dry_run});
+        assert_eq!(
+            done(&server, import).await["imported_accounts"],
+            json!([failed, failed, {"result": "added", "notes": []}]),
+            "dry_run: {dry_run}"
+        );
+    }
+}
+
 fn forward(user: &str, target: &str) -> Value {
     json!({"command": "forward-set", "address": user, "targets": [target]})
 }
