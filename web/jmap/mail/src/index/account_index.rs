@@ -20,6 +20,9 @@ pub(crate) struct AccountIndex {
     mailboxes: Interner<Vec<MailboxId>>,
     /// Keywords in lower case, sorted.
     keywords: Interner<Vec<Box<str>>>,
+    /// Number of single removals from `by_received`, each of which takes linear time.
+    #[cfg(test)]
+    order_removals: usize,
 }
 
 /// Email in an index.
@@ -55,6 +58,8 @@ impl AccountIndex {
             by_received: Vec::new(),
             mailboxes: Interner::default(),
             keywords: Interner::default(),
+            #[cfg(test)]
+            order_removals: 0,
         };
         // The first interned set is the empty one, used by removed emails.
         index.mailboxes.intern(Vec::new());
@@ -79,6 +84,8 @@ impl AccountIndex {
         for email in changed {
             let row = self.row(email);
             match self.place(email.message) {
+                // Removing and reinserting the row would shift all newer ones twice.
+                Ok(at) if self.has_same_order(&self.rows[at], &row) => self.rows[at] = row,
                 Ok(at) => {
                     let at = at as u32;
                     self.remove_from_order(at);
@@ -140,7 +147,16 @@ impl AccountIndex {
         let place = self.order_place(at);
         if self.by_received.get(place) == Some(&at) {
             self.by_received.remove(place);
+            #[cfg(test)]
+            {
+                self.order_removals += 1;
+            }
         }
+    }
+
+    /// True if replacing one row with the other leaves `by_received` unchanged.
+    fn has_same_order(&self, old: &EmailRow, new: &EmailRow) -> bool {
+        order_key(old) == order_key(new) && self.has_mailboxes(old) == self.has_mailboxes(new)
     }
 
     fn has_mailboxes(&self, row: &EmailRow) -> bool {
@@ -339,5 +355,20 @@ mod tests {
         assert_eq!(merged_flags(&record).0, SystemFlags::FLAGGED);
         record.locations[1].flags.system |= SystemFlags::DELETED;
         assert_eq!(merged_flags(&record).0, SystemFlags::SEEN);
+    }
+
+    #[test]
+    fn moving_emails_does_not_reorder_the_index() {
+        let all_in = |mailbox: u64| -> Vec<EmailRecord> {
+            let emails = (1..=10).map(|message| email(message, 0, &[mailbox], SystemFlags::NONE));
+            emails.collect()
+        };
+        let mut index = AccountIndex::new(ModSeq(1), all_in(1));
+        index.apply(ModSeq(2), &all_in(2), &[]);
+        assert_eq!(index.order_removals, 0);
+        assert_eq!(
+            listed(&index),
+            listed(&AccountIndex::new(ModSeq(2), all_in(2)))
+        );
     }
 }
