@@ -199,11 +199,18 @@ fn require_keywords(
 
 #[cfg(test)]
 mod tests {
+    use std::{cell::Cell, collections::BTreeSet, ops::ControlFlow};
+
+    use mailrook_kv::{
+        KeySpace, KvError, KvStore, ReadView, ScanDirection, StateMachine, WriteOp, WriteOverlay,
+    };
     use mailrook_types::{FlagUpdate, Flags, Keyword, MailboxId, MessageId, SystemFlags};
 
     use crate::{
-        AccountAdminOperation, AccountOperation, AccountOperationReply, CommandRefusal,
-        EmailRecord, EmailUpdate, MailboxRef, MailboxesUpdate, QuotaLimit, ShardAnswer, ShardQuery,
+        AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply,
+        CommandRefusal, EmailRecord, EmailUpdate, MailboxRef, MailboxesUpdate, QuotaLimit,
+        ShardAnswer, ShardCommand, ShardQuery, ShardStateMachine,
+        key::{self, account_table},
         testing::*,
     };
 
@@ -355,5 +362,67 @@ mod tests {
             vec![into(1, &[INBOX, other]), into(2, &[other])],
         );
         assert_eq!(outcomes, [Err(CommandRefusal::OverQuota), Ok(())]);
+    }
+
+    /// View that counts the deleted keys in the ranges of its scans, which RocksDB has to skip.
+    struct TombstoneView<'a> {
+        view: &'a dyn ReadView,
+        deleted: &'a BTreeSet<Vec<u8>>,
+        skipped: &'a Cell<usize>,
+    }
+
+    impl ReadView for TombstoneView<'_> {
+        fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+            self.view.get(space, key)
+        }
+
+        fn scan(
+            &self,
+            space: KeySpace,
+            start: &[u8],
+            end: &[u8],
+            direction: ScanDirection,
+            visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        ) -> Result<(), KvError> {
+            let in_range = self.deleted.range(start.to_vec()..end.to_vec());
+            self.skipped.set(self.skipped.get() + in_range.count());
+            self.view.scan(space, start, end, direction, visit)
+        }
+    }
+
+    #[test]
+    fn pruning_history_does_not_rescan_its_tombstones() {
+        let mut world = world(100);
+        let archive = world.create("Archive").unwrap();
+        let histories = [account_table::EXPUNGED, account_table::REMOVED_EMAILS]
+            .map(|table| key::account_table_prefix(ACCOUNT, table));
+        let (mut deleted, skipped) = (BTreeSet::new(), Cell::new(0));
+        for message in 1..=100 {
+            let command = ShardCommand::Account(AccountCommand {
+                account: ACCOUNT,
+                op: world.op(),
+                operation: AccountOperation::UpdateEmails(vec![into(message, &[archive])]),
+            });
+            let snapshot = world.store.snapshot();
+            let base = TombstoneView {
+                view: &snapshot,
+                deleted: &deleted,
+                skipped: &skipped,
+            };
+            let mut view = WriteOverlay::new(&base as &dyn ReadView);
+            ShardStateMachine
+                .apply(&mut view, world.now, &command.encode())
+                .unwrap();
+            let batch = view.into_batch();
+            for (space, key, write) in batch.iter() {
+                let is_history = histories.iter().any(|prefix| key.starts_with(prefix));
+                if space == KeySpace::Index && is_history && *write == WriteOp::Delete {
+                    deleted.insert(key.to_vec());
+                }
+            }
+            world.store.write(batch).unwrap();
+        }
+        assert!(deleted.len() > 100, "both histories are pruned");
+        assert!(skipped.get() <= 2 * deleted.len(), "{}", skipped.get());
     }
 }
