@@ -37,6 +37,16 @@ pub trait SharedAccountSource: Send + Sync {
     /// unavailable account does not lock this user out.
     fn read(&self, user: AccountId) -> BoxFuture<'_, Arc<[SharedAccount]>>;
 
+    /// Checks whether an account shares anything with the user now.
+    ///
+    /// # Errors
+    /// `serverUnavailable` if the user's rights cannot be read.
+    fn has_access(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+    ) -> BoxFuture<'_, Result<bool, MethodError>>;
+
     /// Reads the states of an account as the user sees it; `None` if the user has no access.
     ///
     /// # Errors
@@ -59,6 +69,10 @@ impl SharedAccountSource for NoSharedAccounts {
 
     fn read(&self, _: AccountId) -> BoxFuture<'_, Arc<[SharedAccount]>> {
         ready(Arc::default()).boxed()
+    }
+
+    fn has_access(&self, _: AccountId, _: AccountId) -> BoxFuture<'_, Result<bool, MethodError>> {
+        ready(Ok(false)).boxed()
     }
 
     fn states(

@@ -187,10 +187,10 @@ impl JmapServer {
         match AccountId::parse(account) {
             None => Ok(false),
             Some(account) if account == user.account => Ok(true),
-            Some(owner) => match self.shared_accounts.states(user.account, owner).await {
-                Ok(states) => Ok(states.is_some()),
-                Err(_) => Err(Problem::new(503, UNAVAILABLE)),
-            },
+            Some(owner) => {
+                let has_access = self.shared_accounts.has_access(user.account, owner).await;
+                has_access.map_err(|_| Problem::new(503, UNAVAILABLE))
+            }
         }
     }
 }

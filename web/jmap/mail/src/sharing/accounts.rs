@@ -241,6 +241,20 @@ impl SharedAccountSource for SharedMailAccounts {
         .boxed()
     }
 
+    fn has_access(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+    ) -> BoxFuture<'_, Result<bool, MethodError>> {
+        async move {
+            let account = self.0.open_shared(user, owner).await;
+            account
+                .map(|account| account.is_some())
+                .map_err(store_error)
+        }
+        .boxed()
+    }
+
     fn states(
         &self,
         user: AccountId,

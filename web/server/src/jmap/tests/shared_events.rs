@@ -39,6 +39,11 @@ impl SharedAccountSource for Share {
         std::future::ready(self.cached(user)).boxed()
     }
 
+    fn has_access(&self, _: AccountId, _: AccountId) -> BoxFuture<'_, Result<bool, MethodError>> {
+        let has_access = self.state.lock().is_some();
+        std::future::ready(Ok(has_access)).boxed()
+    }
+
     fn states(
         &self,
         _: AccountId,

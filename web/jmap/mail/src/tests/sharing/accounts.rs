@@ -169,3 +169,16 @@ async fn pushed_states_are_those_of_the_methods() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_access_check_reads_only_the_rights() {
+    let rig = Rig::with_users().await;
+    rig.grant_bob("INBOX", "lr").await;
+    let source = rig.shared_accounts();
+    let before = rig.store.mail_queries();
+    assert!(source.has_access(BOB, ALICE).await.unwrap());
+    assert_eq!(rig.store.mail_queries() - before, 1);
+    assert!(!source.has_access(CAROL, ALICE).await.unwrap());
+    rig.store.set_reachable(false);
+    assert!(source.has_access(BOB, ALICE).await.is_err());
+}
