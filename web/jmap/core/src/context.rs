@@ -26,7 +26,8 @@ pub struct CallContext {
     /// Accounts of other users in the session object. The list may be out of date, and must not
     /// decide on access.
     pub shared_accounts: Arc<[SharedAccount]>,
-    /// The `accounts` property of the session object.
+    /// The `accounts` property of the session object; empty unless the request uses principals
+    /// (RFC 9670).
     pub session_accounts: Arc<Map<String, Value>>,
     /// Opaque reference to the credential of the request.
     pub login: Vec<u8>,

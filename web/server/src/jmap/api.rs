@@ -10,7 +10,7 @@ use axum::{
 };
 use mailrook_auth::{RequestUser, StoredLogin};
 use mailrook_jmap::{CORE_CAPABILITY, CallContext, Methods, Request, RequestError, execute};
-use mailrook_jmap_principals::PRINCIPALS_OWNER_CAPABILITY;
+use mailrook_jmap_principals::{PRINCIPALS_CAPABILITY, PRINCIPALS_OWNER_CAPABILITY};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
@@ -68,8 +68,11 @@ impl JmapServer {
         let mut context = CallContext::new(Arc::clone(&self.limits), self.accounts(user));
         context.login = mailrook_kv::encode(&StoredLogin::of(user));
         context.shared_accounts = self.shared_accounts.cached(user.account);
-        context.session_accounts = Arc::new(self.session_accounts(user, &context.shared_accounts));
-        context.session_state = self.session_state(&context.session_accounts);
+        context.session_state = self.session_state(user, &context.shared_accounts);
+        if request.using.iter().any(|uri| uri == PRINCIPALS_CAPABILITY) {
+            context.session_accounts =
+                Arc::new(self.session_accounts(user, &context.shared_accounts));
+        }
         if !request.may_create() {
             drop(body);
             return Ok(run_calls(request, &AllMethods(&self.capabilities), context).await);

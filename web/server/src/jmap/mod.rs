@@ -88,6 +88,8 @@ struct JmapServer {
     blobs: Arc<dyn BlobSource>,
     shared_accounts: Arc<dyn SharedAccountSource>,
     capabilities: Vec<JmapCapability>,
+    /// Digest of the capabilities and limits, for the state of session objects.
+    capabilities_digest: [u8; 32],
     limits: Arc<Limits>,
     answers: AnswerStore,
     tables: Arc<dyn SharedTables>,
@@ -126,6 +128,7 @@ pub fn jmap_router(services: JmapServices) -> Router {
         uploads,
         blobs,
         shared_accounts,
+        capabilities_digest: session::capabilities_digest(&limits, &capabilities),
         capabilities,
         answers: AnswerStore::new(Arc::clone(&tables)),
         tables,

@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mailrook_auth::RequestUser;
-use mailrook_jmap::{CORE_CAPABILITY, SharedAccount};
+use mailrook_jmap::{CORE_CAPABILITY, Limits, SharedAccount};
 use mailrook_jmap_principals::{
     PRINCIPALS_CAPABILITY, PRINCIPALS_OWNER_CAPABILITY, account_principal_id,
 };
@@ -65,7 +65,7 @@ impl JmapServer {
             "accounts": accounts,
             "primaryAccounts": primary_accounts,
             "username": user.address.to_string(),
-            "state": self.session_state(&accounts),
+            "state": self.session_state(user, shared),
         })
     }
 
@@ -137,14 +137,32 @@ impl JmapServer {
         others.chain([core]).collect()
     }
 
-    /// State of the session object, which changes whenever its contents do.
-    pub(super) fn session_state(&self, accounts: &Map<String, Value>) -> String {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(json!([*self.limits, accounts]).to_string().as_bytes());
-        for capability in &self.capabilities {
-            let capability = json!([capability.uri, capability.properties]);
-            hasher.update(capability.to_string().as_bytes());
+    /// State of the session object, which changes whenever its contents do. Every response carries
+    /// it, so it is computed from the object's inputs, without building the object.
+    pub(super) fn session_state(&self, user: &RequestUser, shared: &[SharedAccount]) -> String {
+        let mut hasher = blake3::Hasher::new_keyed(&self.capabilities_digest);
+        hasher.update(&user.account.0.to_be_bytes());
+        hasher.update(user.address.to_string().as_bytes());
+        for shared in shared {
+            let (id, name) = (shared.account.0, shared.address.to_string());
+            let account = json!([id, name, shared.is_read_only, shared.capabilities]);
+            hasher.update(account.to_string().as_bytes());
         }
         hasher.finalize().to_hex()[..16].to_owned()
     }
+}
+
+/// Digest of the parts of the session object that are the same for all users.
+pub(super) fn capabilities_digest(limits: &Limits, capabilities: &[JmapCapability]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(json!(limits).to_string().as_bytes());
+    for capability in capabilities {
+        let capability = json!([
+            capability.uri,
+            capability.properties,
+            capability.account_properties
+        ]);
+        hasher.update(capability.to_string().as_bytes());
+    }
+    *hasher.finalize().as_bytes()
 }

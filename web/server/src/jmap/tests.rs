@@ -67,6 +67,10 @@ impl Methods for Notes {
         context: &'a mut CallContext,
     ) -> BoxFuture<'a, Result<Vec<Invocation>, MethodError>> {
         async move {
+            if call.name == "Note/countAccounts" {
+                let count = json!({"count": context.session_accounts.len()});
+                return Ok(vec![Invocation::reply("Note/countAccounts", &count)]);
+            }
             if call.name == "Note/get" {
                 let state = json!({"state": self.created.load(Ordering::Relaxed).to_string()});
                 return Ok(vec![Invocation::reply("Note/get", &state)]);

@@ -134,3 +134,25 @@ async fn shared_account_is_followed_from_its_grant_to_its_revocation() {
     change(&site, &share, "Later", None).await;
     assert_eq!(next_change(&mut events).await, None);
 }
+
+#[tokio::test]
+async fn session_state_follows_shares_without_building_the_accounts() {
+    let (mut site, share) = (Site::new().await, Arc::<Share>::default());
+    site.router = jmap_router(JmapServices {
+        shared_accounts: Arc::clone(&share) as _,
+        ..services(&site.cluster, &site.notes)
+    });
+    let calls = json!([["Note/countAccounts", {}, "0"]]);
+    let body = json!({"using": ["urn:test:notes"], "methodCalls": calls}).to_string();
+    let mut states = Vec::new();
+    for is_listed in [false, true] {
+        share.is_listed.store(is_listed, Ordering::Relaxed);
+        let session = site.ask("GET /jmap/session", &[LOGIN], "").await.json();
+        let answer = site.ask("POST /jmap/api", &[LOGIN, JSON], body.clone());
+        let answer = answer.await.json();
+        assert_eq!(answer["methodResponses"][0][1]["count"], 0);
+        assert_eq!(answer["sessionState"], session["state"]);
+        states.push(session["state"].clone());
+    }
+    assert_ne!(states[0], states[1]);
+}
