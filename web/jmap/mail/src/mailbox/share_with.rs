@@ -211,9 +211,9 @@ impl ShareList {
 }
 
 impl Share {
-    /// Returns the change that leads to a `MailboxRights` object, or to no entry; `None` if there is
-    /// nothing to change. IMAP rights behind unchanged properties are kept.
-    fn change_to(self, wanted: Option<&Value>) -> Result<Option<AclChange>, SetError> {
+    /// Returns the changes that lead to a `MailboxRights` object, or to no entry. IMAP rights behind
+    /// unchanged properties are kept.
+    fn change_to(self, wanted: Option<&Value>) -> Result<Vec<AclChange>, SetError> {
         let before = self.by_acl | self.always;
         let (mut added, mut removed) = (Rights::NONE, before);
         if let Some(wanted) = wanted {
@@ -236,26 +236,29 @@ impl Share {
                 "the administrator has granted these rights to all mailboxes of this account",
             ));
         }
-        let (update, rights) = match (added.is_empty(), removed.is_empty()) {
-            (true, true) => return Ok(None),
-            (true, false) => (RightsUpdate::Remove, removed),
-            // Replacing the entry could restore a right that is revoked at the same moment.
-            (false, true) => (RightsUpdate::Add, added | Rights::LOOKUP),
-            (false, false) => {
-                let kept = self.by_acl.with_update(RightsUpdate::Remove, removed);
-                (RightsUpdate::Replace, kept | added | Rights::LOOKUP)
-            }
-        };
+        if added.is_empty() && removed.is_empty() {
+            return Ok(Vec::new());
+        }
         let is_user = |grantee: &AclGrantee| matches!(grantee, AclGrantee::Account(_));
         let grantee = (self.grantee).filter(|grantee| added.is_empty() || is_user(grantee));
         let grantee = grantee.ok_or_else(|| {
             forbidden("only the administrator can share a mailbox with a group or with all users")
         })?;
-        Ok(Some(AclChange {
+        let change = |update, rights| AclChange {
             grantee,
             update,
             rights,
-        }))
+        };
+        // Replacing the entry could restore a right that is revoked at the same moment. The removal
+        // comes first, so that a failure in between leaves too few rights rather than too many.
+        let mut changes = Vec::new();
+        if !removed.is_empty() {
+            changes.push(change(RightsUpdate::Remove, removed));
+        }
+        if !added.is_empty() {
+            changes.push(change(RightsUpdate::Add, added | Rights::LOOKUP));
+        }
+        Ok(changes)
     }
 }
 
@@ -306,4 +309,35 @@ fn invalid(text: &str) -> SetError {
 
 fn forbidden(text: &str) -> SetError {
     SetError::new(SetErrorType::Forbidden, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::AccountId;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_concurrently_revoked_right_is_not_restored() {
+        let share = Share {
+            grantee: Some(AclGrantee::Account(AccountId(2))),
+            by_acl: Rights::parse("lrsw").unwrap(),
+            always: Rights::NONE,
+        };
+        for (may_set_seen, expected) in [(true, "lrsi"), (false, "lri")] {
+            let wanted = json!({
+                "mayReadItems": true,
+                "mayAddItems": true,
+                "maySetKeywords": true,
+                "maySetSeen": may_set_seen,
+            });
+            // `w` is revoked after the entry was read.
+            let mut rights = Rights::parse("lrs").unwrap();
+            for change in share.change_to(Some(&wanted)).unwrap() {
+                rights = rights.with_update(change.update, change.rights);
+            }
+            assert_eq!(rights, Rights::parse(expected).unwrap());
+        }
+    }
 }
