@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use mailrook_mailbox::{AclGrantee, SharedMailbox};
 use mailrook_meta::{AccountRecord, PolicySubject};
 use mailrook_types::{AccountId, Address, MailboxId, Rights};
@@ -109,6 +109,28 @@ impl SharedByOwner {
         tables: &dyn SharedTables,
         user: &AccountRecord,
     ) -> Result<Vec<SharedByOwner>, StoreError> {
+        let listed = SharedByOwner::read_all(directory, store, tables, user, false);
+        Ok(listed.await?.0)
+    }
+
+    /// Like [`SharedByOwner::list`], but does not fail if an owner's account is unavailable. The ids
+    /// of such owners are returned separately: they may or may not share anything.
+    pub async fn list_available(
+        directory: &dyn AccountDirectory,
+        store: &dyn Mailstore,
+        tables: &dyn SharedTables,
+        user: &AccountRecord,
+    ) -> Result<(Vec<SharedByOwner>, BTreeSet<AccountId>), StoreError> {
+        SharedByOwner::read_all(directory, store, tables, user, true).await
+    }
+
+    async fn read_all(
+        directory: &dyn AccountDirectory,
+        store: &dyn Mailstore,
+        tables: &dyn SharedTables,
+        user: &AccountRecord,
+        skips_unavailable: bool,
+    ) -> Result<(Vec<SharedByOwner>, BTreeSet<AccountId>), StoreError> {
         let (own, of_domain) = (
             ShareAudience::Account(user.id),
             ShareAudience::Domain(user.address.domain.clone()),
@@ -128,19 +150,30 @@ impl SharedByOwner {
         let mut requests = Vec::with_capacity(owners.len());
         for owner in owners {
             let delegated = delegated.remove(&owner).unwrap_or_default();
-            requests.push(SharedByOwner::read(directory, store, user, owner, delegated).boxed());
+            let read = SharedByOwner::read(directory, store, user, owner, delegated);
+            requests.push(async move { (owner, read.await) }.boxed());
         }
-        let found = stream::iter(requests).buffered(OWNERS_AT_ONCE).boxed();
-        let found: Vec<Option<SharedByOwner>> = found.try_collect().await?;
-        let found: Vec<SharedByOwner> = found.into_iter().flatten().collect();
+        let mut results = stream::iter(requests).buffered(OWNERS_AT_ONCE).boxed();
+        let mut found: Vec<SharedByOwner> = Vec::new();
+        let mut unavailable = BTreeSet::new();
+        while let Some((owner, result)) = results.next().await {
+            match result {
+                Err(StoreError::Unavailable(_)) if skips_unavailable => {
+                    unavailable.insert(owner);
+                }
+                result => found.extend(result?),
+            }
+        }
         let sharing: BTreeSet<AccountId> = found.iter().map(|shared| shared.owner.id).collect();
         for sharers in [own, of_domain] {
-            let is_idle = |owner: &AccountId| *owner != user.id && !sharing.contains(owner);
+            let is_idle = |owner: &AccountId| {
+                *owner != user.id && !sharing.contains(owner) && !unavailable.contains(owner)
+            };
             let idle: Vec<AccountId> = sharers.owners().filter(is_idle).collect();
             // After an error, the next listing tries again.
             let _ = sharers.remove_idle_owners(tables, &idle).await;
         }
-        Ok(found)
+        Ok((found, unavailable))
     }
 
     /// Reads the shares of one owner; `None` if there are none, or the owner was removed.

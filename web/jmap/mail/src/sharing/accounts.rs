@@ -4,7 +4,11 @@
 //! no request waits for them, each process caches the list and renews it in the background. Access
 //! never depends on this cache.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_jmap::{MethodError, SharedAccount, SharedAccountSource, TypeStates};
@@ -133,13 +137,18 @@ impl SharedMailAccounts {
             list.reads += 1;
             list.reads
         };
-        let accounts = self.read_accounts(sharing, user).await?;
-        let age_max = match accounts.is_empty() {
+        let (mut accounts, unavailable) = self.read_accounts(sharing, user).await?;
+        let age_max = match accounts.is_empty() && unavailable.is_empty() {
             true => NO_SHARES_AGE_MAX,
             false => SHARES_AGE_MAX,
         };
         let mut list = list.lock();
         if number > list.stored_read {
+            // Unavailable accounts stay listed: clients discard what they cache of unlisted ones.
+            let previous = list.accounts.iter();
+            let kept = previous.filter(|shared| unavailable.contains(&shared.account));
+            accounts.extend(kept.cloned());
+            accounts.sort_by_key(|shared| shared.account);
             list.stored_read = number;
             list.read_at = Some(Instant::now() + age_max);
             list.accounts = accounts.into();
@@ -148,22 +157,26 @@ impl SharedMailAccounts {
         Ok(())
     }
 
+    /// Reads a user's accounts, and the ids of the owners that are unavailable.
     async fn read_accounts(
         &self,
         sharing: &Sharing,
         user: AccountId,
-    ) -> Result<Vec<SharedAccount>, StoreError> {
+    ) -> Result<(Vec<SharedAccount>, BTreeSet<AccountId>), StoreError> {
         let directory = &*sharing.directory;
         let Some(record) = directory.account_by_id(user).await? else {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), BTreeSet::new()));
         };
-        let owners = SharedByOwner::list(directory, &*self.0.store, &*sharing.tables, &record);
+        let owners =
+            SharedByOwner::list_available(directory, &*self.0.store, &*sharing.tables, &record);
+        let (owners, unavailable) = owners.await?;
         let account = |shared: SharedByOwner| {
             let (owner, rights) = (shared.owner, shared.grants.account_rights);
             let view = GuestView::new(user, owner.address, rights, shared.mailboxes)?;
             Some(self.describe(owner.id, view))
         };
-        Ok(owners.await?.into_iter().filter_map(account).collect())
+        let accounts = owners.into_iter().filter_map(account).collect();
+        Ok((accounts, unavailable))
     }
 
     fn describe(&self, owner: AccountId, view: GuestView) -> SharedAccount {

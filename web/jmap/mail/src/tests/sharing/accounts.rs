@@ -5,7 +5,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use mailrook_jmap::SharedAccountSource;
 use mailrook_store_api::{
-    SharedTables, StoreFuture,
+    SharedTables, StoreError, StoreFuture,
+    meta::{MetaAnswer, MetaQuery},
     shard::{SharedTableId, SharedTableOp, SharedTableReply},
 };
 use parking_lot::Mutex;
@@ -181,4 +182,50 @@ async fn an_access_check_reads_only_the_rights() {
     assert!(!source.has_access(CAROL, ALICE).await.unwrap());
     rig.store.set_reachable(false);
     assert!(source.has_access(BOB, ALICE).await.is_err());
+}
+
+/// Directory in which one account cannot be read.
+struct PartialDirectory {
+    store: MemoryCluster,
+    unavailable: Mutex<AccountId>,
+}
+
+impl AccountDirectory for PartialDirectory {
+    fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
+        self.store.command(command)
+    }
+
+    fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
+        let unavailable = *self.unavailable.lock();
+        if matches!(query, MetaQuery::AccountById(id) if id == unavailable) {
+            let error = StoreError::Unavailable("no quorum".to_owned());
+            return std::future::ready(Err(error)).boxed();
+        }
+        AccountDirectory::query(&self.store, query)
+    }
+}
+
+#[tokio::test]
+async fn an_unavailable_owner_stays_listed_and_hides_no_other() {
+    let rig = Rig::with_users().await;
+    rig.grant_bob("INBOX", "lr").await;
+    let audience = ShareAudience::Account(BOB);
+    let recorded = SharingOwners::record_owner(&rig.store, &audience, CAROL);
+    assert!(recorded.await.unwrap());
+    let store = Arc::new(rig.store.clone());
+    let directory = Arc::new(PartialDirectory {
+        store: rig.store.clone(),
+        unavailable: Mutex::new(CAROL),
+    });
+    let uploads = Arc::new(Uploads::default());
+    let methods = MailMethods::new(Arc::clone(&store) as _, uploads, MESSAGE_BYTES_MAX);
+    let methods = methods.with_sharing(Arc::clone(&directory) as _, store);
+    let source = SharedMailAccounts(Arc::new(methods));
+
+    for unavailable in [CAROL, ALICE] {
+        *directory.unavailable.lock() = unavailable;
+        let listed = source.read(BOB).await;
+        let owners: Vec<AccountId> = listed.iter().map(|shared| shared.account).collect();
+        assert_eq!(owners, [ALICE]);
+    }
 }
