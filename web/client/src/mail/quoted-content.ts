@@ -1,7 +1,6 @@
 /** Converts a message's content for the editor: for a reply, a forward, or a reopened draft. */
-import type { Connection } from "../jmap/connection.ts";
+import { type Connection, MethodError } from "../jmap/connection.ts";
 import type { BodyPart, Email, GetResponse } from "../jmap/types.ts";
-import { t } from "../texts/index.ts";
 import { type Attachment, attachmentOf, escapeHtml, isLogo, newCid, textToHtml } from "./drafts.ts";
 import { imagesByCid, loadImages } from "./embedded-images.ts";
 import { decodedPart } from "./encoded-messages.ts";
@@ -20,7 +19,7 @@ export async function withWholeText(connection: Connection, email: Email): Promi
   if (!Object.values(email.bodyValues).some((value) => value.isTruncated)) return email;
   const args = { ids: [email.id], properties: ["bodyValues"], fetchTextBodyValues: true, fetchHTMLBodyValues: true };
   const { list } = await connection.call<GetResponse<Email>>("Email/get", args);
-  if (!list[0]) throw new Error(t("originalGone"));
+  if (!list[0]) throw new MethodError("originalGone");
   return { ...email, bodyValues: list[0].bodyValues };
 }
 

@@ -87,7 +87,7 @@ export async function ownCopies(own: Connection, fromAccountId: Id, files: Attac
   }
   return files.map((file) => {
     const blobId = file.content ? file.blobId : copied[file.blobId];
-    if (!blobId) throw new MethodError("notFound", t("fileNotCopied", { name: file.name }));
+    if (!blobId) throw new MethodError("fileNotCopied", file.name);
     return { ...file, blobId };
   });
 }

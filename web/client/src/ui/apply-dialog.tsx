@@ -1,6 +1,7 @@
 /** Dialog that applies rules to the mail that is already in a folder. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
+import { describedReason } from "../failure-reason.ts";
 import type { ApplyProgress } from "../mail/filters.ts";
 import type { Rule } from "../mail/rule-script.ts";
 import { formatCount, t } from "../texts/index.ts";
@@ -19,7 +20,9 @@ function Counts({
       <p>{t("applyExamined", { count: formatCount(examined), total: formatCount(examined + remaining) })}</p>
       <p>{t("applyCounts", { filed: formatCount(filed), flagged: formatCount(flagged) })}</p>
       {failed > 0 && (
-        <p class="warning">{t("applyFailed", { count: formatCount(failed), reason: firstFailure ?? "" })}</p>
+        <p class="warning">
+          {t("applyFailed", { count: formatCount(failed), reason: describedReason(firstFailure ?? "") })}
+        </p>
       )}
     </>
   );
