@@ -4,6 +4,7 @@ export * from "./api.ts";
 export * from "./command-line.ts";
 export * from "./fields.tsx";
 export * from "./format.ts";
+export * from "./idn.ts";
 export * from "./layout.tsx";
 export * from "./load.tsx";
 export * from "./paging.ts";

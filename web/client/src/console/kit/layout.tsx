@@ -3,6 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Finding, Severity } from "../api-types.ts";
 import { formatTime } from "./format.ts";
+import { withUnicode } from "./idn.ts";
 
 export type Tone = "good" | "warn" | "bad" | "plain";
 type Parent = { children?: ComponentChildren };
@@ -26,7 +27,7 @@ export function PageHeader({ title, summary, parent, children }: PageHeaderProps
     <header class="page-header">
       <div>
         {parent && <a href={parent[1]}>{parent[0]}</a>}
-        <h1>{title}</h1>
+        <h1>{withUnicode(title)}</h1>
         {summary && <p class="muted">{summary}</p>}
       </div>
       <div class="row">{children}</div>

@@ -1,5 +1,5 @@
 /** Table columns that many pages have. */
-import { Badge, type Column, formatCount, href, Time, type Tone } from "../../kit/index.ts";
+import { Badge, type Column, formatCount, href, Time, type Tone, withUnicode } from "../../kit/index.ts";
 
 export function timeColumn<Row>(title: string, value: (row: Row) => string | null | undefined): Column<Row> {
   const cell = (row: Row) => {
@@ -28,7 +28,7 @@ export function linkColumn<Row>(
 ): Column<Row> {
   const cell = (row: Row) => {
     const text = value(row);
-    return text ? <a href={target(text)}>{text}</a> : <span class="muted">–</span>;
+    return text ? <a href={target(text)}>{withUnicode(text)}</a> : <span class="muted">–</span>;
   };
   return { title, value, cell };
 }
