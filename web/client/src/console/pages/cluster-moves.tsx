@@ -83,10 +83,16 @@ const planTable = (moves: AccountMoveRequest[]) => (
   <Table label="Planned moves" empty="No account needs to move." columns={PLAN_COLUMNS} rows={moves} />
 );
 
-function MoveProgress({ requested }: { requested: AccountMoveRequest[] }) {
+/** Message counts of the accepted moves by id, and the other requests, whose id may be that of an earlier move. */
+export function splitRequests(requested: AccountMoveRequest[]) {
   const accepted = requested.filter(({ outcome }) => outcome === "asked");
   const skipped = requested.filter(({ outcome }) => outcome !== "asked");
   const totals = new Map(accepted.flatMap(({ id, messages }) => (typeof id === "number" ? [[id, messages]] : [])));
+  return { totals, skipped };
+}
+
+function MoveProgress({ requested }: { requested: AccountMoveRequest[] }) {
+  const { totals, skipped } = splitRequests(requested);
   const load = useLoad(() => call("move-show", { ids: [...totals.keys()] }), [], { everyMs: PROGRESS_POLL_MS });
   const share = (move: AccountMoveInfo) => (move.settled ? 1 : Math.min(1, move.messages / (totals.get(move.id) || 1)));
   if (totals.size === 0) return planTable(requested);

@@ -103,7 +103,7 @@ function futureDay(time: string | null | undefined, offsetMs = 0): string | unde
     .join("-");
 }
 
-function setVacation(address: string, current: VacationInfo): Action {
+export function setVacation(address: string, current: VacationInfo): Action {
   const days = { from: futureDay(current.from), until: futureDay(current.until, -1) };
   return {
     title: `Set the vacation reply of ${address}`,

@@ -1,0 +1,75 @@
+/** What the console's dialogs announce and send, for migrations, moves and vacation replies. */
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import type { AccountMoveRequest, VacationInfo } from "../../src/console/api-types.ts";
+import { type Action, commandLine, Form, type Plan } from "../../src/console/kit/index.ts";
+import { setVacation } from "../../src/console/pages/accounts/mail-handling.tsx";
+import { splitRequests } from "../../src/console/pages/cluster-moves.tsx";
+import { changeMigrations, retryMigration, STEPS } from "../../src/console/pages/migration-actions.tsx";
+
+process.env.TZ = "Europe/Berlin";
+
+const USER = "ann@example.org";
+const VACATION: VacationInfo = {
+  enabled: true,
+  subject: null,
+  text: "Away",
+  html: null,
+  from: "2099-07-01T07:30:00Z",
+  until: "2099-07-10T15:00:00Z",
+};
+
+const fill = (action: Action, entered: Record<string, string> = {}) =>
+  action.plan(new Form(action.fields ?? [], entered));
+
+/** Runs a plan, and returns the body of its request. */
+async function requestOf(t: TestContext, plan: Plan) {
+  let body = "";
+  t.mock.method(globalThis, "fetch", async (_: unknown, request: RequestInit) => {
+    body = String(request.body);
+    return new Response("{}");
+  });
+  await plan.run();
+  return JSON.parse(body);
+}
+
+test("a retry keeps the credentials unless a password is entered, which the command line omits", async (t) => {
+  assert.deepEqual(await requestOf(t, fill(retryMigration(USER))), { accounts: [{ user: USER }] });
+  const plan = fill(retryMigration(USER), { password: " secret " });
+  assert.deepEqual(await requestOf(t, plan), { accounts: [{ user: USER, password: " secret " }] });
+  assert.equal(commandLine(plan.command), `mailrook migrate start ${USER} --password-stdin`);
+});
+
+test("only a forced migration step announces that mail is left behind", () => {
+  for (const step of STEPS) {
+    const warns = (force: string) => fill(changeMigrations(step, [USER]), { force }).effect.includes("left behind");
+    assert.deepEqual([warns(""), warns("on")], [false, step.command !== "cancel"], step.command);
+  }
+});
+
+test("a move to another shard does not count as the requested one", () => {
+  const request = (id: number, outcome: AccountMoveRequest["outcome"]) =>
+    ({ id, outcome, messages: 10 }) as AccountMoveRequest;
+  const others = [request(2, "moves-elsewhere"), request(3, "there")];
+  assert.deepEqual(splitRequests([request(1, "asked"), ...others]), { totals: new Map([[1, 10]]), skipped: others });
+});
+
+test("a vacation keeps the time of each day that is not edited", async (t) => {
+  const timesAfter = async (entered: Record<string, string>) => {
+    const { vacation } = await requestOf(t, fill(setVacation(USER, VACATION), entered));
+    return [vacation.from, vacation.until];
+  };
+  assert.deepEqual(await timesAfter({ text: "Back soon" }), [VACATION.from, VACATION.until]);
+  assert.deepEqual(await timesAfter({ until: "2099-07-12" }), [VACATION.from, "2099-07-12T22:00:00Z"]);
+  assert.deepEqual(await timesAfter({ from: "2099-07-02", until: "" }), ["2099-07-01T22:00:00Z", undefined]);
+});
+
+test("a vacation cannot end in the past or before it starts", () => {
+  assert.throws(() => fill(setVacation(USER, VACATION), { until: "2001-01-01" }), /in the past/);
+  assert.throws(() => fill(setVacation(USER, VACATION), { until: "2099-06-30" }), /before the first day/);
+});
+
+test("the vacation dialog announces that it removes an HTML version", () => {
+  assert.doesNotMatch(fill(setVacation(USER, VACATION)).effect, /HTML/);
+  assert.match(fill(setVacation(USER, { ...VACATION, html: "<p>Away</p>" })).effect, /removes its HTML version/);
+});
