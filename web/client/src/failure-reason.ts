@@ -41,6 +41,9 @@ export const BY_PHRASE: Record<string, keyof Texts> = {
   "does not allow forwarding": "forwardingDisabled",
   "account's own address": "ownAddress",
   "over its quota": "storageFull",
+  "internal server error": "unexpectedError",
+  "a limit is reached": "limitReached",
+  "scripts would exceed": "limitReached",
   "too many": "limitReached",
   "at most": "limitReached",
   "maximum number": "limitReached",
@@ -61,5 +64,9 @@ export function failureReason(error: unknown): string {
 export function describedReason(description: string, fallback: keyof Texts = "unexpectedError"): string {
   const addresses = /the address (\S+) does not exist/.exec(description)?.[1];
   if (addresses) return t("recipientUnknown", { addresses });
+  const address = /the domain of (\S+) is incomplete/.exec(description)?.[1];
+  if (address) return t("invalidAddress", { address });
+  const name = /the mailbox "(.+?)" does not exist/.exec(description)?.[1];
+  if (name) return t("folderMissing", { name });
   return t(Object.entries(BY_PHRASE).find(([phrase]) => description.includes(phrase))?.[1] ?? fallback);
 }

@@ -310,6 +310,7 @@ export const en = {
   limitReached: "A limit on size or number has been reached.",
   wrongPassword: "The current password is not correct.",
   passwordWeak: "This password is too easy to guess. Try four unrelated words.",
+  folderMissing: "The folder “{name}” does not exist.",
   nameTaken: "This name is already in use.",
   tooManyCodes: "Too many attempts. Try again in an hour.",
   forwardingDisabled: "This server does not allow forwarding.",

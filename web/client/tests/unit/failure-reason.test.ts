@@ -16,6 +16,8 @@ const SERVER_FILES = [
   "filter/sieve-store/src/redirects.rs",
   "filter/sieve-store/src/settings.rs",
   "store/mailbox/src/reply.rs",
+  "web/jmap/mail/src/error.rs",
+  "web/jmap/sieve/src/apply/filing.rs",
 ];
 
 test("an error is explained by its type, without protocol text", () => {
@@ -39,12 +41,14 @@ test("an error names the rule, address or file that it concerns", () => {
     failureReason(new RuleRefused("Bills", "the address bne@example.org does not exist")),
     "Rule “Bills”: There is no mailbox for bne@example.org. Check the spelling.",
   );
+  assert.match(failureReason(new RuleRefused("A", 'the mailbox "Bills" does not exist')), /folder “Bills” does not/);
+  assert.match(failureReason(new RuleRefused("A", "the domain of bob@gmail is incomplete")), /bob@gmail is not an/);
   assert.match(failureReason(new MethodError("fileNotCopied", "too many.txt")), /^too many\.txt could not be copied/);
 });
 
 test("the server still has the phrases that the client recognizes", () => {
   const root = join(process.env.MAILROOK_CLIENT_SOURCE ?? "src", "../../..");
   const source = SERVER_FILES.map((path) => readFileSync(join(root, path), "utf8")).join("");
-  for (const phrase of [...Object.keys(BY_PHRASE), "the address {target} does not exist"])
-    assert.ok(source.includes(phrase), phrase);
+  const withNames = ["the address {target} does not exist", "of {target} is incomplete", "mailbox {:?} does not exist"];
+  for (const phrase of [...Object.keys(BY_PHRASE), ...withNames]) assert.ok(source.includes(phrase), phrase);
 });
