@@ -133,6 +133,9 @@ impl Authentication {
     }
 }
 
+/// Maximum delay of a refusal. Prometheus must get the 401 within its default timeout of ten seconds.
+const REFUSAL_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// Applies the login throttle to a wrong token. Tokens are too long to guess, so valid ones need no
 /// delay, which would let other clients at the same address slow monitoring down.
 async fn delay_refusal(entry_point: &AdminEntryPoint, client: &TcpClient, token: &Secret) {
@@ -145,7 +148,8 @@ async fn delay_refusal(entry_point: &AdminEntryPoint, client: &TcpClient, token:
     };
     let logins = &authenticator.logins;
     let delay = logins.throttle_refused_token(client.ip, token.reveal());
-    delay.await;
+    // After the timeout, the refusal is sent all the same.
+    let _ = tokio::time::timeout(REFUSAL_DELAY_MAX, delay).await;
 }
 
 /// Returns the process on the Unix socket, with its own word for its login if the kernel gave none.
