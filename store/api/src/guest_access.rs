@@ -1,7 +1,10 @@
 //! A user's rights to the mailboxes of other accounts, from their ACLs (RFC 4314) and from the
 //! grants in the directory. IMAP and JMAP both decide by these.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_mailbox::{AclGrantee, SharedMailbox};
@@ -19,6 +22,10 @@ pub const OTHER_USERS: &str = "Other Users/";
 /// Number of owners whose shared mailboxes are read in parallel. Each takes two calls, and the
 /// client waits for all.
 const OWNERS_AT_ONCE: usize = 16;
+
+/// Time after which [`SharedByOwner::list_available`] skips an owner. The store would take 20 seconds
+/// to report that a shard is unavailable.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prefix of an owner's mailbox names in IMAP, and in the subscriptions of the owner's guests.
 pub fn owner_prefix(owner: &Address) -> String {
@@ -151,7 +158,15 @@ impl SharedByOwner {
         for owner in owners {
             let delegated = delegated.remove(&owner).unwrap_or_default();
             let read = SharedByOwner::read(directory, store, user, owner, delegated);
-            requests.push(async move { (owner, read.await) }.boxed());
+            let read = async move {
+                if !skips_unavailable {
+                    return (owner, read.await);
+                }
+                let timed_out = |_| Err(StoreError::Unavailable("timeout".to_owned()));
+                let result = tokio::time::timeout(OWNER_TIMEOUT, read).await;
+                (owner, result.unwrap_or_else(timed_out))
+            };
+            requests.push(read.boxed());
         }
         let mut results = stream::iter(requests).buffered(OWNERS_AT_ONCE).boxed();
         let mut found: Vec<SharedByOwner> = Vec::new();

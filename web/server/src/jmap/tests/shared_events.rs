@@ -138,11 +138,20 @@ async fn shared_account_is_followed_from_its_grant_to_its_revocation() {
 #[tokio::test]
 async fn session_state_follows_shares_without_building_the_accounts() {
     let (mut site, share) = (Site::new().await, Arc::<Share>::default());
-    site.router = jmap_router(JmapServices {
-        shared_accounts: Arc::clone(&share) as _,
-        ..services(&site.cluster, &site.notes)
+    let mut services = services(&site.cluster, &site.notes);
+    services.shared_accounts = Arc::clone(&share) as _;
+    let principals = mailrook_jmap_principals::PRINCIPALS_CAPABILITY;
+    services.capabilities.push(crate::jmap::JmapCapability {
+        uri: principals,
+        properties: json!({}),
+        account_properties: json!({}),
+        data_types: &[],
+        polled_types: &[],
+        methods: Arc::clone(&site.notes) as _,
     });
+    site.router = jmap_router(services);
     let calls = json!([["Note/countAccounts", {}, "0"]]);
+    let with_principals = json!({"using": ["urn:test:notes", principals], "methodCalls": calls});
     let body = json!({"using": ["urn:test:notes"], "methodCalls": calls}).to_string();
     let mut states = Vec::new();
     for is_listed in [false, true] {
@@ -153,6 +162,13 @@ async fn session_state_follows_shares_without_building_the_accounts() {
         assert_eq!(answer["methodResponses"][0][1]["count"], 0);
         assert_eq!(answer["sessionState"], session["state"]);
         states.push(session["state"].clone());
+        let answer = site.ask(
+            "POST /jmap/api",
+            &[LOGIN, JSON],
+            with_principals.to_string(),
+        );
+        let count = &answer.await.json()["methodResponses"][0][1]["count"];
+        assert_eq!(*count, 1 + u64::from(is_listed));
     }
     assert_ne!(states[0], states[1]);
 }

@@ -119,7 +119,6 @@ impl MailboxSetter<'_> {
                 || self.created.contains_key(&existing.id)
         });
         Ok(existing.map_or(error, |existing| {
-            // The webmail shows the description.
             SetError::new(
                 SetErrorType::AlreadyExists,
                 "a mailbox with this name already exists",

@@ -199,13 +199,14 @@ impl AccountDirectory for PartialDirectory {
         let unavailable = *self.unavailable.lock();
         if matches!(query, MetaQuery::AccountById(id) if id == unavailable) {
             let error = StoreError::Unavailable("no quorum".to_owned());
-            return std::future::ready(Err(error)).boxed();
+            let deadline = tokio::time::sleep(std::time::Duration::from_secs(20));
+            return deadline.map(|()| Err(error)).boxed();
         }
         AccountDirectory::query(&self.store, query)
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unavailable_owner_stays_listed_and_hides_no_other() {
     let rig = Rig::with_users().await;
     rig.grant_bob("INBOX", "lr").await;
