@@ -6,7 +6,7 @@ use mailrook_mailbox::{
     SharedTableId, SharedTableOp, SharedTableReply, TablePage, TablePageBuilder,
 };
 
-use crate::{StoreError, StoreFuture};
+use crate::StoreFuture;
 
 /// Key-value tables that all nodes share, for the greylist, Bayes statistics, rate limits and the
 /// like. Entries are distributed over the shards by hash.
@@ -34,32 +34,29 @@ pub trait SharedTables: Send + Sync + 'static {
 
     /// Returns the entries with the greatest keys in `keys`, at most `limit`, with the guarantees of
     /// [`SharedTables::scan`]. The page may be shorter although more follow.
+    ///
+    /// The default implementation reads the whole range.
     fn scan_descending(
         &self,
         table: SharedTableId,
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> StoreFuture<'_, TablePage> {
-        Box::pin(scan_descending_by_prefix(self, table, keys, limit))
+        Box::pin(async move {
+            let mut page = TablePageBuilder::new(limit);
+            for (key, value) in self.scan(table, common_prefix(&keys), u32::MAX).await? {
+                if keys.contains(&key) {
+                    page.add(key, value);
+                }
+            }
+            Ok(page.finish())
+        })
     }
 }
 
-/// Implements [`SharedTables::scan_descending`] by reading all entries with the range's common prefix,
-/// for shards that have no range scan.
-pub async fn scan_descending_by_prefix<T: SharedTables + ?Sized>(
-    tables: &T,
-    table: SharedTableId,
-    keys: Range<Vec<u8>>,
-    limit: u32,
-) -> Result<TablePage, StoreError> {
+/// Longest prefix of both ends of a range, and hence of all its keys.
+pub fn common_prefix(keys: &Range<Vec<u8>>) -> Vec<u8> {
     let pairs = keys.start.iter().zip(&keys.end);
     let common = pairs.take_while(|(start, end)| start == end).count();
-    let prefix = keys.start[..common].to_vec();
-    let mut page = TablePageBuilder::new(limit);
-    for (key, value) in tables.scan(table, prefix, u32::MAX).await? {
-        if keys.contains(&key) {
-            page.add(key, value);
-        }
-    }
-    Ok(page.finish())
+    keys.start[..common].to_vec()
 }

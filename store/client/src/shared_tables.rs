@@ -3,7 +3,10 @@
 //! Slots may move while in use. A shard that lacks one of the slots refuses the whole command
 //! permanently, and the changes are sent to the slots' new shards as a new operation.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
@@ -12,15 +15,16 @@ use mailrook_mailbox::{
     TablePageBuilder, limits::TABLE_ENTRY_BYTES_MAX, slot_of_table_key,
 };
 use mailrook_meta::ShardSlotMap;
-use mailrook_store_api::{
-    OperationTracker, SharedTables, StoreError, StoreFuture, scan_descending_by_prefix,
-};
+use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture, common_prefix};
 use mailrook_types::ShardId;
 
 use crate::{StoreClient, client::unexpected_reply};
 
 /// Number of shards that a range scan queries concurrently. Each answers with up to 4 MiB.
 const SHARDS_AT_ONCE: usize = 8;
+
+/// Number of entries per prefix scan. Even the largest fit in the 8 MiB of a message between nodes.
+const PREFIX_PAGE_ENTRIES: u32 = 16;
 
 /// Table, key and change of one entry.
 type TableUpdate = (SharedTableId, Vec<u8>, SharedTableOp);
@@ -214,9 +218,7 @@ impl StoreClient {
         keys: Range<Vec<u8>>,
         limit: u32,
     ) -> Result<TablePage, StoreError> {
-        if !self.is_at_level(LEVEL_TABLE_RANGES).await? {
-            return scan_descending_by_prefix(self, table, keys, limit).await;
-        }
+        let has_ranges = self.is_at_level(LEVEL_TABLE_RANGES).await?;
         let mut move_wait = self.begin_move_wait();
         let mut map = self.slot_map().await?;
         let mut left: Vec<u16> = map.slots().map(|(slot, _)| slot).collect();
@@ -224,19 +226,23 @@ impl StoreClient {
         loop {
             let mut queries = Vec::new();
             for (shard, slots) in slots_by_shard(&map, std::mem::take(&mut left)) {
-                let query = ShardQuery::TableRange {
+                let scan = RangeScan {
+                    client: self,
+                    shard,
                     table,
                     keys: keys.clone(),
                     slots,
                     limit,
                 };
-                queries.push(async move { self.inner.groups.shard_query(shard, &query).await });
+                queries.push(match has_ranges {
+                    true => scan.by_range().boxed(),
+                    false => scan.by_prefix().boxed(),
+                });
             }
-            let mut answers = stream::iter(queries).buffer_unordered(SHARDS_AT_ONCE);
-            while let Some(answer) = answers.try_next().await? {
-                let ShardAnswer::TableRange { page, elsewhere } = answer else {
-                    return Err(unexpected_reply(&answer));
-                };
+            let mut answers = stream::iter(queries)
+                .buffer_unordered(SHARDS_AT_ONCE)
+                .boxed();
+            while let Some((page, elsewhere)) = answers.try_next().await? {
                 merged.merge(page);
                 left.extend(elsewhere);
             }
@@ -244,6 +250,72 @@ impl StoreClient {
                 return Ok(merged.finish());
             }
             map = self.refresh_slot_map(&mut move_wait).await?;
+        }
+    }
+}
+
+/// Descending scan of some slots of one shard. Its result includes the slots that have moved.
+struct RangeScan<'a> {
+    client: &'a StoreClient,
+    shard: ShardId,
+    table: SharedTableId,
+    keys: Range<Vec<u8>>,
+    slots: Vec<u16>,
+    limit: u32,
+}
+
+impl RangeScan<'_> {
+    async fn by_range(self) -> Result<(TablePage, Vec<u16>), StoreError> {
+        let query = ShardQuery::TableRange {
+            table: self.table,
+            keys: self.keys,
+            slots: self.slots,
+            limit: self.limit,
+        };
+        match self
+            .client
+            .inner
+            .groups
+            .shard_query(self.shard, &query)
+            .await?
+        {
+            ShardAnswer::TableRange { page, elsewhere } => Ok((page, elsewhere)),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    /// Reads all entries with the range's common prefix, which older versions support too.
+    async fn by_prefix(self) -> Result<(TablePage, Vec<u16>), StoreError> {
+        let (mut page, mut moved) = (TablePageBuilder::new(self.limit), BTreeSet::new());
+        let mut after = None;
+        loop {
+            let query = ShardQuery::TableScanSlots {
+                table: self.table,
+                prefix: common_prefix(&self.keys),
+                slots: self.slots.clone(),
+                after,
+                limit: PREFIX_PAGE_ENTRIES,
+            };
+            let answer = self
+                .client
+                .inner
+                .groups
+                .shard_query(self.shard, &query)
+                .await?;
+            let ShardAnswer::SlotsScanned { entries, elsewhere } = answer else {
+                return Err(unexpected_reply(&answer));
+            };
+            moved.extend(elsewhere);
+            let is_last = entries.len() < PREFIX_PAGE_ENTRIES as usize;
+            after = entries.last().map(|(slot, key, _)| (*slot, key.clone()));
+            for (_, key, value) in entries {
+                if self.keys.contains(&key) {
+                    page.add(key, value);
+                }
+            }
+            if is_last {
+                return Ok((page.finish(), moved.into_iter().collect()));
+            }
         }
     }
 }

@@ -50,9 +50,9 @@ impl TablePageBuilder {
         self.next_key.as_deref().is_none_or(|next| key > next)
     }
 
-    /// Adds an entry, which may displace those with the smallest keys. Each key is added once.
+    /// Adds an entry, which may displace those with the smallest keys. A repeated key is ignored.
     pub fn add(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        if !self.accepts(&key) {
+        if !self.accepts(&key) || self.entries.contains_key(&key) {
             return;
         }
         self.bytes += key.len() + value.len();
@@ -68,7 +68,7 @@ impl TablePageBuilder {
     pub fn merge(&mut self, page: TablePage) {
         // Below its next key, the other page has gaps.
         if let Some(next) = page.next_key.filter(|next| self.accepts(next)) {
-            while (self.entries.first_key_value()).is_some_and(|(key, _)| *key < next) {
+            while (self.entries.first_key_value()).is_some_and(|(key, _)| *key <= next) {
                 self.remove_smallest();
             }
             self.next_key = Some(next);
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn page_ends_at_its_limit_or_size_but_has_one_entry() {
-        assert_eq!(keys(&page(3, &[2, 9, 4], 1)), (vec![9, 4, 2], None));
+        assert_eq!(keys(&page(3, &[2, 9, 4, 9], 1)), (vec![9, 4, 2], None));
         assert_eq!(keys(&page(2, &[2, 9, 4, 3], 1)), (vec![9, 4], Some(3)));
         assert_eq!(keys(&page(0, &[2, 9], 1)), (vec![9], Some(2)));
         let large = page(9, &[2, 9, 4], ANSWER_BYTES_MAX);

@@ -80,11 +80,9 @@ async fn what_has_expired_is_decided_by_the_logs_time() {
         let value = client.get(table, key.clone()).await.unwrap();
         let scanned = client.scan(table, Vec::new(), 9).await.unwrap();
         assert_eq!((value.iter().count(), scanned.len()), (found, found));
-        let all = || Vec::new()..vec![0xff];
-        let page = client.scan_descending(table, all(), 9).await.unwrap();
+        let all = Vec::new()..vec![0xff];
+        let page = client.scan_descending(table, all, 9).await.unwrap();
         assert_eq!(page.entries, scanned);
-        let by_prefix = mailrook_store_api::scan_descending_by_prefix(&client, table, all(), 9);
-        assert_eq!(by_prefix.await.unwrap(), page);
     }
 
     // The lifetime of an upload does not depend on this machine's clock.

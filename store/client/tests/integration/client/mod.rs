@@ -16,4 +16,5 @@ mod queue;
 mod quota;
 mod reads;
 mod rig;
+mod table_ranges;
 mod unknown_account;
