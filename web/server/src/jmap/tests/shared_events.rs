@@ -141,7 +141,7 @@ async fn session_state_follows_shares_without_building_the_accounts() {
     let mut services = services(&site.cluster, &site.notes);
     services.shared_accounts = Arc::clone(&share) as _;
     let principals = mailrook_jmap_principals::PRINCIPALS_CAPABILITY;
-    services.capabilities.push(crate::jmap::JmapCapability {
+    services.capabilities.push(JmapCapability {
         uri: principals,
         properties: json!({}),
         account_properties: json!({}),

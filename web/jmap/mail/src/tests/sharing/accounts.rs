@@ -199,7 +199,7 @@ impl AccountDirectory for PartialDirectory {
         let unavailable = *self.unavailable.lock();
         if matches!(query, MetaQuery::AccountById(id) if id == unavailable) {
             let error = StoreError::Unavailable("no quorum".to_owned());
-            let deadline = tokio::time::sleep(std::time::Duration::from_secs(20));
+            let deadline = sleep(Duration::from_secs(20));
             return deadline.map(|()| Err(error)).boxed();
         }
         AccountDirectory::query(&self.store, query)
