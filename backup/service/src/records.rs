@@ -130,19 +130,26 @@ impl SharedRecords<'_> {
     /// # Errors
     /// Fails if the account directory is unreachable, or the random number generator fails.
     pub async fn secrets(&self) -> Result<RepositorySecrets, ServiceError> {
-        // The second iteration reads what the first wrote. If two nodes generate secrets
-        // concurrently, one wins.
-        for _ in 0..2 {
-            let known: Option<SecretsRecord> = self.read(SECRETS).await?;
-            if let Some(known) = known.filter(|known| known.cluster == self.cluster_name()) {
-                return Ok(known.secrets);
-            }
+        if let Some(secrets) = self.stored_secrets().await? {
+            return Ok(secrets);
+        }
+        // The scheduler and a status request may both get here. A second write would replace the
+        // secrets with which the repository was created.
+        let _updating = self.updating.lock().await;
+        if self.stored_secrets().await?.is_none() {
             let secrets = RepositorySecrets::generate().map_err(|error| error.to_string())?;
             let cluster = self.cluster_name();
             self.write(SECRETS, &SecretsRecord { cluster, secrets })
                 .await?;
         }
-        Err(format!("the setting {SECRETS} was not persisted").into())
+        let stored = self.stored_secrets().await?;
+        stored.ok_or_else(|| format!("the setting {SECRETS} was not persisted").into())
+    }
+
+    async fn stored_secrets(&self) -> Result<Option<RepositorySecrets>, ServiceError> {
+        let known: Option<SecretsRecord> = self.read(SECRETS).await?;
+        let own = known.filter(|known| known.cluster == self.cluster_name());
+        Ok(own.map(|known| known.secrets))
     }
 
     /// Reads the known repositories and the latest results.
@@ -213,7 +220,7 @@ impl SharedRecords<'_> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_api::{StoreFuture, memory::MemoryCluster};
 
     use super::*;
 
@@ -250,6 +257,33 @@ mod tests {
         assert_eq!(records.verified_ms, Some(1));
         records.set_last(made("two"));
         assert_eq!(records.verified_ms, None);
+    }
+
+    /// Directory that lets other tasks run before it applies a command.
+    struct SlowDirectory(MemoryCluster);
+
+    impl AccountDirectory for SlowDirectory {
+        fn command(&self, command: MetaCommand) -> StoreFuture<'_, MetaReply> {
+            Box::pin(async {
+                tokio::task::yield_now().await;
+                self.0.command(command).await
+            })
+        }
+
+        fn query(&self, query: MetaQuery) -> StoreFuture<'_, MetaAnswer> {
+            AccountDirectory::query(&self.0, query)
+        }
+    }
+
+    #[tokio::test]
+    async fn concurrent_first_uses_get_the_same_secrets() {
+        let shared = SharedRecords {
+            updating: &tokio::sync::Mutex::default(),
+            directory: &SlowDirectory(MemoryCluster::new()),
+            cluster: 1,
+        };
+        let (first, second) = tokio::join!(shared.secrets(), shared.secrets());
+        assert!(first.unwrap() == second.unwrap());
     }
 
     #[tokio::test]
