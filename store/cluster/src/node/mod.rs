@@ -31,6 +31,7 @@ use std::{
     path::Path,
     sync::{Arc, atomic::AtomicBool},
     thread::JoinHandle,
+    time::Duration,
 };
 
 use mailrook_kv::StateMachine;
@@ -116,6 +117,9 @@ impl NodeInner {
         self.groups.read().values().cloned().collect()
     }
 }
+
+/// Maximum time that a shutdown waits for the threads of the node's own runtime.
+const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's open storage back end.
 ///
@@ -361,12 +365,14 @@ impl Node {
         if let Err(error) = closed.await {
             tracing::error!(%error, "closing the Raft log panicked");
         }
-        self.stop_runtime();
-    }
-
-    fn stop_runtime(&self) {
-        if let Some(runtime) = self.runtime.lock().take() {
-            runtime.shutdown_background();
+        // A task may hold the last handle of a database. If it closed that while the process exits,
+        // RocksDB would lock a mutex that is already destroyed, and abort.
+        let runtime = self.runtime.lock().take();
+        if let Some(runtime) = runtime {
+            let stopped = run_blocking(move || runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT));
+            if let Err(error) = stopped.await {
+                tracing::error!(%error, "stopping the store's runtime panicked");
+            }
         }
     }
 
@@ -392,6 +398,8 @@ impl Drop for Node {
         drop(self.stop_maintenance());
         self.leader_failover.abort();
         self.replica_restarts.abort();
-        self.stop_runtime();
+        if let Some(runtime) = self.runtime.lock().take() {
+            runtime.shutdown_background();
+        }
     }
 }
