@@ -34,7 +34,7 @@ pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
         (None, None) => DEFAULT_LIMIT,
     };
     let mut all = Vec::new();
-    let mut until_ms = arguments.until.map(|time| time.0);
+    let mut until_ms = arguments.until.map(trace::end_of_second);
     loop {
         let request = TraceRequest::Audit {
             text: arguments.text.clone(),

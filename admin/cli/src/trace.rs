@@ -59,7 +59,7 @@ pub fn run(arguments: Arguments, context: &Context) -> Result<(), CliError> {
             TraceRequest::Search {
                 query: arguments.query.unwrap_or_default(),
                 since_ms: arguments.since.map(|time| time.0),
-                until_ms: arguments.until.map(|time| time.0),
+                until_ms: arguments.until.map(end_of_second),
                 limit: arguments.limit,
             }
         }
@@ -126,6 +126,11 @@ pub(super) fn ask(request: TraceRequest, context: &Context) -> Result<TraceReply
 pub(super) fn unexpected(reply: TraceReply) -> CliError {
     let trace_reply = Box::new(reply);
     unexpected_reply(&AdminReply::Trace { trace_reply })
+}
+
+/// Last millisecond of a time's second. Times are shown in seconds, and `--until` includes the one that it names.
+pub(crate) fn end_of_second(time: Timestamp) -> i64 {
+    time.0.saturating_add(999 - time.0.rem_euclid(1_000))
 }
 
 pub(super) fn check_order(
@@ -257,4 +262,15 @@ fn client_text(client: &TraceClientInfo) -> String {
     }
     parts.extend(client.user.as_ref().map(|user| format!("user {user}")));
     parts.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn until_includes_its_whole_second() {
+        let ends = [5_000, 5_999, 6_000].map(|ms| end_of_second(Timestamp(ms)));
+        assert_eq!(ends, [5_999, 5_999, 6_999]);
+    }
 }
