@@ -54,6 +54,32 @@ pub enum ScanDirection {
     Backward,
 }
 
+impl ScanDirection {
+    /// True if a scan in this direction reaches `target` after `key`.
+    pub fn is_ahead(self, target: &[u8], key: &[u8]) -> bool {
+        match self {
+            ScanDirection::Forward => target > key,
+            ScanDirection::Backward => target < key,
+        }
+    }
+}
+
+/// Next step of a [skip scan](ReadView::skip_scan).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScanStep {
+    /// Continues with the adjacent key.
+    Next,
+    /// Narrows the range to this bound: the inclusive start of a forward scan, or the exclusive end
+    /// of a backward one. A bound that is not ahead of the current key acts as [`ScanStep::Next`],
+    /// so no key is visited twice.
+    Seek(Vec<u8>),
+    /// Ends the scan.
+    Stop,
+}
+
+/// Callback for each pair of a [skip scan](ReadView::skip_scan).
+pub type SkipVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ScanStep;
+
 /// Failure of the storage engine, caused by a bug or by the disk, never by the caller. The node
 /// cannot continue to serve this shard.
 #[derive(Clone, Debug, Error)]
@@ -94,6 +120,39 @@ pub trait ReadView {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError>;
+
+    /// Scans like [`ReadView::scan`], but lets `visit` seek past keys.
+    ///
+    /// The default implementation starts a new scan for each seek, which is slow on RocksDB. A view
+    /// that wraps a RocksDB view should therefore forward this method too.
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        let (mut start, mut end) = (start.to_vec(), end.to_vec());
+        while start < end {
+            let mut bound = None;
+            let mut visit_until_seek = |key: &[u8], value: &[u8]| match visit(key, value) {
+                ScanStep::Seek(target) if direction.is_ahead(&target, key) => {
+                    bound = Some(target);
+                    ControlFlow::Break(())
+                }
+                ScanStep::Next | ScanStep::Seek(_) => ControlFlow::Continue(()),
+                ScanStep::Stop => ControlFlow::Break(()),
+            };
+            self.scan(space, &start, &end, direction, &mut visit_until_seek)?;
+            match (bound, direction) {
+                (Some(bound), ScanDirection::Forward) => start = bound,
+                (Some(bound), ScanDirection::Backward) => end = bound,
+                (None, _) => break,
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Store that holds the state of one Raft group.

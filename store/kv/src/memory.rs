@@ -101,7 +101,7 @@ mod tests {
     use proptest::prelude::*;
 
     use crate::{
-        KeySpace, KvStore, MemoryStore, ReadView, ScanDirection, WriteOverlay, prefix_end,
+        KeySpace, KvStore, MemoryStore, ReadView, ScanDirection, ScanStep, WriteOverlay, prefix_end,
     };
 
     fn pairs(
@@ -128,6 +128,34 @@ mod tests {
     fn a_prefix_ends_where_the_next_begins() {
         assert_eq!(prefix_end(b"ab"), b"ac");
         assert_eq!(prefix_end(&[1, 0xff]), [2]);
+    }
+
+    #[test]
+    fn a_seek_narrows_the_range_and_never_turns_back() {
+        let store = MemoryStore::new();
+        let mut batch = crate::KvWriteBatch::default();
+        for key in 0..10 {
+            batch.put(KeySpace::Index, vec![key], Vec::new());
+        }
+        store.write(batch).unwrap();
+        let view = store.snapshot();
+        let visited = |direction: ScanDirection, step: ScanStep| {
+            let mut keys = Vec::new();
+            let mut visit = |key: &[u8], _: &[u8]| {
+                keys.push(key[0]);
+                step.clone()
+            };
+            view.skip_scan(KeySpace::Index, &[2], &[8], direction, &mut visit)
+                .unwrap();
+            keys
+        };
+        let (forward, backward) = (ScanDirection::Forward, ScanDirection::Backward);
+        assert_eq!(visited(forward, ScanStep::Next), [2, 3, 4, 5, 6, 7]);
+        assert_eq!(visited(forward, ScanStep::Seek(vec![5])), [2, 5, 6, 7]);
+        assert_eq!(visited(forward, ScanStep::Seek(vec![9])), [2]);
+        assert_eq!(visited(backward, ScanStep::Seek(vec![5])), [7, 4, 3, 2]);
+        assert_eq!(visited(backward, ScanStep::Seek(vec![1])), [7]);
+        assert_eq!(visited(backward, ScanStep::Stop), [7]);
     }
 
     proptest! {
