@@ -10,7 +10,7 @@
 use std::{cell::Cell, ops::ControlFlow, sync::Arc};
 
 use mailrook_cluster::{ConsensusGroup, GroupError, simulation};
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, SkipVisitor};
 use mailrook_mailbox::ShardQuery;
 use tokio::{sync::Semaphore, task};
 
@@ -143,6 +143,31 @@ impl ReadView for CostLimitedRead<'_> {
             })?;
         paid
     }
+
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        self.charge(LOOK_UP_COST)?;
+        let mut paid = Ok(());
+        let mut visit_within_cost = |key: &[u8], value: &[u8]| {
+            let step = self.charge(1).and_then(|()| match visit(key, value) {
+                seek @ ScanStep::Seek(_) => self.charge(LOOK_UP_COST).map(|()| seek),
+                step => Ok(step),
+            });
+            step.unwrap_or_else(|error| {
+                paid = Err(error);
+                ScanStep::Stop
+            })
+        };
+        self.state
+            .skip_scan(space, start, end, direction, &mut visit_within_cost)?;
+        paid
+    }
 }
 
 #[cfg(test)]
@@ -189,5 +214,30 @@ mod tests {
         };
         assert!(look_up(COST_MAX / LOOK_UP_COST).is_some());
         assert!(look_up(COST_MAX / LOOK_UP_COST + 1).is_none());
+    }
+
+    #[test]
+    fn each_seek_of_a_skip_scan_costs_a_lookup() {
+        let store = MemoryStore::new();
+        let mut batch = KvWriteBatch::default();
+        for key in 0..1000u32 {
+            batch.put(KeySpace::Index, key.to_be_bytes().to_vec(), vec![7]);
+        }
+        store.write(batch).unwrap();
+        let state = store.snapshot();
+        let is_within_cost = |seeks: u32| {
+            let mut bounds = (1..=seeks).map(|seek| (2 * seek).to_be_bytes().to_vec());
+            let mut visit =
+                |_: &[u8], _: &[u8]| bounds.next().map_or(ScanStep::Stop, ScanStep::Seek);
+            let result = read_within_cost(&state, |state| {
+                let forward = ScanDirection::Forward;
+                state.skip_scan(KeySpace::Index, &[], &[1], forward, &mut visit)
+            });
+            result.is_some()
+        };
+        // The start of the scan costs as much as a seek, and each is followed by one record.
+        let most = COST_MAX / (LOOK_UP_COST + 1) - 1;
+        assert!(is_within_cost(most));
+        assert!(!is_within_cost(most + 1));
     }
 }

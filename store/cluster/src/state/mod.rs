@@ -24,6 +24,7 @@ mod empty_ranges;
 mod read_at_entry;
 mod rocksdb_engine;
 mod rocksdb_store;
+mod skip_scan;
 mod snapshot_install;
 mod staging;
 mod state_store;

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, WriteOp};
+use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, SkipVisitor, WriteOp};
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, FlushOptions, Options,
     ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
@@ -24,6 +24,7 @@ use super::{
     SnapshotVisitor, StateStore, StateStoreEngine,
     empty_ranges::{self, EmptyRanges, WriteCount},
     rocksdb_engine::{METADATA_FAMILY, RocksDbEngine, column_family_name},
+    skip_scan::SkipScan,
 };
 
 use crate::data_dir::DirLock;
@@ -391,6 +392,28 @@ impl ReadView for RocksDbStore {
             self.db.raw_iterator_cf_opt(&handle, options)
         })
     }
+
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        let handle = self.space(space)?;
+        let scan = SkipScan {
+            space,
+            start,
+            end,
+            direction,
+            empty_ranges: &self.empty_ranges,
+            moment: self.empty_ranges.write_count(),
+        };
+        scan.run(visit, |options| {
+            self.db.raw_iterator_cf_opt(&handle, options)
+        })
+    }
 }
 
 /// Snapshot of the database.
@@ -422,6 +445,29 @@ impl ReadView for RocksDbSnapshot<'_> {
         let handle = self.tables.space(space)?;
         let (range, tables) = ((space, start, end), self.tables);
         tables.scan_range(range, direction, self.moment, visit, |mut options| {
+            options.fill_cache(self.fills_cache);
+            self.snapshot.raw_iterator_cf_opt(&handle, options)
+        })
+    }
+
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        let handle = self.tables.space(space)?;
+        let scan = SkipScan {
+            space,
+            start,
+            end,
+            direction,
+            empty_ranges: &self.tables.empty_ranges,
+            moment: self.moment,
+        };
+        scan.run(visit, |mut options| {
             options.fill_cache(self.fills_cache);
             self.snapshot.raw_iterator_cf_opt(&handle, options)
         })

@@ -4,7 +4,7 @@ use std::{cell::RefCell, ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
 use mailrook_types::ShardId;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, error::ClientWriteError};
 use tokio::sync::oneshot;
@@ -324,5 +324,17 @@ impl ReadView for DamageRecorder<'_> {
             None,
             self.read.scan(space, start, end, direction, visit),
         )
+    }
+
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        let result = self.read.skip_scan(space, start, end, direction, visit);
+        self.record_damage(space, None, result)
     }
 }

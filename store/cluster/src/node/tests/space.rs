@@ -218,7 +218,7 @@ async fn shutdown_does_not_wait_for_a_compaction() {
 mod no_room {
     use std::{ops::ControlFlow, path::Path, sync::atomic::AtomicBool};
 
-    use mailrook_kv::{KvError, KvWriteBatch, ReadView, ScanDirection};
+    use mailrook_kv::{KvError, KvWriteBatch, ReadView, ScanDirection, SkipVisitor};
 
     use super::*;
     use crate::{
@@ -294,6 +294,17 @@ mod no_room {
             visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
         ) -> Result<(), KvError> {
             self.inner.scan(space, start, end, direction, visit)
+        }
+
+        fn skip_scan(
+            &self,
+            space: KeySpace,
+            start: &[u8],
+            end: &[u8],
+            direction: ScanDirection,
+            visit: SkipVisitor<'_>,
+        ) -> Result<(), KvError> {
+            self.inner.skip_scan(space, start, end, direction, visit)
         }
     }
 
