@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, prefix_end};
 
 /// Stored key and value.
 pub(crate) type KeyValue = (Vec<u8>, Vec<u8>);
@@ -41,6 +41,25 @@ pub(crate) fn scan_in(
         visit(key, value).unwrap_or_else(|error| {
             failed = Some(error);
             ControlFlow::Break(())
+        })
+    })?;
+    failed.map_or(Ok(()), Err)
+}
+
+/// Scans a range of keys in either direction, and lets `visit` seek. An error of `visit` ends the
+/// scan.
+pub(crate) fn skip_scan(
+    view: &dyn ReadView,
+    space: KeySpace,
+    (start, end): (&[u8], &[u8]),
+    direction: ScanDirection,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<ScanStep, KvError>,
+) -> Result<(), KvError> {
+    let mut failed = None;
+    view.skip_scan(space, start, end, direction, &mut |key, value| {
+        visit(key, value).unwrap_or_else(|error| {
+            failed = Some(error);
+            ScanStep::Stop
         })
     })?;
     failed.map_or(Ok(()), Err)

@@ -3,8 +3,8 @@
 use std::{cell::Cell, ops::ControlFlow};
 
 use mailrook_kv::{
-    KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView, ScanDirection, StateMachine,
-    WriteOverlay,
+    KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView, ScanDirection, SkipVisitor,
+    StateMachine, WriteOverlay,
 };
 use mailrook_types::{
     AccountId, BlobHash, FlagUpdate, Flags, MailboxId, MailboxName, ModSeq, OperationId,
@@ -23,10 +23,11 @@ use crate::{
     uid_bitmap::{BLOCK_LEN, block_of},
 };
 
-/// View that counts the records that are read through it.
+/// View that counts its scans, and the records that are read through it.
 pub(crate) struct CountingView<'a> {
     view: &'a dyn ReadView,
     pub(crate) records: Cell<usize>,
+    pub(crate) scans: Cell<usize>,
 }
 
 impl<'a> CountingView<'a> {
@@ -34,6 +35,7 @@ impl<'a> CountingView<'a> {
         CountingView {
             view,
             records: Cell::new(0),
+            scans: Cell::new(0),
         }
     }
 
@@ -56,8 +58,25 @@ impl ReadView for CountingView<'_> {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
+        self.scans.set(self.scans.get() + 1);
         self.view
             .scan(space, start, end, direction, &mut |key, value| {
+                self.count();
+                visit(key, value)
+            })
+    }
+
+    fn skip_scan(
+        &self,
+        space: KeySpace,
+        start: &[u8],
+        end: &[u8],
+        direction: ScanDirection,
+        visit: SkipVisitor<'_>,
+    ) -> Result<(), KvError> {
+        self.scans.set(self.scans.get() + 1);
+        self.view
+            .skip_scan(space, start, end, direction, &mut |key, value| {
                 self.count();
                 visit(key, value)
             })

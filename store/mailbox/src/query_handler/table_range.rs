@@ -1,18 +1,15 @@
 //! Descending scan of a key range of a cluster-wide table.
 
-use std::{
-    collections::BTreeSet,
-    ops::{ControlFlow, Range},
-};
+use std::{collections::BTreeSet, ops::Range};
 
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep};
 
 use crate::{
     ShardAnswer, SharedTableId, TablePageBuilder,
     field_reader::Damage,
     key::{self, parse_table_entry},
     record::SharedTableRecord,
-    scan::scan_in,
+    scan::skip_scan,
     table_slots,
 };
 
@@ -31,25 +28,24 @@ pub(super) fn last_entries(
         slots.iter().partition(|slot| away.contains(slot));
     let end_in = |slot: &u16| key::table_entry(*slot, table, &keys.end);
     let mut page = TablePageBuilder::new(limit);
-    let mut next = here.last().map(end_in);
-    while let Some(end) = next.take() {
+    if let Some(end) = here.last().map(end_in) {
         let (range, direction) = ((&[key::TABLE][..], &end[..]), ScanDirection::Backward);
-        scan_in(view, KeySpace::Index, range, direction, |stored, value| {
+        skip_scan(view, KeySpace::Index, range, direction, |stored, value| {
             let (slot, found_table, key) =
                 parse_table_entry(stored).ok_or(Damage("a cluster-wide table key is truncated"))?;
             let (is_here, position) = (here.contains(&slot), (found_table.0, key));
             if is_here && position >= (table.0, &keys.end[..]) {
-                next = Some(end_in(&slot));
+                Ok(ScanStep::Seek(end_in(&slot)))
             } else if is_here && position >= (table.0, &keys.start[..]) && page.accepts(key) {
                 let record = SharedTableRecord::decode(value)?;
                 if !record.has_expired(now) {
                     page.add(key.to_vec(), record.value);
                 }
-                return Ok(ControlFlow::Continue(()));
+                Ok(ScanStep::Next)
             } else {
-                next = here.range(..slot).next_back().map(end_in);
+                let next = here.range(..slot).next_back().map(end_in);
+                Ok(next.map_or(ScanStep::Stop, ScanStep::Seek))
             }
-            Ok(ControlFlow::Break(()))
         })?;
     }
     Ok(ShardAnswer::TableRange {
@@ -94,5 +90,7 @@ mod tests {
         assert_eq!(listed, [&keys[99], &keys[98]]);
         assert_eq!(page.next_key.as_ref(), Some(&keys[97]));
         assert!(view.records.get() <= 20, "{}", view.records.get());
+        // One for the slot records, and one for the entries.
+        assert_eq!(view.scans.get(), 2);
     }
 }

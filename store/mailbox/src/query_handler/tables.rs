@@ -1,8 +1,8 @@
 //! Queries about the cluster-wide tables.
 
-use std::{collections::BTreeSet, ops::ControlFlow};
+use std::collections::BTreeSet;
 
-use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
+use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, prefix_end};
 
 use crate::{
     ShardAnswer, SharedTableId,
@@ -10,7 +10,7 @@ use crate::{
     key::{self, parse_table_entry, slot_of_table_key},
     limits::TABLE_SLOTS,
     record::SharedTableRecord,
-    scan::scan,
+    scan::skip_scan,
     table_slots,
 };
 
@@ -95,7 +95,7 @@ impl<'a> TableScan<'a> {
         after: Option<&(u16, Vec<u8>)>,
     ) -> Result<Vec<TableEntry>, KvError> {
         let mut found = Vec::new();
-        let mut next = match after {
+        let start = match after {
             None => self.next_slot_start(0),
             Some((slot, key)) if self.includes_slot(*slot) => {
                 let mut after = key::table_entry(*slot, self.table, key);
@@ -104,10 +104,14 @@ impl<'a> TableScan<'a> {
             }
             Some((slot, _)) => self.next_slot_start(*slot),
         };
-        while let Some(start) = next
-            && found.len() < self.limit as usize
+        if let Some(start) = start
+            && self.limit > 0
         {
-            next = self.scan_slot(view, now, &start, &mut found)?;
+            let end = prefix_end(&[key::TABLE]);
+            let (range, direction) = ((&start[..], &end[..]), ScanDirection::Forward);
+            skip_scan(view, KeySpace::Index, range, direction, |stored, value| {
+                self.visit(now, stored, value, &mut found)
+            })?;
         }
         Ok(found)
     }
@@ -130,43 +134,68 @@ impl<'a> TableScan<'a> {
         next.map(|slot| self.entries_start(slot))
     }
 
-    /// Scans from `start` on while the keys match. Returns where to continue.
-    fn scan_slot(
+    /// Collects a stored entry if it matches, and otherwise seeks to the next key that could.
+    fn visit(
         &self,
-        view: &dyn ReadView,
         now: i64,
-        start: &[u8],
+        stored_key: &[u8],
+        value: &[u8],
         found: &mut Vec<TableEntry>,
-    ) -> Result<Option<Vec<u8>>, KvError> {
-        let mut next = None;
-        let end = prefix_end(&[key::TABLE]);
-        scan(view, KeySpace::Index, start, &end, |stored_key, value| {
-            let (slot, table, key) = parse_table_entry(stored_key)
-                .ok_or(Damage("a cluster-wide table key is truncated"))?;
-            if !self.includes_slot(slot) {
-                next = self.next_slot_start(slot);
-                return Ok(ControlFlow::Break(()));
+    ) -> Result<ScanStep, KvError> {
+        let (slot, table, key) =
+            parse_table_entry(stored_key).ok_or(Damage("a cluster-wide table key is truncated"))?;
+        let seek_slot = |slot| {
+            self.next_slot_start(slot)
+                .map_or(ScanStep::Stop, ScanStep::Seek)
+        };
+        if !self.includes_slot(slot) {
+            return Ok(seek_slot(slot));
+        }
+        if table == self.table && key.starts_with(self.prefix) {
+            let record = SharedTableRecord::decode(value)?;
+            if !record.has_expired(now) {
+                found.push((slot, key.to_vec(), record.value));
             }
-            if table == self.table && key.starts_with(self.prefix) {
-                let record = SharedTableRecord::decode(value)?;
-                if !record.has_expired(now) {
-                    found.push((slot, key.to_vec(), record.value));
-                }
-                let enough = found.len() >= self.limit as usize;
-                return Ok(if enough {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                });
-            }
-            let here = self.entries_start(slot);
-            next = if stored_key < here.as_slice() {
-                Some(here)
-            } else {
-                self.next_slot_start(slot + 1)
-            };
-            Ok(ControlFlow::Break(()))
-        })?;
-        Ok(next)
+            return Ok(match found.len() < self.limit as usize {
+                true => ScanStep::Next,
+                false => ScanStep::Stop,
+            });
+        }
+        let here = self.entries_start(slot);
+        Ok(match stored_key < here.as_slice() {
+            true => ScanStep::Seek(here),
+            false => seek_slot(slot + 1),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_kv::KvStore;
+
+    use super::*;
+    use crate::{
+        ShardCommand, SharedTableCommand, SharedTableOp,
+        testing::{CountingView, World},
+    };
+
+    #[test]
+    fn all_slots_are_read_in_one_scan() {
+        let put = SharedTableOp::Put {
+            value: Vec::new(),
+            expires: None,
+        };
+        let mut world = World::new();
+        for table in [1, 2, 3].map(SharedTableId) {
+            let ops = (0..50u8).map(|key| (table, vec![key], put.clone()));
+            let (op, ops) = (world.op(), ops.collect());
+            world.apply(&ShardCommand::Table(SharedTableCommand { op, ops }));
+        }
+
+        let snapshot = world.store.snapshot();
+        let view = CountingView::new(&snapshot);
+        let scan = TableScan::new(SharedTableId(2), &[], u32::MAX);
+        assert_eq!(scan.run(&view, world.now, None).unwrap().len(), 50);
+        assert_eq!(view.scans.get(), 1);
     }
 }
