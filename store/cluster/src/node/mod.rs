@@ -398,8 +398,6 @@ impl Drop for Node {
         drop(self.stop_maintenance());
         self.leader_failover.abort();
         self.replica_restarts.abort();
-        if let Some(runtime) = self.runtime.lock().take() {
-            runtime.shutdown_background();
-        }
+        opening::shut_down_runtime(self.runtime.lock().take());
     }
 }

@@ -94,7 +94,8 @@ pub(super) async fn open(
     }
 }
 
-fn shut_down_runtime(own: Option<Runtime>) {
+/// Shuts down the node's own runtime, if it has one, without waiting for its threads.
+pub(super) fn shut_down_runtime(own: Option<Runtime>) {
     if let Some(own) = own {
         own.shutdown_background();
     }
