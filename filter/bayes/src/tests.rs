@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -12,7 +13,7 @@ use futures::FutureExt;
 use mailrook_store_api::{
     SharedTables, StoreError, StoreFuture,
     memory::MemoryCluster,
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use proptest::prelude::*;
@@ -51,7 +52,7 @@ fn lesson(text: &str, label: Option<TrainingLabel>) -> TrainingSample {
 }
 
 /// Messages of both labels, with words that are typical of each.
-fn lessons(numbers: std::ops::Range<u32>) -> Vec<TrainingSample> {
+fn lessons(numbers: Range<u32>) -> Vec<TrainingSample> {
     let both = |number| {
         let junk = message(number, "cheap pills offer without prescription click");
         let good = message(number, "minutes of our meeting with the agenda attached");
@@ -439,6 +440,15 @@ impl SharedTables for Flaky {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         self.twin.scan(table, prefix, limit)
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.twin.scan_descending(table, keys, limit)
     }
 }
 

@@ -59,7 +59,7 @@ pub use prepared_message::{
     ParsedMessageDetail, PreparedMessage, copy_body_range, decompress_chunk,
 };
 pub use search_index::{CandidateFilter, SearchIndex};
-pub use shared_tables::{SharedTables, common_prefix};
+pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};
 pub use stall_observer::{StallObserver, current_stall_observer, with_stall_observer};
 pub use transmission_begin::TransmissionBegin;

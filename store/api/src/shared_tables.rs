@@ -2,9 +2,7 @@
 
 use std::ops::Range;
 
-use mailrook_mailbox::{
-    SharedTableId, SharedTableOp, SharedTableReply, TablePage, TablePageBuilder,
-};
+use mailrook_mailbox::{SharedTableId, SharedTableOp, SharedTableReply, TablePage};
 
 use crate::StoreFuture;
 
@@ -34,29 +32,10 @@ pub trait SharedTables: Send + Sync + 'static {
 
     /// Returns the entries with the greatest keys in `keys`, at most `limit`, with the guarantees of
     /// [`SharedTables::scan`]. The page may be shorter although more follow.
-    ///
-    /// The default implementation reads the whole range.
     fn scan_descending(
         &self,
         table: SharedTableId,
         keys: Range<Vec<u8>>,
         limit: u32,
-    ) -> StoreFuture<'_, TablePage> {
-        Box::pin(async move {
-            let mut page = TablePageBuilder::new(limit);
-            for (key, value) in self.scan(table, common_prefix(&keys), u32::MAX).await? {
-                if keys.contains(&key) {
-                    page.add(key, value);
-                }
-            }
-            Ok(page.finish())
-        })
-    }
-}
-
-/// Longest prefix of both ends of a range, and hence of all its keys.
-pub fn common_prefix(keys: &Range<Vec<u8>>) -> Vec<u8> {
-    let pairs = keys.start.iter().zip(&keys.end);
-    let common = pairs.take_while(|(start, end)| start == end).count();
-    keys.start[..common].to_vec()
+    ) -> StoreFuture<'_, TablePage>;
 }

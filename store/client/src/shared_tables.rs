@@ -15,7 +15,7 @@ use mailrook_mailbox::{
     TablePageBuilder, limits::TABLE_ENTRY_BYTES_MAX, slot_of_table_key,
 };
 use mailrook_meta::ShardSlotMap;
-use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture, common_prefix};
+use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
 use mailrook_types::ShardId;
 
 use crate::{StoreClient, client::unexpected_reply};
@@ -318,6 +318,13 @@ impl RangeScan<'_> {
             }
         }
     }
+}
+
+/// Longest prefix of both ends of a range, and hence of all its keys.
+fn common_prefix(keys: &Range<Vec<u8>>) -> Vec<u8> {
+    let pairs = keys.start.iter().zip(&keys.end);
+    let common = pairs.take_while(|(start, end)| start == end).count();
+    keys.start[..common].to_vec()
 }
 
 fn slots_by_shard(map: &ShardSlotMap, slots: Vec<u16>) -> BTreeMap<ShardId, Vec<u16>> {

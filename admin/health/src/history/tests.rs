@@ -1,6 +1,7 @@
 //! The metric history on an in-memory store, in paused time.
 
 use std::{
+    ops::Range,
     sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
@@ -10,7 +11,7 @@ use mailrook_net::ShutdownTrigger;
 use mailrook_store_api::{
     StoreError, StoreFuture,
     memory::MemoryCluster,
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use mailrook_types::{Domain, NodeId, millis};
 use parking_lot::Mutex;
@@ -98,6 +99,15 @@ impl SharedTables for Site {
         _: Vec<u8>,
         _: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
+        panic!("a scan queries every shard")
+    }
+
+    fn scan_descending(
+        &self,
+        _: SharedTableId,
+        _: Range<Vec<u8>>,
+        _: u32,
+    ) -> StoreFuture<'_, TablePage> {
         panic!("a scan queries every shard")
     }
 }

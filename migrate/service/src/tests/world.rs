@@ -1,7 +1,7 @@
 //! A cluster in memory with one migrating account, a model of its mail on both servers, and nodes
 //! that can be killed or frozen before and after each of their writes.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_api::{
@@ -18,7 +18,7 @@ use mailrook_store_api::{
         AccountHome, AccountRecord, Backend, BackendEndpoint, BackendTls, ExternalHome, MetaAnswer,
         MetaCommand, MetaQuery, MetaReply, NewAccount,
     },
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 use parking_lot::Mutex;
@@ -434,6 +434,15 @@ impl SharedTables for Node {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         self.cluster.scan(table, prefix, limit)
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.cluster.scan_descending(table, keys, limit)
     }
 }
 

@@ -1,12 +1,12 @@
 //! A relay in front of the old server's IMAP port that records commands, edits responses, and
 //! interrupts at a chosen step. Writes of the checkpoint count as steps too.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use mailrook_store_api::{
     SharedTables, StoreFuture,
     memory::MemoryCluster,
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -156,5 +156,14 @@ impl SharedTables for SteppedTables {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         self.0.scan(table, prefix, limit)
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.0.scan_descending(table, keys, limit)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     io::Read,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -28,7 +29,7 @@ use mailrook_routing::tlsrpt::{
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError, StoreFuture, decompress_chunk,
     memory::MemoryCluster,
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
     table_ids::REPORTS,
 };
 use mailrook_types::{Domain, ShardId, Timestamp};
@@ -330,6 +331,15 @@ impl SharedTables for Dying {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         Box::pin(self.call(self.store.scan(table, prefix, limit)))
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        Box::pin(self.call(self.store.scan_descending(table, keys, limit)))
     }
 }
 

@@ -1,13 +1,13 @@
 //! The list of shared accounts, and their states.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use futures::FutureExt;
 use mailrook_jmap::SharedAccountSource;
 use mailrook_store_api::{
     SharedTables, StoreError, StoreFuture,
     meta::{MetaAnswer, MetaQuery},
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -49,6 +49,15 @@ impl SharedTables for SlowTables {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         SharedTables::scan(&self.store, table, prefix, limit)
+    }
+
+    fn scan_descending(
+        &self,
+        table: SharedTableId,
+        keys: Range<Vec<u8>>,
+        limit: u32,
+    ) -> StoreFuture<'_, TablePage> {
+        self.store.scan_descending(table, keys, limit)
     }
 }
 
