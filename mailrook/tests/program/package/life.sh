@@ -14,6 +14,9 @@ is() { [ "$1" = "$2" ] || { echo "is: $1"; return 1; }; }
 said() { grep -q "$1" /packages/said || { cat /packages/said; return 1; }; }
 as_mailrook() { setpriv --reuid mailrook --regid mailrook --clear-groups --inh-caps +net_bind_service --ambient-caps +net_bind_service "$@"; }
 
+# Otherwise each run of dpkg indexes all manual pages of the machine.
+rm -f /var/lib/man-db/auto-update
+
 # A systemd that only writes down what it is told.
 rm -f /usr/sbin/policy-rc.d
 mkdir -p /run/systemd/system
