@@ -1,7 +1,7 @@
 //! Rare operations: lost nodes are replaced, certificates rotated, versions raised, lost shards
 //! recovered.
 
-use std::{fs, path::Path};
+use std::{fs, ops::Range, path::Path};
 
 use serde_json::Value;
 
@@ -318,6 +318,17 @@ fn what_lost_its_quorum_is_brought_back_from_one_copy() {
     assert!(domains.contains("after.test"), "{domains}");
 }
 
+/// Appends an entry of 2 kB to the log for each number. Domains would cost an RSA key each.
+fn add_aliases(node: &Node, numbers: Range<usize>) {
+    let targets: Vec<String> = (0..32).map(|n| format!("{n:t>56}@far.test")).collect();
+    for number in numbers {
+        let alias = format!("list{number}@example.test");
+        let mut arguments = vec!["alias", "add", alias.as_str()];
+        arguments.extend(targets.iter().map(String::as_str));
+        node.done(&arguments);
+    }
+}
+
 /// Changes a byte early in a node's log, where a torn write cannot be the cause.
 fn damage_log(data: &Path) {
     let log = data.join("store/log");
@@ -357,9 +368,8 @@ fn until_copies_are_equal(asked: &Node) {
 fn damage_is_mended_from_the_other_nodes() {
     let mut machines = Machines::new(3);
     machines.start(3);
-    for number in 0..20 {
-        machines.nodes[0].done(&["domain", "add", &format!("d{number}.example.test")]);
-    }
+    machines.nodes[0].done(&["domain", "add", "example.test"]);
+    add_aliases(&machines.nodes[0], 0..20);
     let data = machines.data("n3");
     let all = ["n1", "n2", "n3"];
     let nodes = &mut machines.nodes;
@@ -380,9 +390,7 @@ fn damage_is_mended_from_the_other_nodes() {
     until_copies_are_equal(&nodes[2]);
 
     // A node that cannot ask the others changes nothing.
-    for number in 20..40 {
-        nodes[0].done(&["domain", "add", &format!("d{number}.example.test")]);
-    }
+    add_aliases(&nodes[0], 20..40);
     until_copies_are_equal(&nodes[2]);
     for node in &mut *nodes {
         node.kill();
