@@ -227,7 +227,10 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
         Err(_) if is_long => (0..90).collect(),
-        Err(_) => (0..20).collect(),
+        Err(_) => (0..FOLDERS.len())
+            .chain([SURE_LOSS])
+            .chain(15..20)
+            .collect(),
     };
     let mut site = Site::start();
     site.add_archived_mail();
@@ -244,8 +247,8 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
 
     let mut has_met_loss = false;
     for seed in &seeds {
-        // A short run damages each folder and file once. It returns to a folder only until some mail is lost.
-        if !is_long && has_met_loss && (FOLDERS.len()..15).contains(seed) {
+        // A short run damages each folder and file once. It returns to the packs only if no mail is lost yet.
+        if !is_long && has_met_loss && *seed == SURE_LOSS {
             continue;
         }
         for folder in &folders {
