@@ -15,13 +15,23 @@ use crate::harness::{HeldPorts, mailrook, outcome, try_http, wait};
 
 /// Timeout of a debug build on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Shortest pause between two checks.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Longest pause between two checks.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Repeats a check until it succeeds.
 pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
     let begun = Instant::now();
-    while let Err(seen) = wanted() {
+    loop {
+        let asked = Instant::now();
+        let Err(seen) = wanted() else {
+            return;
+        };
         assert!(begun.elapsed() < PATIENCE, "{what}: {seen}");
-        std::thread::sleep(Duration::from_millis(100));
+        // A check that starts a process backs off, and lengthens a long wait by a tenth at most.
+        let backoff = (asked.elapsed() * 4).min(begun.elapsed() / 10);
+        std::thread::sleep(backoff.clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }
 

@@ -16,6 +16,9 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
+/// Longest pause between two checks of [`wait_until`].
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
 /// True in a long run.
 pub fn is_long() -> bool {
     std::env::var_os("MAILROOK_LONG").is_some()
@@ -89,6 +92,12 @@ pub fn wait_until(timeout: Duration, what: &str, mut done: impl FnMut() -> bool)
         }
         // A check that starts a process would otherwise take a core from what it waits for.
         let (least, most) = (Duration::from_millis(10), Duration::from_millis(200));
-        thread::sleep(asked.elapsed().clamp(least, most));
+        let mut pause = asked.elapsed().clamp(least, most);
+        // It also backs off during a long wait, except in the benchmarks, which time their waits.
+        if cfg!(debug_assertions) {
+            let backoff = (asked.elapsed() * 4).min(begin.elapsed() / 10);
+            pause = pause.max(backoff.min(BACKOFF_MAX));
+        }
+        thread::sleep(pause);
     }
 }
