@@ -10,21 +10,29 @@ use crate::{
     harness::{Session, http},
 };
 
-/// Time within which a command or probe must be answered: half of what a query waits for a
-/// directory without a quorum.
-const AT_ONCE: Duration = Duration::from_secs(15);
-
-/// Fails if a request takes too long.
-fn soon<T>(what: &str, ask: impl FnOnce() -> T) -> T {
-    let begun = Instant::now();
-    let answer = ask();
-    let took = begun.elapsed();
-    assert!(took < AT_ONCE, "{what} took {took:?}");
-    answer
+/// Returns the answer to a request that must not wait for a directory without a quorum.
+///
+/// Two such requests in a row must overtake one query that does wait. That never happens if they
+/// wait for the same timeout, and a busy machine only delays it.
+fn overtaking_a_query<T>(node: &Node, what: &str, ask: impl Fn() -> T) -> T {
+    let mut answer = None;
+    until(what, || {
+        let mut query = node.begin(&["domain", "list"]);
+        ask();
+        answer = Some(ask());
+        let ended = query.try_wait().unwrap();
+        let _ = query.kill();
+        query.wait().unwrap();
+        match ended {
+            None => Ok(()),
+            Some(status) => Err(format!("the query of the directory ended first ({status})")),
+        }
+    });
+    answer.unwrap()
 }
 
 fn greeting(node: &Node, service: &str) -> String {
-    soon(service, || Session::open(node.port(service)).1)
+    Session::open(node.port(service)).1
 }
 
 /// After a power failure, one of three nodes is up.
@@ -39,9 +47,10 @@ fn a_node_that_waits_for_the_others_says_so() {
     let asked = &mut nodes[0];
     asked.serve();
     asked.until_not_ready("waiting for the cluster's directory: ");
-    let (code, said) = soon("livez", || http(asked.port("http"), "/livez"));
+    // Startup cannot end before a second node is up, so no answer below has waited for it.
+    let (code, said) = http(asked.port("http"), "/livez");
     assert_eq!((code, said.as_str()), (200, "live\n"));
-    let (_, figures) = soon("metrics", || http(asked.port("http"), "/metrics"));
+    let (_, figures) = http(asked.port("http"), "/metrics");
     assert!(figures.contains("\nmailrook_ready 0\n"), "{figures}");
     for (service, begins) in [
         ("smtp", "421 4.3.2 "),
@@ -55,7 +64,7 @@ fn a_node_that_waits_for_the_others_says_so() {
         }
     }
 
-    let status = soon("status", || asked.json(&["status", "--json"])).unwrap();
+    let status = asked.json(&["status", "--json"]).unwrap();
     assert_eq!(status["ready"], false);
     let known = &status["cluster_unreached"];
     assert_eq!(known["nodes"].as_array().unwrap().len(), 2, "{known}");
@@ -67,7 +76,7 @@ fn a_node_that_waits_for_the_others_says_so() {
         "{text}"
     );
     assert!(text.contains("\nmeta ") && text.contains("n2"), "{text}");
-    let (code, _, said) = soon("another command", || asked.run(&["domain", "list"]));
+    let (code, _, said) = asked.run(&["domain", "list"]);
     assert_eq!(code, 3, "{said}");
     assert!(
         said.contains("not ready: waiting for the cluster's"),
@@ -107,7 +116,7 @@ fn a_node_that_is_cut_off_shows_what_it_knows() {
     let asked = &nodes[2];
     // Its replicas may still name a leader that is gone.
     asked.until_not_ready("the cluster's directory has not responded for ");
-    let status = soon("status", || asked.json(&["status", "--json"])).unwrap();
+    let status = overtaking_a_query(asked, "status", || asked.json(&["status", "--json"])).unwrap();
     assert_eq!(status["cluster"], Value::Null, "{status}");
     let known = &status["cluster_unreached"];
     let error = known["error"].as_str().unwrap();
@@ -115,7 +124,7 @@ fn a_node_that_is_cut_off_shows_what_it_knows() {
     let gone = |node: &&Value| node["link"] == "refused";
     let others = known["nodes"].as_array().unwrap();
     assert_eq!(others.iter().filter(gone).count(), 2, "{known}");
-    let (code, _, said) = soon("node list", || asked.run(&["node", "list"]));
+    let (code, _, said) = overtaking_a_query(asked, "node list", || asked.run(&["node", "list"]));
     assert_eq!(code, 3, "{said}");
     assert!(said.contains("directory is unreachable"), "{said}");
     assert!(said.contains("n1 (127.0.0.1:"), "{said}");
