@@ -1,7 +1,7 @@
 //! Years of backups, pruned after each as a server does it by default.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, env, fs, iter, path::Path};
 
 use crate::support::{DAY_MS, Site, State};
 use mailrook_backup::{
@@ -10,11 +10,15 @@ use mailrook_backup::{
 
 /// Long enough for the first of twelve months to go.
 const DAYS: i64 = 400;
+/// Day from which a short run backs up daily: before the twelve weeks that are kept at the end.
+const DAILY_FROM: i64 = 310;
+/// Days between the earlier backups of a short run, which still leave several in each month.
+const EARLY_STEP_DAYS: i64 = 10;
 /// Log entries of a day.
 const ENTRIES: i64 = 4;
 
-/// Makes the backup of a day, and archives the log of the next.
-fn back_up(writer: &BackupWriter, state: &State, day: i64) -> SnapshotId {
+/// Makes the backup of a day, and archives the log of the next `log_days`.
+fn back_up(writer: &BackupWriter, state: &State, day: i64, log_days: i64) -> SnapshotId {
     let position = GroupPosition {
         index: (day * ENTRIES) as u64,
         term: 1,
@@ -34,7 +38,8 @@ fn back_up(writer: &BackupWriter, state: &State, day: i64) -> SnapshotId {
         time_ms: position.time_ms + number * (DAY_MS / ENTRIES),
         command: vec![number as u8; 30].into(),
     };
-    for half in [1..=ENTRIES / 2, ENTRIES / 2 + 1..=ENTRIES] {
+    let count = log_days * ENTRIES;
+    for half in [1..=count / 2, count / 2 + 1..=count] {
         let entries: Vec<ArchivedEntry> = half.map(entry).collect();
         writer.archive(1, &entries).unwrap();
     }
@@ -49,12 +54,19 @@ fn old_backups_thin_out_and_the_rest_comes_back() {
     let mut state = State::random(1, 50);
     let mut states: BTreeMap<SnapshotId, (i64, State)> = BTreeMap::new();
     let (mut freed, mut half_time) = (0, 0);
-    for day in 1..=DAYS {
-        site.age_files(DAY_MS);
+    let is_long = env::var_os("MAILROOK_LONG").is_some();
+    let step_after = |day: i64| match is_long || day >= DAILY_FROM {
+        true => 1,
+        false => EARLY_STEP_DAYS,
+    };
+    let days = iter::successors(Some(step_after(0)), |&day| Some(day + step_after(day)));
+    for day in days.take_while(|&day| day <= DAYS) {
+        site.age_files(step_after(day - 1) * DAY_MS);
         state.change(1_000 + day as u64, 2);
         // The server was started again.
         let writer = site.open().unwrap();
-        states.insert(back_up(&writer, &state, day), (day, state.clone()));
+        let id = back_up(&writer, &state, day, step_after(day));
+        states.insert(id, (day, state.clone()));
         freed += writer.prune(&keep, day * DAY_MS).unwrap().bytes;
         if day == DAYS / 2 {
             half_time = site.stored_bytes();
@@ -112,7 +124,7 @@ fn ten_years_of_backups_leave_no_more_files_than_two() {
         site.age_files(STEP_DAYS * DAY_MS);
         let writer = site.open().unwrap();
         // All mail is replaced, so that its amount stays the same.
-        back_up(&writer, &State::random(day as u64, 5), day);
+        back_up(&writer, &State::random(day as u64, 5), day, 1);
         writer.prune(&Retention::default(), day * DAY_MS).unwrap();
         let most = if day <= 730 { &mut early } else { &mut late };
         for (most, folder) in most.iter_mut().zip(FOLDERS) {
