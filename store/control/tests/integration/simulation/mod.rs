@@ -42,6 +42,10 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
+fn is_long() -> bool {
+    std::env::var_os("MAILROOK_LONG").is_some()
+}
+
 fn log() {
     // An earlier test may have set it up.
     let _ = tracing_subscriber::fmt()
@@ -106,7 +110,8 @@ fn the_invariants_hold_under_all_faults() {
 #[test]
 fn an_old_copy_of_a_disk_loses_nothing() {
     log();
-    for seed in 1..=4 {
+    let last = if is_long() { 4 } else { 2 };
+    for seed in 1..=last {
         run_old_copy(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
@@ -114,14 +119,18 @@ fn an_old_copy_of_a_disk_loses_nothing() {
 #[test]
 fn clocks_that_jump_on_all_nodes_leave_no_trace() {
     log();
-    for seed in 1..=2 {
+    // Seed 2 has two shards.
+    let first = if is_long() { 1 } else { 2 };
+    for seed in first..=2 {
         run_clock_jumps(seed).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
 
 #[test]
 fn a_run_is_a_function_of_its_seed() {
-    for seed in [3, 4] {
+    // Seed 3 has five nodes, and seed 4 has three nodes with two shards.
+    let first = if is_long() { 3 } else { 4 };
+    for seed in first..=4 {
         let trace = || run(sound(seed)).map(|evidence| (evidence.trace, evidence.messages));
         assert_eq!(trace(), trace(), "seed {seed}");
     }

@@ -76,7 +76,7 @@ fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
 fn nodes_that_reach_a_majority_are_served_in_any_layout() {
     let seeds = match number("MAILROOK_SIM_SEED") {
         Some(seed) => seed..=seed,
-        None => 1..=number("MAILROOK_SIM_SEEDS").map_or(2, |seeds| seeds.div_ceil(10)),
+        None => 1..=number("MAILROOK_SIM_SEEDS").map_or(1, |seeds| seeds.div_ceil(10)),
     };
     for seed in seeds {
         check(seed, &Layout::random(seed));
