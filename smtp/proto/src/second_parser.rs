@@ -16,10 +16,11 @@ use crate::{
     command::{self, ClientCommand},
 };
 
-/// Runs a property test with deterministic inputs.
+/// Runs a property test with deterministic inputs. A short run takes a quarter of the cases.
 fn run(cases: u32, lines: impl Strategy<Value = String>, test: impl Fn(&str)) {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
     let config = Config {
-        cases,
+        cases: if is_long { cases } else { cases / 4 },
         failure_persistence: None,
         ..Config::default()
     };

@@ -120,8 +120,14 @@ async fn a_fragmented_mailbox_costs_no_more_than_another() {
     assert!(cpu_seconds() - begin < 20);
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 24 } else { 12 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
     /// Checks that a session answers or ends, whatever is sent, and that others continue.
     #[test]
     fn noise(noise in prop::collection::vec(piece(), 0..60)) {

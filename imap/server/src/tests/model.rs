@@ -309,8 +309,14 @@ async fn run(acts: Vec<(bool, Act)>, qresync: bool) {
     }
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 48 } else { 16 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
     #[test]
     fn both_sessions_know_the_truth(
         acts in prop::collection::vec((any::<bool>(), act()), 1..60),

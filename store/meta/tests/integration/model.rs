@@ -249,8 +249,14 @@ fn resolved(store: &MemoryStore, text: &str) -> Option<BTreeSet<String>> {
     }
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 400 } else { 150 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
     fn behaves_like_the_model(commands in prop::collection::vec(any_command(), 1..40)) {

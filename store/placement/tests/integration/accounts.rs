@@ -154,8 +154,14 @@ fn clusters() -> impl Strategy<Value = (BTreeSet<ShardId>, Vec<AccountUsage>)> {
     })
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 400 } else { 150 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn moves_never_make_the_worst_shard_worse((shards, mut accounts) in clusters()) {

@@ -36,8 +36,14 @@ fn any_script() -> impl Strategy<Value = Vec<(Event, Vec<u16>)>> {
     prop::collection::vec((any_event(), steps), 0..25)
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 600 } else { 200 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
     fn plans_are_safe_and_finite(shards in 0u32..9, script in any_script()) {

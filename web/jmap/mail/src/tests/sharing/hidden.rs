@@ -319,8 +319,14 @@ fn all_ids(prefix: char) -> Vec<String> {
     (1..IDS_MAX).map(|id| format!("{prefix}{id}")).collect()
 }
 
+/// Number of cases of a property test.
+fn cases() -> u32 {
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    if is_long { 16 } else { 8 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(16))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn no_response_to_a_guest_depends_on_hidden_mailboxes(
