@@ -794,10 +794,13 @@ fn long_records_come_in_several_answers() {
     assert!(answers > 1);
     assert!(seen.len() == 60 && seen.is_sorted());
 
-    // 5 MB of accounts: 150 with 32 passwords of a kilobyte.
-    for n in 0..150 {
+    // 5 MB of accounts, with passwords of a kilobyte. Each new password rewrites the account's
+    // record, so a short run has more and smaller ones. They are still fewer than a list's limit.
+    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+    let (accounts, passwords) = if is_long { (150, 32) } else { (600, 8) };
+    for n in 0..accounts {
         directory.account(&format!("user{n:03}@example.test"));
-        for password in 0..32 {
+        for password in 0..passwords {
             directory.done(MetaCommand::PutCredential {
                 address: address(&format!("user{n:03}@example.test")),
                 credential: credential(&format!("device {password}"), &"v".repeat(1000)),
@@ -824,7 +827,7 @@ fn long_records_come_in_several_answers() {
         after = Some(last.address.clone());
         count += list.len();
     }
-    assert_eq!(count, 150);
+    assert_eq!(count, accounts);
 }
 
 #[test]

@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 
 use mailrook_tests::client::dot_stuffed;
 use mailrook_tests::cluster::is_excused;
-use mailrook_tests::harness::wait_until;
+use mailrook_tests::harness::{is_long, wait_until};
 use mailrook_tests::outside::{Remote, Step};
 
 use crate::outgoing::{FRONTS, LONG, Shared, World, letter};
 
-/// Messages that wait for a remote to return.
-const QUEUED: usize = 2_000;
 /// Concurrent sessions that submit them.
 const SESSIONS: usize = 8;
 /// Time for their delivery after the remote's return, on a busy machine.
@@ -58,6 +56,7 @@ fn an_unknown_is_no_no_when_the_dns_fails() {
 /// Messages for two domains, one of which returns slowly: neither waits for the other.
 #[test]
 fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
+    let queued: usize = if is_long() { 2_000 } else { 1_000 };
     let mut shared = Shared::get();
     let world = shared.world();
     let large = world
@@ -67,9 +66,9 @@ fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
         .go_away()
         .unwrap();
     let small = world.outside.remote("small.example").unwrap();
-    submit_many(world, "large.example", QUEUED);
+    submit_many(world, "large.example", queued);
     // The total leaves out shards that do not answer in time.
-    let has_all = || world.queue()["total"] == QUEUED;
+    let has_all = || world.queue()["total"] == queued;
     if let Err(error) = wait_until(LONG, "all to be in the queue", has_all) {
         panic!("{error}: {}", world.queue()["total"]);
     }
@@ -84,15 +83,15 @@ fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
         .unwrap();
     wait_until(LONG, "the one in between", || small.count() > 0).unwrap();
     let before = large.count();
-    let drained = wait_until(DRAINED_WITHIN, "all", || large.count() >= QUEUED);
+    let drained = wait_until(DRAINED_WITHIN, "all", || large.count() >= queued);
     println!(
-        "{QUEUED} messages after {:?}; {before} when one for elsewhere was through; connections {:?}; {drained:?}",
+        "{queued} messages after {:?}; {before} when one for elsewhere was through; connections {:?}; {drained:?}",
         since.elapsed(),
         large.connections()
     );
     world.queue_is_empty();
-    assert_eq!(lost_and_doubled(&large, QUEUED), (0, 0));
-    assert!(before < QUEUED, "the one for elsewhere came last");
+    assert_eq!(lost_and_doubled(&large, queued), (0, 0));
+    assert!(before < queued, "the one for elsewhere came last");
 }
 
 fn submit_many(world: &World, domain: &str, count: usize) {

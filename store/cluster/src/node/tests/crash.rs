@@ -204,7 +204,8 @@ async fn kill_9_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let mut dice = Dice::seeded();
     let mut ledger = Ledger::new();
-    for round in 0..rounds(8) {
+    let is_long = env::var_os("MAILROOK_LONG").is_some();
+    for round in 0..rounds(if is_long { 8 } else { 4 }) {
         let (mut child, mut stdout) = spawn(dir.path(), &[]);
         note_first(&mut ledger, &mut stdout);
         std::thread::scope(|scope| {
