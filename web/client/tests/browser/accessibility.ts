@@ -8,7 +8,10 @@ export async function expectAccessible(page: Page, selector = "html"): Promise<v
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
   const found = await page.evaluate(async (selector) => {
     const context = { include: [[selector]], exclude: [["iframe"]] };
-    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run(context);
+    // All rules still run, but axe-core does not describe each element that passes.
+    const { violations } = await (window as unknown as { axe: typeof axe }).axe.run(context, {
+      resultTypes: ["violations"],
+    });
     return violations.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`);
   }, selector);
   assert.deepEqual(found, []);
