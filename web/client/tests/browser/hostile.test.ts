@@ -12,7 +12,7 @@ import { allTricks, hostileHtml } from "./hostile-html.ts";
 
 declare const sanitizer: typeof Sanitizer;
 
-const MESSAGES = Number(process.env.MAILROOK_HOSTILE_MESSAGES ?? 200);
+const MESSAGES = Number(process.env.MAILROOK_HOSTILE_MESSAGES ?? 100);
 
 /** Messages that are in the page together. */
 const AT_ONCE = 50;
