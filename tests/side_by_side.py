@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import re
 import shlex
@@ -163,7 +164,8 @@ class NodeSuite:
 
     def estimate(self, times: dict[str, float]) -> float:
         known = [seconds for label, seconds in times.items() if label.startswith(self.label(""))]
-        return sum(known) if known else 200
+        # The browser tests are the longest suite, so they must start first on a new machine, too.
+        return sum(known) if known else math.inf
 
     def label(self, test: str) -> str:
         return f"{self.command}: {test}"
