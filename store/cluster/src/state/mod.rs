@@ -22,6 +22,7 @@ mod damage;
 mod disk_check;
 mod empty_ranges;
 mod read_at_entry;
+mod record_cache;
 mod rocksdb_engine;
 mod rocksdb_store;
 mod skip_scan;

@@ -1,11 +1,14 @@
 //! RocksDB options, and the resources that all groups of a node share.
 
+use std::sync::Arc;
+
 use mailrook_kv::KeySpace;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options,
     WriteBufferManager,
 };
 
+use super::record_cache::RecordTable;
 use crate::data_dir::{DirLock, WeakDirLock};
 
 /// Size of a column family's write buffer. Usually maintenance flushes earlier.
@@ -65,6 +68,7 @@ pub(super) const METADATA_FAMILY: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 pub(crate) struct RocksDbEngine {
     env: Env,
     block_cache: Cache,
+    pub(super) records: Arc<RecordTable>,
     write_buffers: WriteBufferManager,
     open_files_max: i32,
     write_bytes_per_second: Option<i64>,
@@ -88,6 +92,7 @@ impl RocksDbEngine {
         Ok(RocksDbEngine {
             env,
             block_cache: Cache::new_hyper_clock_cache(block_cache_bytes, 0),
+            records: Arc::default(),
             // Above the limit, the writing group is flushed rather than stalled.
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes, false),
             open_files_max: open_files_max(groups),

@@ -23,6 +23,7 @@ use rocksdb::{
 use super::{
     SnapshotVisitor, StateStore, StateStoreEngine,
     empty_ranges::{self, EmptyRanges, WriteCount},
+    record_cache::{RecordCache, StateVersion},
     rocksdb_engine::{METADATA_FAMILY, RocksDbEngine, column_family_name},
     skip_scan::SkipScan,
 };
@@ -46,6 +47,7 @@ pub(crate) struct RocksDbStore {
     /// Default options for lookups, which would otherwise each allocate their own.
     read_options: ReadOptions,
     empty_ranges: EmptyRanges,
+    records: RecordCache,
     /// True if opened without paranoid checks, in which case RocksDB does not report a failed flush
     /// to the waiting caller.
     hides_errors: bool,
@@ -150,7 +152,7 @@ impl StateStore for RocksDbStore {
         let key_bytes: usize = keys.map(|len| len + WRITE_FRAMING_BYTES).sum();
         let mut writes =
             WriteBatch::with_capacity_bytes(key_bytes + batch.value_bytes() + record.len());
-        for (space, key, write) in batch.into_writes() {
+        for (space, key, write) in batch.iter() {
             let handle = match space {
                 KeySpace::Index => &spaces[0],
                 KeySpace::Detail => &spaces[1],
@@ -164,9 +166,11 @@ impl StateStore for RocksDbStore {
         writes.put_cf(&self.handle(METADATA_FAMILY)?, APPLIED, record);
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        self.db
-            .write_opt(writes, &options)
-            .map_err(|error| kv_error(&error))
+        self.records.write(&batch, || {
+            self.db
+                .write_opt(writes, &options)
+                .map_err(|error| kv_error(&error))
+        })
     }
 
     fn flush(&self) -> Result<(), KvError> {
@@ -255,6 +259,7 @@ impl RocksDbStore {
             db,
             read_options: ReadOptions::default(),
             empty_ranges: EmptyRanges::default(),
+            records: RecordCache::new(&engine.records),
             hides_errors,
             closed: AtomicBool::new(false),
             _engine: engine,
@@ -312,6 +317,7 @@ impl RocksDbStore {
     fn snapshot(&self) -> RocksDbSnapshot<'_> {
         RocksDbSnapshot {
             moment: self.empty_ranges.write_count(),
+            version: self.records.version(),
             snapshot: self.db.snapshot(),
             tables: self,
             fills_cache: true,
@@ -373,9 +379,11 @@ impl RocksDbStore {
 
 impl ReadView for RocksDbStore {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.db
-            .get_cf_opt(&self.space(space)?, key, &self.read_options)
-            .map_err(|error| kv_error(&error))
+        self.records.get(space, key, self.records.version(), || {
+            self.db
+                .get_cf_opt(&self.space(space)?, key, &self.read_options)
+                .map_err(|error| kv_error(&error))
+        })
     }
 
     fn scan(
@@ -420,18 +428,25 @@ impl ReadView for RocksDbStore {
 pub(crate) struct RocksDbSnapshot<'a> {
     tables: &'a RocksDbStore,
     moment: WriteCount,
+    version: StateVersion,
     snapshot: SnapshotWithThreadMode<'a, DB>,
-    /// False if reads should not populate the block cache.
+    /// False if reads should bypass the record cache, and not populate the block cache.
     fills_cache: bool,
 }
 
 impl ReadView for RocksDbSnapshot<'_> {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(self.fills_cache);
-        self.snapshot
-            .get_cf_opt(&self.tables.space(space)?, key, options)
-            .map_err(|error| kv_error(&error))
+        let read = || {
+            let mut options = ReadOptions::default();
+            options.fill_cache(self.fills_cache);
+            self.snapshot
+                .get_cf_opt(&self.tables.space(space)?, key, options)
+                .map_err(|error| kv_error(&error))
+        };
+        match self.fills_cache {
+            true => self.tables.records.get(space, key, self.version, read),
+            false => read(),
+        }
     }
 
     fn scan(
