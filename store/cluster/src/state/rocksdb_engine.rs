@@ -44,6 +44,10 @@ const BLOOM_BITS: f64 = 10.0;
 /// each for half a million keys.
 const INDEX_BUFFER_BLOOM_SHARE: f64 = 0.01;
 
+/// The same fraction for details and bodies, whose values are far larger: 32 KiB, or ten bits each
+/// for 26,000 keys. Idle groups pay for it too.
+const MESSAGE_BUFFER_BLOOM_SHARE: f64 = 1.0 / 2048.0;
+
 /// Size of each group's RocksDB info log, enough to report an error.
 const INFO_LOG_BYTES: usize = 1 << 20;
 
@@ -149,15 +153,8 @@ impl RocksDbEngine {
     }
 
     fn space_options(&self, space: KeySpace) -> Options {
-        match space {
-            KeySpace::Index => {
-                let mut options = self.compressed_table_options(8 << 10);
-                // Half of the lookups in a delivery are misses: the operation sequence, the body,
-                // and any earlier delivery.
-                options.set_memtable_whole_key_filtering(true);
-                options.set_memtable_prefix_bloom_ratio(INDEX_BUFFER_BLOOM_SHARE);
-                options
-            }
+        let mut options = match space {
+            KeySpace::Index => self.compressed_table_options(8 << 10),
             KeySpace::Detail => self.compressed_table_options(16 << 10),
             KeySpace::Body => {
                 let mut options = self.table_options(8 << 10);
@@ -170,7 +167,16 @@ impl RocksDbEngine {
                 options.set_enable_blob_gc(false);
                 options
             }
-        }
+        };
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(match space {
+            // Half of the lookups in a delivery are misses: the operation sequence, the body, and
+            // any earlier delivery.
+            KeySpace::Index => INDEX_BUFFER_BLOOM_SHARE,
+            // Most messages that are read have been flushed.
+            KeySpace::Detail | KeySpace::Body => MESSAGE_BUFFER_BLOOM_SHARE,
+        });
+        options
     }
 
     fn compressed_table_options(&self, block_bytes: usize) -> Options {
