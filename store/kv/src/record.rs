@@ -15,10 +15,25 @@ pub struct RecordError {
     cause: String,
 }
 
+/// Initial size of the buffer for a record. An account's record fits, as do most others.
+const RECORD_CAPACITY_BYTES: usize = 256;
+
 /// Encodes `record`.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
+    encode_with_capacity(record, RECORD_CAPACITY_BYTES)
+}
+
+/// Encodes like [`encode`], but computes the length first. This suits messages that carry bodies,
+/// which a growing buffer would copy, and those that stay in memory.
+pub fn encode_exact<T: Serialize>(message: &T) -> Vec<u8> {
+    let len = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
+    encode_with_capacity(message, len.unwrap_or(0))
+}
+
+fn encode_with_capacity<T: Serialize>(record: &T, capacity: usize) -> Vec<u8> {
     // postcard fails only for a full fixed buffer or a sequence of unknown length; a Vec grows and records have neither.
-    postcard::to_stdvec(record).expect("a record of plain values is always encodable")
+    postcard::to_io(record, Vec::with_capacity(capacity))
+        .expect("a record of plain values is always encodable")
 }
 
 /// Decodes a record and rejects trailing bytes.
@@ -44,5 +59,22 @@ fn error_of<T>(bytes: &[u8], cause: String) -> RecordError {
         type_name: std::any::type_name::<T>(),
         len: bytes.len(),
         cause,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn capacity_does_not_change_the_encoding() {
+        for len in [0, RECORD_CAPACITY_BYTES, 100_000] {
+            let record = (u64::MAX, "x".repeat(len), Some(-1_i64));
+            let expected = postcard::to_stdvec(&record).unwrap();
+            assert_eq!(encode(&record), expected);
+            let exact = encode_exact(&record);
+            assert_eq!(exact.capacity(), expected.len());
+            assert_eq!(exact, expected);
+        }
     }
 }

@@ -20,7 +20,7 @@ macro_rules! wire_format {
         impl $name {
             #[doc = concat!("Encodes this ", $description, ".")]
             pub fn encode(&self) -> Vec<u8> {
-                $crate::encode(&$crate::Versioned::V1(self))
+                $crate::encode_exact(&$crate::Versioned::V1(self))
             }
 
             #[doc = concat!("Decodes a ", $description, " of any version that this build knows.")]

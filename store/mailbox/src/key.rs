@@ -135,7 +135,8 @@ struct KeyBuilder(Vec<u8>);
 
 impl KeyBuilder {
     fn new(tag: u8) -> KeyBuilder {
-        let mut bytes = Vec::with_capacity(48);
+        // Enough for the keys that a delivery writes.
+        let mut bytes = Vec::with_capacity(64);
         bytes.push(tag);
         KeyBuilder(bytes)
     }
