@@ -80,8 +80,9 @@ pub(crate) struct RaftEngineOptions {
 /// Raft log that raft-engine stores in a directory.
 pub(crate) struct RaftEngineLog<F: FileSystem> {
     engine: Engine<F>,
-    /// Held during a write.
-    writing: Mutex<()>,
+    /// Held during a write. Contains the empty batch of the last successful write, whose buffer is
+    /// reused. raft-engine shrinks that buffer to at most 8 MiB.
+    writing: Mutex<Option<LogBatch>>,
     /// Held while files are purged or rewritten: raft-engine panics if both happen at once.
     purging: Mutex<()>,
 }
@@ -176,8 +177,7 @@ fn is_disk_full(error: &raft_engine::Error) -> bool {
     }
 }
 
-fn to_log_batch(writes: &[RaftLogWrite]) -> raft_engine::Result<LogBatch> {
-    let mut batch = LogBatch::default();
+fn add_writes(batch: &mut LogBatch, writes: &[RaftLogWrite]) -> raft_engine::Result<()> {
     for write in writes {
         match write {
             RaftLogWrite::Append { group, entries } => {
@@ -193,18 +193,20 @@ fn to_log_batch(writes: &[RaftLogWrite]) -> raft_engine::Result<LogBatch> {
             RaftLogWrite::DeleteGroup { group } => batch.add_command(*group, Command::Clean),
         }
     }
-    Ok(batch)
+    Ok(())
 }
 
 impl<F: FileSystem + 'static> RaftLogStore for RaftEngineLog<F> {
     fn write_synced(&self, writes: &[RaftLogWrite]) -> Result<(), RaftLogError> {
-        let _writing = self.writing.lock();
+        let mut writing = self.writing.lock();
+        let mut batch = writing.take().unwrap_or_default();
         // raft-engine panics after a failed sync.
         catch_engine_errors("writing", || {
-            self.engine
-                .write(&mut to_log_batch(writes)?, true)
-                .map(drop)
-        })
+            add_writes(&mut batch, writes)?;
+            self.engine.write(&mut batch, true).map(drop)
+        })?;
+        *writing = Some(batch);
+        Ok(())
     }
 
     fn entry_bounds(&self, group: u64) -> Option<(u64, u64)> {
