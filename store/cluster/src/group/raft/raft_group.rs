@@ -396,20 +396,13 @@ impl RaftGroup {
 
     /// Stops the replica if openraft stops for any reason.
     async fn watch_engine(raft: Raft, replica_state: Arc<ReplicaState>) {
-        let mut metrics = raft.metrics();
-        loop {
-            let cause = metrics
-                .borrow_watched()
-                .running_state
-                .as_ref()
-                .err()
-                .map(Fatal::to_string);
-            if let Some(cause) = cause {
-                return replica_state.stop(&cause);
-            }
-            if metrics.changed().await.is_err() {
-                return replica_state.stop("Raft has terminated");
-            }
+        // Both channels close when openraft stops, but the full metrics change with every entry.
+        let mut server_metrics = raft.server_metrics();
+        while server_metrics.changed().await.is_ok() {}
+        let running_state = raft.metrics().borrow_watched().running_state.clone();
+        match running_state {
+            Err(fatal) => replica_state.stop(&fatal.to_string()),
+            Ok(()) => replica_state.stop("Raft has terminated"),
         }
     }
 
