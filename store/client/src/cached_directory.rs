@@ -1,20 +1,25 @@
 //! Directory for front ends, which reads under this node's [lease](crate::directory_leases): from
-//! the local replica, or else from a cache filled from the meta group's followers. Without a lease
-//! it queries the leader.
+//! a cache that is filled from the local replica, or else from the meta group's followers. A
+//! standalone server needs no lease; any other node without one queries the leader.
 //!
 //! Invariant: the revision of a node's responses never decreases. The revocation watcher relies on
 //! this when it reads an account after reading the revocation log.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    ptr,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures::FutureExt;
+use mailrook_cluster::{ConsensusGroup, GroupWatch};
 use mailrook_meta::{
     LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
-    SETTING_POLICY_VERSION_PREFIX, SETTING_SHARED_SCRIPTS_VERSION,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{NodeId, ShardId};
-use tokio::time::Instant;
+use tokio::{task::coop::unconstrained, time::Instant};
 
 use crate::{
     StoreClient,
@@ -54,6 +59,31 @@ pub(crate) struct HeldLease {
     /// Cached responses at `revision`, keyed by encoded query.
     answers: HashMap<Vec<u8>, MetaAnswer>,
     answer_bytes: usize,
+    /// Until this reports a change, the local replica is not ahead of `revision`.
+    watch: Option<ReplicaWatch>,
+}
+
+/// Subscription to the changes of the meta group's local replica.
+struct ReplicaWatch {
+    replica: Weak<dyn ConsensusGroup>,
+    changes: GroupWatch,
+}
+
+impl ReplicaWatch {
+    fn new(replica: &Arc<dyn ConsensusGroup>) -> ReplicaWatch {
+        ReplicaWatch {
+            replica: Arc::downgrade(replica),
+            changes: replica.watch(),
+        }
+    }
+
+    /// True if `replica` is the watched one, and has applied no change since the last call. A
+    /// replica reports a change before it replies to the command.
+    fn is_unchanged(&mut self, replica: &Arc<dyn ConsensusGroup>) -> bool {
+        // A task that has used up its cooperative budget would otherwise see no change.
+        let change = unconstrained(self.changes.next()).now_or_never();
+        change.is_none() && ptr::addr_eq(self.replica.as_ptr(), Arc::as_ptr(replica))
+    }
 }
 
 impl HeldLease {
@@ -89,6 +119,21 @@ impl HeldLease {
         Some(self.replicas[at])
     }
 
+    /// Returns a cached response, unless the local replica may have a newer one.
+    fn cached(
+        &mut self,
+        query: &[u8],
+        replica: Option<&Arc<dyn ConsensusGroup>>,
+    ) -> Option<MetaAnswer> {
+        if let Some(replica) = replica
+            && !self.watch.as_mut()?.is_unchanged(replica)
+        {
+            self.watch = None;
+            return None;
+        }
+        self.answers.get(query).cloned()
+    }
+
     fn cache(&mut self, query: Vec<u8>, revision: u64, answer: &MetaAnswer) {
         self.advance(revision);
         if revision < self.revision {
@@ -98,8 +143,9 @@ impl HeldLease {
         if self.answer_bytes + bytes > CACHE_BYTES_MAX {
             self.clear_answers();
         }
-        self.answer_bytes += bytes;
-        self.answers.insert(query, answer.clone());
+        if self.answers.insert(query, answer.clone()).is_none() {
+            self.answer_bytes += bytes;
+        }
     }
 
     fn clear_answers(&mut self) {
@@ -135,9 +181,10 @@ impl StoreClient {
 
 impl CachedDirectory {
     async fn read(&self, query: MetaQuery) -> Result<MetaAnswer, StoreError> {
-        let answer = match self.read_under_lease(&query).await {
+        // The slow paths are boxed, so that a cache hit does not allocate their state.
+        let answer = match self.read_without_leader(&query).await {
             Some(answer) => answer,
-            None => self.read_at_leader(query).await?,
+            None => Box::pin(self.read_at_leader(query)).await?,
         };
         // Deliveries to these accounts will follow. An already cached shard may be newer than this
         // response.
@@ -151,47 +198,59 @@ impl CachedDirectory {
         Ok(answer)
     }
 
-    /// Returns `None` if there is no lease, or if the queried replica is behind or fails.
-    async fn read_under_lease(&self, query: &MetaQuery) -> Option<MetaAnswer> {
-        let leases = &self.0.inner.leases;
-        let revision_min = leases.held.lock().revision_min()?;
-        let request = LeaseRequest::ReadReplica(query.clone());
-        let current = |read| match read {
-            LeaseAnswer::Read { revision, answer } if revision >= revision_min => {
-                Some((revision, answer))
-            }
-            _ => None,
-        };
-        if let Some(replica) = self.0.inner.groups.local_replica(ShardId::META) {
-            // Every delivery reads these settings, so they are cached even next to a replica.
-            let is_hot = matches!(query, MetaQuery::Setting(name)
-                if name == SETTING_SHARED_SCRIPTS_VERSION
-                    || name.starts_with(SETTING_POLICY_VERSION_PREFIX));
-            let key = is_hot.then(|| query.encode());
-            let cached = |key: &Vec<u8>| leases.held.lock().answers.get(key).cloned();
-            if let Some(answer) = key.as_ref().and_then(cached) {
-                return Some(answer);
-            }
-            let read = self.0.serve_lease_request(Some(replica), &request).await;
-            let (revision, answer) = current(read.ok()?.ok()?)?;
-            match key {
-                Some(key) => leases.held.lock().cache(key, revision, &answer),
-                None => leases.held.lock().advance(revision),
-            }
+    /// Returns `None` if only the leader may answer, or if the queried replica is behind or fails.
+    async fn read_without_leader(&self, query: &MetaQuery) -> Option<MetaAnswer> {
+        let held = &self.0.inner.leases.held;
+        let replica = self.0.inner.groups.local_replica(ShardId::META);
+        let revision_min = self.revision_min(replica.as_ref())?;
+        let key = query.encode();
+        if let Some(answer) = held.lock().cached(&key, replica.as_ref()) {
             return Some(answer);
         }
-        let key = query.encode();
-        let replica = {
-            let mut held = leases.held.lock();
-            if let Some(answer) = held.answers.get(&key) {
-                return Some(answer.clone());
+        // Subscribe before the read: every change is then either in its revision or reported.
+        let is_watched = held.lock().watch.is_some();
+        let unwatched = replica.as_ref().filter(|_| !is_watched);
+        let watch = unwatched.map(ReplicaWatch::new);
+        match Box::pin(self.read_at_replica(replica, query)).await? {
+            LeaseAnswer::Read { revision, answer } if revision >= revision_min => {
+                let mut held = held.lock();
+                held.cache(key, revision, &answer);
+                if watch.is_some() {
+                    held.watch = watch;
+                }
+                Some(answer)
             }
-            held.next_replica()?
-        };
+            _ => None,
+        }
+    }
+
+    /// Returns the oldest revision that a read may return; `None` if it must go to the leader.
+    fn revision_min(&self, replica: Option<&Arc<dyn ConsensusGroup>>) -> Option<u64> {
+        let held = self.0.inner.leases.held.lock();
+        if held.expiry.is_some() {
+            return held.revision_min();
+        }
+        let revision = held.revision;
+        drop(held);
+        // A standalone server takes no lease. As the only voter, it passes a barrier immediately.
+        replica?.read_barrier().now_or_never()?.ok()?;
+        Some(revision)
+    }
+
+    /// Queries the local replica, or else one of those that the lease names.
+    async fn read_at_replica(
+        &self,
+        local: Option<Arc<dyn ConsensusGroup>>,
+        query: &MetaQuery,
+    ) -> Option<LeaseAnswer> {
+        let request = LeaseRequest::ReadReplica(query.clone());
+        if local.is_some() {
+            return self.0.serve_lease_request(local, &request).await.ok()?.ok();
+        }
+        let leases = &self.0.inner.leases;
+        let node = leases.held.lock().next_replica()?;
         let deadline = Instant::now() + FOLLOWER_TIMEOUT;
-        let (revision, answer) = current(leases.call(replica, &request, deadline).await?)?;
-        leases.held.lock().cache(key, revision, &answer);
-        Some(answer)
+        leases.call(node, &request, deadline).await
     }
 
     async fn read_at_leader(&self, query: MetaQuery) -> Result<MetaAnswer, StoreError> {

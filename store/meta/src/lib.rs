@@ -63,7 +63,6 @@ pub use placement::{SLOTS_PER_MOVE_MAX, ShardPlacement, ShardSlotMap, SlotMove, 
 pub use policy::{
     LEVEL_POLICIES, POLICIES_MAX, POLICY_BYTES_MAX, POLICY_CHANGES_MAX, POLICY_NAME_BYTES_MAX,
     PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
-    SETTING_POLICY_VERSION_PREFIX,
 };
 pub use query::{
     LocalRecipient, LoginAccount, LoginTarget, MetaAnswer, MetaQuery, RecipientResolution,

@@ -18,7 +18,7 @@ pub const POLICY_CHANGES_MAX: usize = 1000;
 pub const POLICIES_MAX: u64 = 200_000;
 
 /// Prefix of the settings that hold the version of each kind.
-pub const SETTING_POLICY_VERSION_PREFIX: &str = "policy-version-";
+const SETTING_POLICY_VERSION_PREFIX: &str = "policy-version-";
 
 /// Type of a policy record. The numbers are stored, so they are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

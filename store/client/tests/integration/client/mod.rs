@@ -4,6 +4,7 @@
 
 mod account_removal;
 mod append_many;
+mod cached_directory;
 mod cluster;
 mod delivery;
 mod exactly_once;

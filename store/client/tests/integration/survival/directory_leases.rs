@@ -9,7 +9,7 @@ use mailrook_meta::{
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::{CachedDirectory, StoreClient};
 use mailrook_types::{Address, Domain, NodeId, ShardId, Timestamp};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::survival::{
     cluster::{Cluster, LOG_TIME_MS, SHARDS},
@@ -209,6 +209,21 @@ async fn a_command_waits_out_the_lease_of_a_node_that_is_cut_off() {
     }
     // Expired leases delay nothing more.
     assert!(rig.run(add_account("carol")).await < QUICK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cache_is_never_older_than_the_local_replica() {
+    let rig = Rig::new(LEVEL_READ_LEASES).await;
+    rig.assert_resolves("bob", None).await;
+    // The node's replica applies the command, but the node is not sent the new revision.
+    rig.cluster.hub.cut_link(LEADER, WITH_REPLICA);
+    rig.cluster.hub.cut_link(WITH_REPLICA, LEADER);
+    assert!(timeout(QUICK, rig.run(add_account("bob"))).await.is_err());
+    let resolved = rig.readers[0].resolve(&address("bob")).await;
+    assert!(
+        matches!(resolved, Ok(RecipientResolution::Local { .. })),
+        "{resolved:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
