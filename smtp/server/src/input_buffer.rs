@@ -1,6 +1,6 @@
 //! Buffer for bytes that were read from the client and not consumed by the session.
 
-use std::io;
+use std::{future::poll_fn, io, pin::pin};
 
 use mailrook_net::Stream;
 use tokio::io::AsyncReadExt;
@@ -15,8 +15,8 @@ const BODY_READ_LEN: usize = 32 * 1024;
 #[derive(Default)]
 pub(crate) struct InputBuffer {
     buffer: Vec<u8>,
+    /// Number of bytes of `buffer` that are consumed.
     start: usize,
-    end: usize,
     /// True once the client is known to send nothing more.
     has_ended: bool,
 }
@@ -24,7 +24,7 @@ pub(crate) struct InputBuffer {
 impl InputBuffer {
     /// Bytes that the session has not consumed.
     pub(crate) fn unread(&self) -> &[u8] {
-        &self.buffer[self.start..self.end]
+        &self.buffer[self.start..]
     }
 
     /// True if [`InputBuffer::read_ready`] has found the end of the connection.
@@ -35,8 +35,9 @@ impl InputBuffer {
     /// Removes `count` bytes that the session has consumed.
     pub(crate) fn consume(&mut self, count: usize) {
         self.start += count;
-        if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+        if self.start == self.buffer.len() {
+            self.buffer.clear();
+            self.start = 0;
         }
     }
 
@@ -48,37 +49,37 @@ impl InputBuffer {
         } else {
             COMMAND_READ_LEN
         };
-        if !text {
-            self.buffer = Vec::new();
-            stream.wait_readable().await?;
-        }
-        if self.buffer.len() < len {
-            self.buffer.resize(len, 0);
-        }
-        self.end = stream.read(&mut self.buffer).await?;
-        self.start = 0;
-        Ok(self.end)
+        poll_fn(|cx| {
+            if self.buffer.is_empty() && self.buffer.capacity() < len {
+                self.buffer = Vec::with_capacity(len);
+            }
+            let read = pin!(stream.read_buf(&mut self.buffer)).poll(cx);
+            if read.is_pending() && !text && self.buffer.is_empty() {
+                self.buffer = Vec::new();
+            }
+            read
+        })
+        .await
     }
 
     /// Reads the bytes that have already arrived, without waiting. Returns true if it read all of
     /// them. It stops at the size of a pipelined group, so that a client that never waits for
     /// replies cannot grow the buffer.
     pub(crate) async fn read_ready(&mut self, stream: &mut Stream) -> bool {
-        self.buffer.copy_within(self.start..self.end, 0);
-        (self.start, self.end) = (0, self.end - self.start);
-        while self.end < COMMAND_READ_LEN {
-            if self.buffer.len() < COMMAND_READ_LEN {
-                self.buffer.resize(COMMAND_READ_LEN, 0);
-            }
+        self.buffer.drain(..self.start);
+        self.start = 0;
+        while self.buffer.len() < COMMAND_READ_LEN {
+            let room = COMMAND_READ_LEN - self.buffer.len();
+            self.buffer.reserve_exact(room);
             let read = tokio::select! {
                 biased;
-                read = stream.read(&mut self.buffer[self.end..]) => read,
+                read = stream.read_buf(&mut self.buffer) => read,
                 () = std::future::ready(()) => return true,
             };
             match read {
-                Ok(count) if count > 0 => self.end += count,
+                Ok(1..) => {}
                 // The next read returns the same error.
-                Ok(_) | Err(_) => {
+                Ok(0) | Err(_) => {
                     self.has_ended = true;
                     return true;
                 }
@@ -90,6 +91,7 @@ impl InputBuffer {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use tokio::io::AsyncWriteExt;
 
     use super::*;
@@ -106,6 +108,23 @@ mod tests {
             assert!(!input.read_ready(&mut stream).await);
             input.consume(100);
         }
-        assert!(input.buffer.len() <= BODY_READ_LEN && input.unread().len() <= BODY_READ_LEN);
+        assert!(input.buffer.capacity() <= BODY_READ_LEN);
+    }
+
+    #[tokio::test]
+    async fn waiting_for_a_command_holds_no_buffer() {
+        let (mut client, server) = tokio::io::duplex(1 << 20);
+        let (mut input, mut stream) = (InputBuffer::default(), Stream::from(server));
+        client.write_all(&[b'x'; BODY_READ_LEN]).await.unwrap();
+        assert_eq!(input.read(&mut stream, true).await.unwrap(), BODY_READ_LEN);
+        input.consume(BODY_READ_LEN);
+        assert!(input.read(&mut stream, false).now_or_never().is_none());
+        assert_eq!(input.buffer.capacity(), 0);
+        client.write_all(b"QUIT\r\n").await.unwrap();
+        assert_eq!(input.read(&mut stream, false).await.unwrap(), 6);
+        assert_eq!(input.unread(), b"QUIT\r\n");
+        input.consume(6);
+        drop(client);
+        assert_eq!(input.read(&mut stream, false).await.unwrap(), 0);
     }
 }
