@@ -134,23 +134,26 @@ impl MessagePreparation {
         let current = self.changed.as_ref().unwrap_or(&self.received);
         let is_binary = |octets: &[u8]| is_binary(self.body, octets);
         let is_encoded = is_binary(current) || (self.submitted && has_long_line(current));
-        let is_changed =
-            self.changed.is_some() || is_encoded || has_private_fields(current, self.submitted);
+        let has_private = has_private_fields(current, self.submitted);
+        let is_changed = self.changed.is_some() || is_encoded || has_private;
         // Most messages are not changed, and are hashed only once.
         let received = is_changed.then(|| BlobHash(*blake3::hash(&self.received).as_bytes()));
         let mut octets = self.changed.unwrap_or(self.received);
-        octets = without_private_fields(octets, self.submitted);
+        if has_private {
+            octets = without_private_fields(octets, self.submitted);
+        }
         if is_encoded {
             octets = encode_body_parts(&octets).unwrap_or(octets);
         }
         let prepared = PreparedMessage::new(&octets)?;
         let head = &self.added_fields;
+        let eight_bit = !octets.is_ascii() || !head.is_ascii();
         Ok(DeliverableMessage {
             received_hash: received.unwrap_or(prepared.hash()),
             prepared: Arc::new(prepared),
             signatures: self.signers.sign(head, &octets),
-            eight_bit: !octets.is_ascii() || !head.is_ascii(),
-            has_utf8_header: !header(&octets).is_ascii() || !head.is_ascii(),
+            eight_bit,
+            has_utf8_header: eight_bit && (!header(&octets).is_ascii() || !head.is_ascii()),
             is_binary: is_binary(&octets),
         })
     }

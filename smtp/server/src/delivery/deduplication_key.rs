@@ -7,12 +7,12 @@
 
 use mailrook_store_api::{StoreError, shard::DeduplicationKey};
 
-use crate::outgoing::header;
+use crate::outgoing::header_fields;
 
 /// True if the message, as it was received, has a `Message-ID` that is not empty.
 pub(crate) fn has_message_id(octets: &[u8]) -> bool {
     let is_content = |byte: &u8| !byte.is_ascii_whitespace() && !b"<>".contains(byte);
-    mailrook_mime::parse_header_fields(header(octets))
+    header_fields(octets)
         .any(|field| field.has_name("Message-ID") && field.value.iter().any(is_content))
 }
 

@@ -81,13 +81,14 @@ fn body_start_in_header(octets: &[u8], is_submitted: bool) -> Option<usize> {
 /// Returns a message's header, without the blank line. Empty if the message does not begin with a
 /// field, in which case all of it is body.
 pub(crate) fn header(octets: &[u8]) -> &[u8] {
-    let mut fields = mailrook_mime::parse_header_fields(octets).peekable();
-    match fields.peek() {
-        Some(first) if is_field(first) && !begins_folded(octets) => {
-            &octets[..fields.map(|field| field.raw.len()).sum()]
-        }
-        _ => &[],
-    }
+    &octets[..header_fields(octets).map(|field| field.raw.len()).sum()]
+}
+
+/// Iterates over the fields of a message's [`header`], without first searching for its end.
+pub(crate) fn header_fields(octets: &[u8]) -> impl Iterator<Item = mailrook_mime::HeaderField<'_>> {
+    let first = mailrook_mime::parse_header_fields(octets).next();
+    let has_header = first.is_some_and(|first| is_field(&first)) && !begins_folded(octets);
+    mailrook_mime::parse_header_fields(if has_header { octets } else { &[] })
 }
 
 impl MissingFields<'_> {
@@ -122,15 +123,14 @@ fn is_private_field(field: &mailrook_mime::HeaderField<'_>, is_submitted: bool) 
 /// True if the message has fields to remove: those that only this server may write and, in
 /// submitted messages, the Bcc fields.
 pub(crate) fn has_private_fields(octets: &[u8], is_submitted: bool) -> bool {
-    mailrook_mime::parse_header_fields(header(octets))
-        .any(|field| is_private_field(&field, is_submitted))
+    header_fields(octets).any(|field| is_private_field(&field, is_submitted))
 }
 
 /// Removes the fields that [`has_private_fields`] detects.
 pub(crate) fn without_private_fields(octets: Bytes, is_submitted: bool) -> Bytes {
     let mut at = 0;
     let mut hidden = Vec::new();
-    for field in mailrook_mime::parse_header_fields(header(&octets)) {
+    for field in header_fields(&octets) {
         if is_private_field(&field, is_submitted) {
             hidden.push(at..at + field.raw.len());
         }

@@ -34,7 +34,9 @@ pub(crate) use self::{
     confirmer::QueueConfirmer,
     encode::encode_body_parts,
     encoded_words::encode_header_text,
-    header_fixes::{MissingFields, has_private_fields, header, without_private_fields},
+    header_fixes::{
+        MissingFields, has_private_fields, header, header_fields, without_private_fields,
+    },
     message_builder::{OutgoingMessageBuilder, transport_requirements},
     message_enqueuer::{MessageEnqueuer, OutgoingRecipient},
     reverse_path::{ForwardReversePaths, ReversePathSelector, forwarding_domains},
