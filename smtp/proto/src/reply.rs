@@ -214,12 +214,15 @@ impl SmtpReply {
         let mut lines = self.text.split('\n').peekable();
         while let Some(line) = lines.next() {
             let start = out.len();
-            let hyphen = if lines.peek().is_some() { '-' } else { ' ' };
-            out.extend_from_slice(format!("{}{hyphen}", self.code.number()).as_bytes());
+            out.reserve(REPLY_LINE_MAX.min("250 2.0.0 \r\n".len() + line.len()));
+            push_decimal(out, self.code.number());
+            out.push(if lines.peek().is_some() { b'-' } else { b' ' });
             if let Some(EnhancedCode { subject, detail }) = self.enhanced {
-                out.extend_from_slice(
-                    format!("{}.{subject}.{detail} ", self.code.number() / 100).as_bytes(),
-                );
+                let class = self.code.number() / 100;
+                for (number, separator) in [(class, b'.'), (subject, b'.'), (detail, b' ')] {
+                    push_decimal(out, number);
+                    out.push(separator);
+                }
             }
             // RFC 5321 §4.5.3.1.5 includes the CRLF.
             let room = REPLY_LINE_MAX - 2 - (out.len() - start);
@@ -234,6 +237,14 @@ impl SmtpReply {
             out.extend_from_slice(b"\r\n");
         }
     }
+}
+
+/// Appends a number in decimal, without the allocation of `format!`.
+fn push_decimal(out: &mut Vec<u8>, number: u16) {
+    if number >= 10 {
+        push_decimal(out, number / 10);
+    }
+    out.push(b'0' + (number % 10) as u8);
 }
 
 impl fmt::Display for SmtpReply {
@@ -258,6 +269,12 @@ mod tests {
         assert_eq!(reply.to_string(), "550 5.1.1 no such user");
         let reply = SmtpReply::without_enhanced_code(ReplyCode::Ok250, "one\ntwo");
         assert_eq!(reply.to_string(), "250-one\r\n250 two");
+        let (code, status) = (
+            ReplyCode::EncryptionRequired538,
+            EnhancedCode::ENCRYPTION_REQUIRED,
+        );
+        let reply = SmtpReply::new(code, status, "one\ntwo");
+        assert_eq!(reply.to_string(), "538-5.7.11 one\r\n538 5.7.11 two");
     }
 
     #[test]

@@ -1,10 +1,16 @@
 //! Trace fields that each delivered copy gets: `Return-Path` and `Received` (RFC 5321 §4.4).
 
-use std::net::IpAddr;
+use std::{
+    fmt::{self, Write},
+    net::IpAddr,
+};
 
 use mailrook_net::TlsInfo;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_types::{Address, Domain, ReversePath, Timestamp};
+
+/// Initial capacity for the trace fields, which is enough for common names and addresses.
+const FIELDS_CAPACITY: usize = 320;
 
 /// Data for `Received`, the same for all recipients of a message.
 #[derive(Debug)]
@@ -27,37 +33,45 @@ pub(crate) struct TraceInfo<'a> {
 impl TraceInfo<'_> {
     /// Trace fields for one recipient's copy. `Received` names only that recipient, so that others stay hidden.
     pub(crate) fn trace_fields(&self, reverse_path: &ReversePath, recipient: &Address) -> Vec<u8> {
-        let received = self.received_field(Some(recipient));
-        format!("Return-Path: {reverse_path}\r\n{received}").into_bytes()
+        let mut fields = String::with_capacity(FIELDS_CAPACITY);
+        write!(fields, "Return-Path: {reverse_path}\r\n")
+            .and_then(|()| self.write_received(&mut fields, Some(recipient)))
+            .expect("writing to a string cannot fail");
+        fields.into_bytes()
     }
 
     /// Formats the `Received` field. It omits the recipient if several share the same copy.
     pub(crate) fn received_field(&self, recipient: Option<&Address>) -> String {
-        let from = match self.ip {
-            Some(IpAddr::V4(v4)) => format!("{} ([{v4}])", self.hello),
-            Some(IpAddr::V6(v6)) => format!("{} ([IPv6:{v6}])", self.hello),
-            None => format!("{} (local)", self.hello),
-        };
-        let recipient = recipient.map_or(String::new(), |one| format!("\r\n\tfor <{one}>"));
-        // RFC 8314 §4.3. rustls includes the version number in the names of TLS 1.3 cipher suites.
-        let tls = self.tls.map_or(String::new(), |tls| {
-            format!(
-                "\r\n\ttls {} ({})",
-                tls.cipher.replace("TLS13_", "TLS_"),
-                tls.version
-            )
-        });
-        format!(
-            "Received: from {from}\r\n\tby {} with {} id {}{recipient}{tls};\r\n\t{}\r\n",
-            self.hostname,
-            self.protocol(),
-            self.id,
-            self.at.rfc5322_date(),
-        )
+        let mut field = String::with_capacity(FIELDS_CAPACITY);
+        self.write_received(&mut field, recipient)
+            .expect("writing to a string cannot fail");
+        field
     }
 
-    /// Protocol name by RFC 3848, and by RFC 6531 §4.3 with SMTPUTF8.
-    fn protocol(&self) -> String {
+    fn write_received(&self, out: &mut String, recipient: Option<&Address>) -> fmt::Result {
+        out.extend(["Received: from ", self.hello]);
+        match self.ip {
+            Some(IpAddr::V4(v4)) => write!(out, " ([{v4}])")?,
+            Some(IpAddr::V6(v6)) => write!(out, " ([IPv6:{v6}])")?,
+            None => out.push_str(" (local)"),
+        }
+        out.extend(["\r\n\tby ", self.hostname.as_str(), " with "]);
+        out.extend(self.protocol());
+        out.extend([" id ", self.id]);
+        if let Some(recipient) = recipient {
+            write!(out, "\r\n\tfor <{recipient}>")?;
+        }
+        // RFC 8314 §4.3. rustls includes the version number in the names of TLS 1.3 cipher suites.
+        if let Some(tls) = self.tls {
+            let cipher = tls.cipher.replace("TLS13_", "TLS_");
+            write!(out, "\r\n\ttls {cipher} ({})", tls.version)?;
+        }
+        out.extend([";\r\n\t", self.at.rfc5322_date().as_str(), "\r\n"]);
+        Ok(())
+    }
+
+    /// Parts of the protocol name by RFC 3848, and by RFC 6531 §4.3 with SMTPUTF8.
+    fn protocol(&self) -> [&'static str; 3] {
         let base = match (self.service, self.smtputf8, self.extended) {
             (SmtpServiceKind::Lmtp, true, _) => "UTF8LMTP",
             (SmtpServiceKind::Lmtp, false, _) => "LMTP",
@@ -75,7 +89,7 @@ impl TraceInfo<'_> {
         } else {
             ""
         };
-        format!("{base}{secure}{authenticated}")
+        [base, secure, authenticated]
     }
 }
 
@@ -123,6 +137,7 @@ mod tests {
                 ..trace
             }
             .protocol()
+            .concat()
         };
         assert_eq!(
             protocol(SmtpServiceKind::Mx, false, false, false, false),
