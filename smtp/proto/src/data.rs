@@ -3,7 +3,7 @@
 //!
 //! The decoder accepts chunks of any size and is zero-copy: it returns slices of the input where
 //! possible. A CR or a leading dot at the end of a chunk is recorded in the state, not buffered.
-//! The cost is linear: each byte is examined once, mostly by `memchr`.
+//! The cost is linear: most bytes are examined once, in blocks, and the others by `memchr`.
 //!
 //! Only `<CR><LF>.<CR><LF>` ends the data. A bare CR or LF does not start a line, so a dot after it
 //! is neither removed nor treated as the end of data: a sequence that another server might read as
@@ -12,6 +12,9 @@
 use memchr::memchr2;
 
 use crate::config::BareNewlinePolicy;
+
+/// Number of bytes that are checked together for bare line endings and leading dots.
+const BLOCK_LEN: usize = 128;
 
 /// Decoder state before the next byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +137,7 @@ impl BodyDecoder {
     /// Finds the longest run of data that needs no change.
     fn scan<'a>(&mut self, input: &'a [u8]) -> (usize, Option<DecodedPart<'a>>) {
         let text = |end: usize| (end, (end > 0).then(|| DecodedPart::Text(&input[..end])));
-        let mut at = 0;
+        let mut at = self.plain_len(input);
         while let Some(found) = memchr2(b'\r', b'\n', &input[at..]) {
             let newline = at + found;
             if input[newline] == b'\n' {
@@ -162,6 +165,29 @@ impl BodyDecoder {
             }
         }
         text(input.len())
+    }
+
+    /// Returns the length of a prefix without bare CRs, bare LFs and leading dots. It ends neither
+    /// inside a line ending nor before a leading dot. Lines are too short for `memchr` to reach its
+    /// speed, so this checks whole blocks, in a loop without branches that can be vectorized.
+    fn plain_len(&self, input: &[u8]) -> usize {
+        // The line ending is checked at the byte before each LF.
+        if input.starts_with(b"\n") {
+            return 0;
+        }
+        let (dots, mut len) = (self.dots, 0);
+        while let Some(block) = input[len..].first_chunk::<{ BLOCK_LEN + 1 }>() {
+            let mut found = 0_u8;
+            for (&byte, &next) in block[..BLOCK_LEN].iter().zip(&block[1..]) {
+                found |= u8::from((byte == b'\r') != (next == b'\n'));
+                found |= u8::from(dots & (byte == b'\n') & (next == b'.'));
+            }
+            if found != 0 {
+                break;
+            }
+            len += BLOCK_LEN;
+        }
+        len - usize::from(input[..len].ends_with(b"\r"))
     }
 }
 
@@ -275,6 +301,31 @@ mod tests {
         let mut decoder = BodyDecoder::for_data(BareNewlinePolicy::Refuse);
         let (taken, piece) = decoder.next(&wire);
         assert_eq!((taken, piece), (wire.len(), Some(DecodedPart::Text(&wire))));
+    }
+
+    #[test]
+    fn blocks_hide_nothing_at_any_offset() {
+        let tail = [&[b'y'; BLOCK_LEN][..], b"\r\n.\r\n"].concat();
+        for special in [
+            "\r\n",
+            "\r\n.",
+            "\r\n.\r\n",
+            "\r",
+            "\n",
+            "\r\r\n",
+            "\r\n\n",
+            "\n.",
+        ] {
+            for offset in 0..2 * BLOCK_LEN + 3 {
+                let wire = ["x".repeat(offset).as_bytes(), special.as_bytes(), &tail[..]].concat();
+                // Pieces shorter than a block are decoded line by line.
+                let pieces: Vec<&[u8]> = wire.chunks(BLOCK_LEN / 2).collect();
+                for policy in [BareNewlinePolicy::Refuse, BareNewlinePolicy::Normalise] {
+                    let (whole, in_pieces) = (decode(policy, &[&wire]), decode(policy, &pieces));
+                    assert_eq!(whole, in_pieces, "{special:?} at {offset}");
+                }
+            }
+        }
     }
 
     proptest! {
