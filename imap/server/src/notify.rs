@@ -39,6 +39,7 @@ impl ImapSession {
         expunges: ExpungeReporting,
     ) -> Result<(), CommandError> {
         let wants_selected = self.wants_selected_changes();
+        let is_notified = self.is_notified();
         let Some(selected) = self.selected.as_deref_mut() else {
             return Ok(());
         };
@@ -51,11 +52,36 @@ impl ImapSession {
         }
         let has_unreported_expunges =
             expunges == ExpungeReporting::Immediate && !selected.unreported_expunges.is_empty();
-        if own || has_unreported_expunges || selected.has_unreported_changes || selected.is_stale()
+        if own
+            || has_unreported_expunges
+            || selected.has_unreported_changes
+            || selected.is_stale(is_notified)
         {
             self.send_changes(expunges).await?;
         }
         Ok(())
+    }
+
+    /// Catches up with the selected mailbox without a read, if the reply to the session's own
+    /// operation proves that nothing else has changed. Returns false if the changes must be read.
+    ///
+    /// `mod_seq` is the mailbox's highest MODSEQ after the operation. `has_changed` means that the
+    /// operation assigned it, in which case the caller reports the change.
+    pub(crate) fn skip_to_own_operation(&mut self, mod_seq: ModSeq, has_changed: bool) -> bool {
+        let (Some(account), Some(selected)) = (&mut self.account, self.selected.as_deref_mut())
+        else {
+            return false;
+        };
+        let is_interrupted = selected.watch.is_none() || selected.announced.is_some();
+        // Every change has its own MODSEQ, so none fits between two consecutive ones.
+        let is_next = mod_seq.0 == selected.known_mod_seq.0 + u64::from(has_changed);
+        if !is_next || is_interrupted || selected.has_unreported_changes {
+            return false;
+        }
+        account.take_changed();
+        selected.own_changes.retain(|own| *own > mod_seq);
+        selected.known_mod_seq = mod_seq;
+        true
     }
 
     /// Reads and sends changes of the selected mailbox.
@@ -86,6 +112,8 @@ impl ImapSession {
         };
         let store = &*self.context.store;
         account.take_changed();
+        // The read below covers every change that the watch has signalled so far.
+        selected.take_notice();
         selected.refresh_rights(store).await?;
         if selected.watch.is_none() {
             selected.watch = Some(store.watch_account(selected.account).await?);
@@ -237,19 +265,28 @@ impl SelectedMailbox {
         announced.is_some_and(|(uids, until)| entry.modseq <= *until && uids.contains(entry.uid))
     }
 
-    /// True if the account's change watch has fired, or is closed.
-    fn is_stale(&mut self) -> bool {
-        let Some(watch) = &mut self.watch else {
-            return true;
-        };
-        match watch.wait_for_change().now_or_never() {
+    /// True if the account's change watch has signalled a change that may be unreported, or is
+    /// closed. `is_notified` means that the session waits on the watch between commands.
+    fn is_stale(&mut self, is_notified: bool) -> bool {
+        match self.take_notice() {
             None => false,
-            Some(Ok(_)) => true,
-            Some(Err(_)) => {
-                self.watch = None;
-                true
-            }
+            // An account move signals the current MODSEQ again, and only a read takes the watch to
+            // the new shard. Without NOTIFY, a read precedes every wait.
+            Some(mod_seq) => is_notified || mod_seq > self.known_mod_seq,
         }
+    }
+
+    /// Takes the watch's pending notice, if any: the account's MODSEQ, or the highest possible one
+    /// if that is unknown.
+    fn take_notice(&mut self) -> Option<ModSeq> {
+        let Some(watch) = &mut self.watch else {
+            return Some(ModSeq::MAX);
+        };
+        let notice = watch.wait_for_change().now_or_never()?;
+        if notice.is_err() {
+            self.watch = None;
+        }
+        Some(notice.ok().flatten().unwrap_or(ModSeq::MAX))
     }
 
     /// Waits for a possible change. Cancel-safe.

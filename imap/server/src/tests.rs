@@ -20,6 +20,7 @@ mod pop3;
 mod pop3_lock;
 mod preview;
 mod progress;
+mod queries;
 mod replace;
 mod search;
 mod search_index;

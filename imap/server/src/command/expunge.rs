@@ -25,10 +25,12 @@ pub(crate) async fn run(session: &mut ImapSession, uids: Option<&SequenceSet>) -
     let reply = session.apply_to_selected(expunge).await?;
     let done = TaggedResponse::ok("EXPUNGE completed");
     Ok(match reply {
+        AccountOperationReply::Expunged { uids, modseq } if uids.is_empty() => {
+            session.skip_to_own_operation(modseq, false);
+            done
+        }
         // RFC 7162 §3.2.7, §3.2.8
-        AccountOperationReply::Expunged { uids, modseq }
-            if session.enabled.condstore && !uids.is_empty() =>
-        {
+        AccountOperationReply::Expunged { modseq, .. } if session.enabled.condstore => {
             done.with_code(ImapResponseCode::HighestModSeq(modseq))
         }
         _ => done,

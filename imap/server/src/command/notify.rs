@@ -13,5 +13,9 @@ pub(crate) async fn run(
 ) -> CommandResult {
     session.require_sharing()?;
     session.set_notifications(set).await?;
+    if let Some(selected) = &mut session.selected {
+        // From now on, the session waits on the watch, which a read takes to the account's shard.
+        selected.has_unreported_changes = true;
+    }
     Ok(TaggedResponse::ok("NOTIFY completed"))
 }

@@ -192,7 +192,11 @@ async fn send_changes(
     stored: &StoreFlagsResult,
 ) -> Result<(), CommandError> {
     // New keywords are sent before the messages that have them.
-    session.send_changes(ExpungeReporting::Deferred).await?;
+    let is_current = store.flags.keywords.is_empty()
+        && session.skip_to_own_operation(stored.modseq, !stored.changed.is_empty());
+    if !is_current {
+        session.send_changes(ExpungeReporting::Deferred).await?;
+    }
     send_fetch_responses(session, store, uids, stored).await
 }
 

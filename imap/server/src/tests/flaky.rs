@@ -529,7 +529,7 @@ async fn what_a_store_cannot_tell_at_once_is_told_all_the_same() {
             "call {call}: {lines:?}"
         );
         if !has_failed {
-            assert!(call > 2, "{call}");
+            assert!(call > 1, "{call}");
             break;
         }
         one.play("C: a3 STORE 1 FLAGS.SILENT ()\nS~ a3 OK ...")

@@ -1,0 +1,52 @@
+//! Number of store queries per command. Each costs a read barrier.
+
+use super::rig::{Rig, Wire};
+
+/// Runs a command, and checks its number of queries. Returns the untagged responses.
+async fn run(rig: &Rig, client: &mut Wire, command: &str, queries: u64) -> Vec<String> {
+    let before = rig.twin.mail_queries();
+    client.send(format!("q1 {command}\r\n").as_bytes()).await;
+    let mut lines = client.lines_until("q1 ").await;
+    let tagged = lines.pop().unwrap();
+    assert!(tagged.starts_with("q1 OK"), "{command}: {tagged}");
+    assert_eq!(rig.twin.mail_queries() - before, queries, "{command}");
+    lines
+}
+
+#[tokio::test]
+async fn a_change_is_read_once() {
+    let rig = Rig::new().await;
+    let mut client = rig.selected().await;
+    rig.add_numbered(1).await;
+    assert_eq!(run(&rig, &mut client, "NOOP", 1).await[0], "* 1 EXISTS");
+    run(&rig, &mut client, "COPY 1 Archive", 1).await;
+    run(&rig, &mut client, "CAPABILITY", 0).await;
+}
+
+#[tokio::test]
+async fn an_operation_without_concurrent_changes_reads_none() {
+    let rig = Rig::new().await;
+    rig.add_numbered(2).await;
+    let mut client = rig.selected().await;
+    // The second STORE changes nothing.
+    for _ in 0..2 {
+        let lines = run(&rig, &mut client, r"STORE 1 +FLAGS (\Seen)", 1).await;
+        assert_eq!(lines, [r"* 1 FETCH (FLAGS (\Seen))"]);
+    }
+    run(&rig, &mut client, r"STORE 2 +FLAGS.SILENT (\Seen)", 1).await;
+    run(&rig, &mut client, "EXPUNGE", 0).await;
+    assert!(run(&rig, &mut client, "NOOP", 1).await.is_empty());
+}
+
+#[tokio::test]
+async fn an_operation_reports_concurrent_changes() {
+    let rig = Rig::new().await;
+    rig.add_numbered(1).await;
+    let mut client = rig.selected().await;
+    let store = r"STORE 1 +FLAGS (\Seen)";
+    for (command, queries, messages) in [(store, 2, 2), (store, 2, 3), ("EXPUNGE", 1, 4)] {
+        rig.add_numbered(1).await;
+        let lines = run(&rig, &mut client, command, queries).await;
+        assert_eq!(lines[0], format!("* {messages} EXISTS"), "{command}");
+    }
+}
