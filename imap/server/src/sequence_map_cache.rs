@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{Mailstore, StoreError, shard::MailboxStatus};
-use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
+use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
 use moka::sync::Cache;
 
 use crate::sequence_map::SequenceMap;
@@ -58,6 +58,9 @@ impl SequenceMapCache {
         account: AccountId,
         status: &MailboxStatus,
     ) -> Result<Option<SequenceMap>, StoreError> {
+        if let Some(uids) = uids_from_counters(status) {
+            return Ok(Some(SequenceMap::new(&uids)));
+        }
         let read_all = async || {
             let uids = store.uids(account, status.id).await?;
             Ok(uids.map(|uids| SequenceMap::new(&uids)))
@@ -90,6 +93,16 @@ impl SequenceMapCache {
         self.0.insert(name, Arc::new(current));
         Ok(Some(map))
     }
+}
+
+/// Returns the UIDs of a mailbox that is empty or has no gaps.
+fn uids_from_counters(status: &MailboxStatus) -> Option<UidSet> {
+    if status.messages == 0 {
+        return Some(UidSet::new());
+    }
+    // UIDs are distinct and below UIDNEXT, so equal counts mean that there is no gap.
+    let last = Uid::new(status.uid_next.get() - 1)?;
+    (status.messages == u64::from(last.get())).then(|| UidSet::from_range(Uid::MIN..=last))
 }
 
 impl CachedMap {

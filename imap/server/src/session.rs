@@ -303,15 +303,18 @@ impl ImapSession {
             .await
     }
 
-    /// Replaces the selected mailbox, and returns whether there was one.
-    pub(crate) fn set_selected(&mut self, selected: Option<Box<SelectedMailbox>>) -> bool {
+    /// Replaces the selected mailbox, and returns the previous one.
+    pub(crate) fn set_selected(
+        &mut self,
+        selected: Option<Box<SelectedMailbox>>,
+    ) -> Option<Box<SelectedMailbox>> {
         let name = selected.as_ref().map(|selected| selected.name.as_str());
         self.client_info.registration.set_mailbox(name);
         let account = self.account.as_mut();
         if let Some(notifications) = account.and_then(|account| account.notifications.as_mut()) {
             notifications.clear_new_messages();
         }
-        std::mem::replace(&mut self.selected, selected).is_some()
+        std::mem::replace(&mut self.selected, selected)
     }
 
     /// Enables CONDSTORE. The first command that does so also sends the selected mailbox's MODSEQ

@@ -7,7 +7,7 @@ use mailrook_imap_proto::{
     response::{ImapResponseCode, ListAttributes, ListResponse, ObjectId, ResponseStatus},
 };
 use mailrook_store_api::{Mailstore, shard::MailboxStatus};
-use mailrook_types::{Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
+use mailrook_types::{AccountId, Flags, MailboxName, ModSeq, Rights, Uid, UidSet};
 
 use crate::{
     changed_pages::ChangedMessagePages,
@@ -34,11 +34,11 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
         // RFC 7162 §3.2.5
         return Err(TaggedResponse::bad("ENABLE QRESYNC first").into());
     }
-    let was_selected = session.set_selected(None);
+    let previous = session.set_selected(None);
     if select.condstore || select.qresync.is_some() {
         session.enable_condstore();
     }
-    if was_selected {
+    if previous.is_some() {
         session.send_untagged(
             ResponseStatus::Ok,
             Some(ImapResponseCode::Closed),
@@ -56,7 +56,10 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     let target = MailboxTarget { name, ..target };
     let rights = target.require_rights(&*store, Rights::READ).await?;
     let maps = &session.context.sequence_maps;
-    let sequence_map = maps.read(&*store, account, &status).await?;
+    let sequence_map = match previous {
+        Some(previous) if is_unchanged(&previous, account, &status) => Some(previous.sequence_map),
+        _ => maps.read(&*store, account, &status).await?,
+    };
     let mut sequence_map = sequence_map.ok_or_else(no_such_mailbox)?;
     sequence_map.remove(&sequence_map.intersection(&later_uids(&status)));
     let selected = SelectedMailbox {
@@ -91,6 +94,14 @@ pub(crate) async fn run(session: &mut ImapSession, select: &SelectCommand) -> Co
     session.set_selected(Some(Box::new(selected)));
     let name = ["SELECT", "EXAMINE"][usize::from(select.read_only)];
     Ok(TaggedResponse::ok(format!("{name} completed")).with_code(code))
+}
+
+/// True if `previous` is the mailbox with this status, and its sequence map is up to date.
+fn is_unchanged(previous: &SelectedMailbox, account: AccountId, status: &MailboxStatus) -> bool {
+    (previous.account, previous.id) == (account, status.id)
+        && previous.uid_validity == status.uid_validity
+        && previous.known_mod_seq == status.highest_modseq
+        && previous.unreported_expunges.is_empty()
 }
 
 /// Sends the untagged responses that RFC 9051 §6.3.2 and RFC 3501 §6.3.1 require.
@@ -174,7 +185,7 @@ fn send_mailbox_state(
 async fn resynchronise(
     session: &mut ImapSession,
     store: &dyn Mailstore,
-    account: mailrook_types::AccountId,
+    account: AccountId,
     selected: &SelectedMailbox,
     status: &MailboxStatus,
     client: &QresyncParameters,
@@ -224,7 +235,7 @@ async fn resynchronise(
 /// sequence map.
 pub(super) async fn vanished_since(
     store: &dyn Mailstore,
-    account: mailrook_types::AccountId,
+    account: AccountId,
     selected: &SelectedMailbox,
     since: ModSeq,
     uids: UidSet,

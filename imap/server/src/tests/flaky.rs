@@ -325,6 +325,10 @@ fn assert_only_arrivals(lines: &[String], messages: usize, call: i64) {
 #[tokio::test]
 async fn a_message_that_arrives_during_select_is_new_and_not_changed() {
     let (rig, left, between) = meddled_rig().await;
+    // Without a gap, SELECT would not read the UIDs.
+    rig.add_numbered(2).await;
+    let script = "C: b1 MOVE 2 Trash\nS~ b1 OK ...";
+    rig.selected().await.play(script).await;
     // The later rounds find the UIDs in the cache.
     for round in 0..10 {
         rig.add_numbered(1).await;
@@ -335,7 +339,7 @@ async fn a_message_that_arrives_during_select_is_new_and_not_changed() {
         one.send(b"a1 SELECT INBOX\r\na2 NOOP\r\n").await;
         let lines = one.lines_until("a2 ").await;
         assert!(between.lock().is_none(), "call {call}");
-        assert_only_arrivals(&lines, 2 * (round as usize + 1), call);
+        assert_only_arrivals(&lines, 2 * (round as usize + 1) + 1, call);
     }
 }
 

@@ -50,3 +50,24 @@ async fn an_operation_reports_concurrent_changes() {
         assert_eq!(lines[0], format!("* {messages} EXISTS"), "{command}");
     }
 }
+
+#[tokio::test]
+async fn select_reads_uids_only_if_it_does_not_know_them() {
+    let rig = Rig::new().await;
+    rig.add_numbered(4).await;
+    let (mut client, mut other) = (rig.logged_in().await, rig.selected().await);
+    let select = async |client: &mut Wire, mailbox: &str, queries: u64, uids: &str| {
+        run(&rig, client, &format!("SELECT {mailbox}"), queries).await;
+        let script = format!("C: s1 UID SEARCH ALL\nS: * SEARCH{uids}\nS: s1 OK ...");
+        client.play(&script).await;
+    };
+    select(&mut client, "Sent", 1, "").await;
+    select(&mut client, "INBOX", 1, " 1 2 3 4").await;
+    other.play("C: b1 UID MOVE 2 Trash\nS~ b1 OK ...").await;
+    select(&mut client, "INBOX", 2, " 1 3 4").await;
+    select(&mut client, "INBOX", 1, " 1 3 4").await;
+    // FETCH learns of the expunge, but may not report it.
+    other.play("C: b2 UID MOVE 3 Trash\nS~ b2 OK ...").await;
+    run(&rig, &mut client, "FETCH 1 FLAGS", 2).await;
+    select(&mut client, "INBOX", 2, " 1 4").await;
+}
