@@ -19,6 +19,7 @@ pub use self::fetch::FetchResponseWriter;
 pub(crate) use self::fetch::{push_part, push_section};
 use self::primitive::{push_flags, push_set, push_string};
 pub(crate) use self::primitive::{push_number, push_text};
+pub use self::structure::EnvelopeFields;
 use crate::{command::Tag, response::EsearchResponse};
 
 /// Serializes IMAP responses into a buffer.

@@ -8,7 +8,7 @@ use mailrook_types::{
 
 use super::{
     primitive::{push_astring, push_flags, push_literal_head, push_nstring, push_number},
-    structure::{push_body, push_envelope},
+    structure::{EnvelopeFields, push_body, push_envelope, push_envelope_fields},
 };
 use crate::{
     command::{BodySection, Date, SectionText},
@@ -131,6 +131,15 @@ impl<'b> FetchResponseWriter<'b> {
     pub fn envelope(&mut self, envelope: &Envelope) {
         self.name(b"ENVELOPE ");
         push_envelope(self.out, envelope, self.utf8);
+    }
+
+    /// `ENVELOPE (…)`, from borrowed fields.
+    pub fn envelope_fields<'a>(
+        &mut self,
+        envelope: EnvelopeFields<'a, impl Iterator<Item = [Option<&'a [u8]>; 3]>>,
+    ) {
+        self.name(b"ENVELOPE ");
+        push_envelope_fields(self.out, envelope, self.utf8);
     }
 
     /// `BODY (…)`: the structure without extension data.

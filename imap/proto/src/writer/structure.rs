@@ -9,27 +9,59 @@ use super::primitive::{push_nstring, push_number, push_string};
 /// This bounds the recursion independently of the message parser's limit.
 const DEPTH_MAX: usize = 128;
 
+/// Borrowed fields of an [`Envelope`]. `A` yields the name, mailbox and host of each address.
+#[derive(Debug)]
+pub struct EnvelopeFields<'a, A> {
+    /// `Date`
+    pub date: Option<&'a [u8]>,
+    /// `Subject`
+    pub subject: Option<&'a [u8]>,
+    /// `From`, `Sender`, `Reply-To`, `To`, `Cc` and `Bcc`.
+    pub addresses: [A; 6],
+    /// `In-Reply-To`
+    pub in_reply_to: Option<&'a [u8]>,
+    /// `Message-ID`
+    pub message_id: Option<&'a [u8]>,
+}
+
 /// Appends an envelope.
 pub(crate) fn push_envelope(out: &mut Vec<u8>, envelope: &Envelope, utf8: bool) {
-    out.push(b'(');
-    push_nstring(out, envelope.date.as_deref(), utf8);
-    out.push(b' ');
-    push_nstring(out, envelope.subject.as_deref(), utf8);
-    for addresses in [
+    let addresses = [
         &envelope.from,
         &envelope.sender,
         &envelope.reply_to,
         &envelope.to,
         &envelope.cc,
         &envelope.bcc,
-    ] {
+    ];
+    let fields = EnvelopeFields {
+        date: envelope.date.as_deref(),
+        subject: envelope.subject.as_deref(),
+        addresses: addresses.map(|field| field.iter().map(address_fields)),
+        in_reply_to: envelope.in_reply_to.as_deref(),
+        message_id: envelope.message_id.as_deref(),
+    };
+    push_envelope_fields(out, fields, utf8);
+}
+
+/// Appends an envelope from borrowed fields.
+pub(crate) fn push_envelope_fields<'a>(
+    out: &mut Vec<u8>,
+    envelope: EnvelopeFields<'a, impl Iterator<Item = [Option<&'a [u8]>; 3]>>,
+    utf8: bool,
+) {
+    out.push(b'(');
+    push_nstring(out, envelope.date, utf8);
+    out.push(b' ');
+    push_nstring(out, envelope.subject, utf8);
+    for addresses in envelope.addresses {
         out.push(b' ');
         push_addresses(out, addresses, utf8);
     }
     out.push(b' ');
-    push_nstring(out, envelope.in_reply_to.as_deref(), utf8);
+    push_nstring(out, envelope.in_reply_to, utf8);
     out.push(b' ');
-    push_nstring(out, envelope.message_id.as_deref(), utf8);
+    push_nstring(out, envelope.message_id, utf8);
     out.push(b')');
 }
 
@@ -43,19 +75,32 @@ pub(crate) fn push_body(out: &mut Vec<u8>, root: &BodyPart, utf8: bool, extended
     .part(root, 0);
 }
 
-fn push_addresses(out: &mut Vec<u8>, addresses: &[HeaderAddress], utf8: bool) {
-    if addresses.is_empty() {
+fn address_fields(address: &HeaderAddress) -> [Option<&[u8]>; 3] {
+    [
+        address.name.as_deref(),
+        address.mailbox.as_deref(),
+        address.host.as_deref(),
+    ]
+}
+
+fn push_addresses<'a>(
+    out: &mut Vec<u8>,
+    addresses: impl Iterator<Item = [Option<&'a [u8]>; 3]>,
+    utf8: bool,
+) {
+    let mut addresses = addresses.peekable();
+    if addresses.peek().is_none() {
         return out.extend_from_slice(b"NIL");
     }
     out.push(b'(');
-    for address in addresses {
+    for [name, mailbox, host] in addresses {
         out.push(b'(');
-        push_nstring(out, address.name.as_deref(), utf8);
+        push_nstring(out, name, utf8);
         // The source route, which RFC 5322 made obsolete.
         out.extend_from_slice(b" NIL ");
-        push_nstring(out, address.mailbox.as_deref(), utf8);
+        push_nstring(out, mailbox, utf8);
         out.push(b' ');
-        push_nstring(out, address.host.as_deref(), utf8);
+        push_nstring(out, host, utf8);
         out.push(b')');
     }
     out.push(b')');

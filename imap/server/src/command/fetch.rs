@@ -140,48 +140,56 @@ struct FetchPlan<'f> {
     /// True if the response identifies messages by their UIDs (UIDFETCH).
     uid_only: bool,
     tell_mod_seq: bool,
-    needs_detail: bool,
-    /// True if the FETCH items need more of the details than the envelope and the location of the
-    /// message data.
-    needs_structure: bool,
-    needs_envelope: bool,
+    /// Part of the details that the items need; `None` if the index suffices.
+    detail: Option<DetailUse>,
+    needs_bytes: bool,
     sets_seen: bool,
     /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
     /// every connection.
     flags_alone: bool,
 }
 
+/// Part of a message's details that an item needs. Each includes the previous ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum DetailUse {
+    /// Location of the message data.
+    Location,
+    /// Envelope, and length of the header.
+    Head,
+    /// Structure and preview.
+    All,
+}
+
+impl DetailUse {
+    fn of(item: &FetchItem) -> Option<DetailUse> {
+        match item {
+            FetchItem::Rfc822 => Some(DetailUse::Location),
+            FetchItem::Section { section, .. } if section.part.is_empty() => match section.text {
+                SectionText::Full => Some(DetailUse::Location),
+                _ => Some(DetailUse::Head),
+            },
+            FetchItem::Envelope | FetchItem::Rfc822Header | FetchItem::Rfc822Text => {
+                Some(DetailUse::Head)
+            }
+            FetchItem::Body | FetchItem::BodyStructure | FetchItem::Preview { .. } => {
+                Some(DetailUse::All)
+            }
+            other => other.needs_bytes().then_some(DetailUse::All),
+        }
+    }
+}
+
 impl<'f> FetchPlan<'f> {
     fn new(fetch: &'f FetchCommand, uid_only: bool) -> FetchPlan<'f> {
         let is_requested = |item: &FetchItem| fetch.items.contains(item);
-        let structured = |item: &FetchItem| {
-            matches!(
-                item,
-                FetchItem::Envelope
-                    | FetchItem::Body
-                    | FetchItem::BodyStructure
-                    | FetchItem::Preview { .. }
-            ) || item.needs_bytes()
-        };
-        let whole = |item: &FetchItem| match item {
-            FetchItem::Rfc822 => true,
-            FetchItem::Section { section, .. } => {
-                section.part.is_empty() && section.text == SectionText::Full
-            }
-            _ => false,
-        };
         FetchPlan {
             fetch,
             // RFC 9051 §6.4.9, RFC 7162 §3.1.4.1
             tell_uid: fetch.by_uid && !uid_only && !is_requested(&FetchItem::Uid),
             uid_only,
             tell_mod_seq: fetch.changed_since.is_some() && !is_requested(&FetchItem::ModSeq),
-            needs_detail: fetch.items.iter().any(structured),
-            needs_structure: fetch
-                .items
-                .iter()
-                .any(|item| structured(item) && !whole(item) && *item != FetchItem::Envelope),
-            needs_envelope: is_requested(&FetchItem::Envelope),
+            detail: fetch.items.iter().filter_map(DetailUse::of).max(),
+            needs_bytes: fetch.items.iter().any(FetchItem::needs_bytes),
             sets_seen: fetch.items.iter().any(FetchItem::sets_seen),
             flags_alone: fetch
                 .items
@@ -237,7 +245,7 @@ impl Fetcher<'_> {
     fn page_len(&self) -> u32 {
         if self.plan.sets_seen && self.may_mark_seen() {
             SEEN_PAGE
-        } else if self.plan.needs_detail {
+        } else if self.plan.detail.is_some() {
             DETAIL_PAGE
         } else {
             INDEX_PAGE
@@ -342,7 +350,7 @@ impl Fetcher<'_> {
         entries: &[MessageIndexEntry],
         marked: Option<&StoreFlagsResult>,
     ) -> Result<bool, CommandError> {
-        if !self.plan.needs_detail {
+        if self.plan.detail.is_none() {
             for entry in entries {
                 self.print_index_response(entry);
                 self.flush_if_large().await?;
@@ -358,21 +366,22 @@ impl Fetcher<'_> {
         let mut missing = false;
         while let Some(details) = pages.next(self.store).await? {
             let read_ahead = BodyReadAhead::default();
-            let mut messages = Vec::with_capacity(details.len());
-            for detail in details {
+            let (store, account) = (self.store, self.selected.account);
+            let timeout = self.literal_retry_timeout;
+            if self.plan.needs_bytes {
+                for detail in &details {
+                    FetchedMessage::new(store, &read_ahead, account, detail, timeout)
+                        .plan_items(&self.plan.fetch.items);
+                }
+            }
+            for detail in &details {
                 while entries.next_if(|entry| entry.uid < detail.uid).is_some() {
                     missing = true;
                 }
                 let Some(entry) = entries.next_if(|entry| entry.uid == detail.uid) else {
                     continue;
                 };
-                let (account, timeout) = (self.selected.account, self.literal_retry_timeout);
-                let message =
-                    FetchedMessage::new(self.store, &read_ahead, account, detail, timeout);
-                message.plan_items(&self.plan.fetch.items);
-                messages.push((entry, message));
-            }
-            for (entry, message) in messages {
+                let message = FetchedMessage::new(store, &read_ahead, account, detail, timeout);
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(entry.uid));
@@ -490,13 +499,13 @@ impl Fetcher<'_> {
     async fn print_detail_response(
         &mut self,
         entry: &MessageIndexEntry,
-        message: FetchedMessage<'_>,
+        mut message: FetchedMessage<'_>,
         marked: bool,
     ) -> Result<(), CommandError> {
         let Some(sequence) = self.selected.sequence_map.sequence_number(entry.uid) else {
             return Ok(());
         };
-        if let Err(failure) = self.plan.decode_details(&message) {
+        if let Err(failure) = self.plan.decode_details(&mut message) {
             // Detect the error before starting the response.
             return item::record_problem(&mut self.problem, failure);
         }
@@ -545,11 +554,12 @@ impl Fetcher<'_> {
 
 impl FetchPlan<'_> {
     /// Decodes as much of a message's details as the items need.
-    fn decode_details(&self, message: &FetchedMessage<'_>) -> Result<(), CommandError> {
-        if self.needs_structure {
+    fn decode_details(&self, message: &mut FetchedMessage<'_>) -> Result<(), CommandError> {
+        if self.detail >= Some(DetailUse::Head) {
+            message.decode_head()?;
+        }
+        if self.detail == Some(DetailUse::All) {
             message.detail()?;
-        } else if self.needs_envelope {
-            message.envelope()?;
         }
         Ok(())
     }

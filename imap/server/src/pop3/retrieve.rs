@@ -6,7 +6,7 @@ use std::{num::NonZeroU32, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use mailrook_imap_proto::pop3::{DotStuffer, Pop3ResponseCode, TopLineLimiter};
 use mailrook_store_api::{
-    ParsedMessageDetail, StoreError,
+    DetailHead, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::UidSet;
@@ -179,8 +179,8 @@ impl Pop3Session {
 }
 
 fn header_end(detail: &MessageDetail) -> u32 {
-    match ParsedMessageDetail::decode(&detail.detail) {
-        Ok(decoded) => decoded.structure.body_start,
+    match DetailHead::decode(&detail.detail) {
+        Ok(head) => head.body_start,
         // Fall back to sending the whole message, although that is more than TOP requested.
         Err(error) => {
             tracing::error!(%error, hash = %detail.hash, "the stored details of a message are invalid");

@@ -12,10 +12,10 @@ use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, BodyReadAhead, Mailstore, ParsedMessageDetail, StoreError,
+    BODY_READ_MAX, BodyReadAhead, DetailHead, Mailstore, ParsedMessageDetail, StoreError,
     shard::{BodyChunk, MessageDetail},
 };
-use mailrook_types::{AccountId, Envelope};
+use mailrook_types::AccountId;
 
 use super::item::cut;
 use crate::{command_result::CommandError, stored_body::StoredBody};
@@ -37,13 +37,12 @@ pub(in crate::command) struct FetchedMessage<'s> {
     /// Time limit for retrying a body read once its literal has been started.
     literal_retry_timeout: Duration,
     body_size: u32,
-    prefix: Bytes,
-    stored_detail: Vec<u8>,
-    /// `stored_detail`, decoded lazily because most fetches need only the raw data. Boxed, because
-    /// a page holds many messages.
+    prefix: &'s [u8],
+    stored_detail: &'s [u8],
+    /// `stored_detail`, decoded lazily because most fetches need only the raw data.
     detail: OnceCell<Box<ParsedMessageDetail>>,
-    /// The envelope, if it is needed without the rest of `detail`.
-    envelope: OnceCell<Box<Envelope>>,
+    /// Start of `stored_detail`, after [`FetchedMessage::decode_head`].
+    head: Option<DetailHead<'s>>,
     cached: Option<Bytes>,
 }
 
@@ -82,7 +81,7 @@ impl<'s> FetchedMessage<'s> {
         store: &'s dyn Mailstore,
         read_ahead: &'s BodyReadAhead,
         account: AccountId,
-        stored: MessageDetail,
+        stored: &'s MessageDetail,
         under_way_patience: Duration,
     ) -> FetchedMessage<'s> {
         FetchedMessage {
@@ -94,10 +93,10 @@ impl<'s> FetchedMessage<'s> {
             },
             literal_retry_timeout: under_way_patience,
             body_size: stored.body_size,
-            prefix: Bytes::from(stored.prefix),
-            stored_detail: stored.detail,
+            prefix: &stored.prefix,
+            stored_detail: &stored.detail,
             detail: OnceCell::new(),
-            envelope: OnceCell::new(),
+            head: None,
             cached: None,
         }
     }
@@ -155,22 +154,24 @@ impl<'s> FetchedMessage<'s> {
         if let Some(detail) = self.detail.get() {
             return Ok(detail);
         }
-        let detail = ParsedMessageDetail::decode(&self.stored_detail)
+        let detail = ParsedMessageDetail::decode(self.stored_detail)
             .map_err(|error| StoreError::Internal(error.to_string()))?;
         Ok(self.detail.get_or_init(|| Box::new(detail)))
     }
 
-    /// Decodes the envelope.
-    pub(super) fn envelope(&self) -> Result<&Envelope, CommandError> {
-        if let Some(detail) = self.detail.get() {
-            return Ok(&detail.envelope);
+    /// Decodes the envelope and the length of the header, and keeps them.
+    pub(super) fn decode_head(&mut self) -> Result<(), CommandError> {
+        self.head = Some(self.head()?);
+        Ok(())
+    }
+
+    /// Envelope and length of the header.
+    pub(super) fn head(&self) -> Result<DetailHead<'s>, CommandError> {
+        match &self.head {
+            Some(head) => Ok(head.clone()),
+            None => Ok(DetailHead::decode(self.stored_detail)
+                .map_err(|error| StoreError::Internal(error.to_string()))?),
         }
-        if let Some(envelope) = self.envelope.get() {
-            return Ok(envelope);
-        }
-        let envelope = ParsedMessageDetail::decode_envelope(&self.stored_detail)
-            .map_err(|error| StoreError::Internal(error.to_string()))?;
-        Ok(self.envelope.get_or_init(|| Box::new(envelope)))
     }
 
     /// Reads the preview. Older messages have no stored preview, so one is generated from their
@@ -222,7 +223,7 @@ impl<'s> FetchedMessage<'s> {
     }
 
     fn text_start(&self) -> Result<u64, CommandError> {
-        Ok(self.of_body(self.detail()?.structure.body_start as usize))
+        Ok(self.of_body(self.head()?.body_start as usize))
     }
 
     /// Converts a body offset to a message offset, clamped to the message even if the stored record
@@ -373,7 +374,8 @@ impl<'s> FetchedMessage<'s> {
         if start < body_start {
             let end = span.end.min(body_start);
             // Both offsets are within the prefix.
-            return Ok(self.prefix.slice(start as usize..end as usize));
+            let bytes = &self.prefix[start as usize..end as usize];
+            return Ok(Bytes::copy_from_slice(bytes));
         }
         let (from, to) = (start - body_start, span.end - body_start);
         // Stop at the end of the chunk, so that no chunk is decompressed twice.

@@ -3,7 +3,7 @@
 use mailrook_imap_proto::{
     command::{BodySection, ByteRange, FetchItem},
     response::{ImapResponseCode, ObjectId},
-    writer::FetchResponseWriter,
+    writer::{EnvelopeFields, FetchResponseWriter},
 };
 use mailrook_store_api::{StoreError, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, Flags, ThreadId};
@@ -78,7 +78,7 @@ impl ItemPrinter<'_> {
         entry: &MessageIndexEntry,
     ) -> Result<(), CommandError> {
         match item {
-            FetchItem::Envelope => self.fetch.envelope(self.message.envelope()?),
+            FetchItem::Envelope => self.envelope()?,
             FetchItem::Body => self.fetch.body(&self.message.detail()?.structure),
             FetchItem::BodyStructure => {
                 self.fetch.body_structure(&self.message.detail()?.structure);
@@ -105,6 +105,18 @@ impl ItemPrinter<'_> {
             FetchItem::Preview { lazy } => self.preview(*lazy).await?,
             indexed => print_indexed(&mut self.fetch, indexed, entry, self.thread, self.owner),
         }
+        Ok(())
+    }
+
+    fn envelope(&mut self) -> Result<(), CommandError> {
+        let head = self.message.head()?;
+        self.fetch.envelope_fields(EnvelopeFields {
+            date: head.date,
+            subject: head.subject,
+            addresses: head.addresses,
+            in_reply_to: head.in_reply_to,
+            message_id: head.message_id,
+        });
         Ok(())
     }
 
