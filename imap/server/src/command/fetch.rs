@@ -1,8 +1,8 @@
 //! FETCH (RFC 9051 §6.4.5, RFC 7162 §3.1.4 and §3.2.6).
 //!
-//! Messages are read in pages: index entries only if they suffice, otherwise also envelope and
-//! structure. Bodies are streamed in chunks, so a response is never held in memory. Only bodies on
-//! another node are read ahead.
+//! Messages are read in pages: index entries, details, or both, as the items require. Bodies are
+//! streamed in chunks, so a response is never held in memory. Only bodies on another node are read
+//! ahead.
 
 mod binary;
 mod body;
@@ -42,7 +42,7 @@ use crate::{
 };
 
 /// Number of messages whose envelopes and structures are read at a time: usually a megabyte, and
-/// never more than the store returns at once. Each page costs four round trips between nodes.
+/// never more than the store returns at once. Each page costs up to four round trips between nodes.
 const DETAIL_PAGE: u32 = 1024;
 
 /// Number of messages marked `\Seen` in one batch before they are sent. They remain marked if the
@@ -147,6 +147,8 @@ struct FetchPlan<'f> {
     /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
     /// every connection.
     flags_alone: bool,
+    /// True if the details are needed, and have everything that is requested.
+    details_alone: bool,
 }
 
 /// Part of a message's details that an item needs. Each includes the previous ones.
@@ -182,19 +184,24 @@ impl DetailUse {
 impl<'f> FetchPlan<'f> {
     fn new(fetch: &'f FetchCommand, uid_only: bool) -> FetchPlan<'f> {
         let is_requested = |item: &FetchItem| fetch.items.contains(item);
+        let detail = fetch.items.iter().filter_map(DetailUse::of).max();
+        let is_in_detail = |item: &FetchItem| {
+            matches!(item, FetchItem::Uid | FetchItem::Size) || DetailUse::of(item).is_some()
+        };
         FetchPlan {
             fetch,
             // RFC 9051 §6.4.9, RFC 7162 §3.1.4.1
             tell_uid: fetch.by_uid && !uid_only && !is_requested(&FetchItem::Uid),
             uid_only,
             tell_mod_seq: fetch.changed_since.is_some() && !is_requested(&FetchItem::ModSeq),
-            detail: fetch.items.iter().filter_map(DetailUse::of).max(),
+            detail,
             needs_bytes: fetch.items.iter().any(FetchItem::needs_bytes),
             sets_seen: fetch.items.iter().any(FetchItem::sets_seen),
             flags_alone: fetch
                 .items
                 .iter()
                 .all(|item| matches!(item, FetchItem::Flags | FetchItem::Uid)),
+            details_alone: detail.is_some() && fetch.items.iter().all(is_in_detail),
         }
     }
 }
@@ -227,9 +234,14 @@ impl Fetcher<'_> {
         if self.plan.flags_alone {
             return self.flags(uids).await;
         }
+        let needs_index = !self.plan.details_alone || self.marks_seen();
         let page_len = self.page_len();
         let mut missing = false;
         for page in uid_pages(uids, page_len) {
+            if !needs_index {
+                missing |= self.print_details(page, &[], None).await?;
+                continue;
+            }
             let requested = page.len();
             let entries = self
                 .store
@@ -243,7 +255,7 @@ impl Fetcher<'_> {
     }
 
     fn page_len(&self) -> u32 {
-        if self.plan.sets_seen && self.may_mark_seen() {
+        if self.marks_seen() {
             SEEN_PAGE
         } else if self.plan.detail.is_some() {
             DETAIL_PAGE
@@ -314,7 +326,7 @@ impl Fetcher<'_> {
             let seen = self.selected.known_mod_seq;
             self.selected.has_unreported_changes |= entries.iter().any(|entry| entry.modseq > seen);
         }
-        let marked = match self.plan.sets_seen && self.may_mark_seen() {
+        let marked = match self.marks_seen() {
             true => self.mark_seen(&mut entries).await?,
             false => None,
         };
@@ -341,8 +353,10 @@ impl Fetcher<'_> {
         Ok(())
     }
 
-    fn may_mark_seen(&self) -> bool {
-        !self.selected.read_only && self.selected.rights.contains(Rights::SEEN)
+    fn marks_seen(&self) -> bool {
+        self.plan.sets_seen
+            && !self.selected.read_only
+            && self.selected.rights.contains(Rights::SEEN)
     }
 
     async fn print(
@@ -357,14 +371,26 @@ impl Fetcher<'_> {
             }
             return Ok(false);
         }
-        let uids: UidSet = entries.iter().map(|entry| entry.uid).collect();
+        let uids = entries.iter().map(|entry| entry.uid).collect();
+        self.print_details(uids, entries, marked).await
+    }
+
+    /// Reads the details of messages, and writes their responses. `entries` has the index entry of
+    /// each, or is empty if no item needs them. Returns true if some messages no longer exist.
+    async fn print_details(
+        &mut self,
+        uids: UidSet,
+        entries: &[MessageIndexEntry],
+        marked: Option<&StoreFlagsResult>,
+    ) -> Result<bool, CommandError> {
+        let (requested, mut found) = (uids.len(), 0);
         let mut pages =
             DetailPages::new(self.selected.account, self.selected.id, uids, DETAIL_PAGE);
         // Both lists are in ascending order. A message expunged between the two reads is treated as
         // already expunged.
-        let mut entries = entries.iter().peekable();
-        let mut missing = false;
+        let mut entries = entries.iter();
         while let Some(details) = pages.next(self.store).await? {
+            found += details.len() as u64;
             let read_ahead = BodyReadAhead::default();
             let (store, account) = (self.store, self.selected.account);
             let timeout = self.literal_retry_timeout;
@@ -375,21 +401,17 @@ impl Fetcher<'_> {
                 }
             }
             for detail in &details {
-                while entries.next_if(|entry| entry.uid < detail.uid).is_some() {
-                    missing = true;
-                }
-                let Some(entry) = entries.next_if(|entry| entry.uid == detail.uid) else {
-                    continue;
-                };
+                let entry = entries.find(|entry| entry.uid == detail.uid);
                 let message = FetchedMessage::new(store, &read_ahead, account, detail, timeout);
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
-                let marked = marked.is_some_and(|marked| marked.changed.contains(entry.uid));
-                self.print_detail_response(entry, message, marked).await?;
+                let marked = marked.is_some_and(|marked| marked.changed.contains(detail.uid));
+                self.print_detail_response(detail.uid, entry, message, marked)
+                    .await?;
                 self.flush_if_large().await?;
             }
         }
-        Ok(missing || entries.next().is_some())
+        Ok(found < requested)
     }
 
     /// Sets `\Seen` on messages whose body is being fetched (RFC 9051 §6.4.5). Returns the newly
@@ -472,7 +494,7 @@ impl Fetcher<'_> {
         let thread = self.threads.get(&entry.message).copied();
         let owner = self.selected.other_owner();
         self.print_response(entry.uid, |plan, fetch| {
-            plan.print_implied_items(entry, fetch);
+            plan.print_implied_items(entry.uid, Some(entry), fetch);
             for item in &plan.fetch.items {
                 item::print_indexed(fetch, item, entry, thread, owner);
             }
@@ -498,22 +520,25 @@ impl Fetcher<'_> {
     /// that it has just been marked as seen, so its flags are included.
     async fn print_detail_response(
         &mut self,
-        entry: &MessageIndexEntry,
+        uid: Uid,
+        entry: Option<&MessageIndexEntry>,
         mut message: FetchedMessage<'_>,
         marked: bool,
     ) -> Result<(), CommandError> {
-        let Some(sequence) = self.selected.sequence_map.sequence_number(entry.uid) else {
+        let Some(sequence) = self.selected.sequence_map.sequence_number(uid) else {
             return Ok(());
         };
         if let Err(failure) = self.plan.decode_details(&mut message) {
             // Detect the error before starting the response.
             return item::record_problem(&mut self.problem, failure);
         }
-        self.send_new_keywords(&entry.flags);
+        if let Some(entry) = entry {
+            self.send_new_keywords(&entry.flags);
+        }
         let mut writer = ImapResponseWriter::new(&mut self.out, self.utf8);
-        let mut fetch = writer.fetch_by_number_or_uid(sequence, entry.uid, self.plan.uid_only);
-        self.plan.print_implied_items(entry, &mut fetch);
-        if marked {
+        let mut fetch = writer.fetch_by_number_or_uid(sequence, uid, self.plan.uid_only);
+        self.plan.print_implied_items(uid, entry, &mut fetch);
+        if let Some(entry) = entry.filter(|_| marked) {
             let items = &self.plan.fetch.items;
             // RFC 7162 §3.2.4
             let has_uid = self.plan.tell_uid || self.plan.uid_only;
@@ -531,13 +556,15 @@ impl Fetcher<'_> {
         let mut printer = ItemPrinter {
             fetch,
             message,
-            thread: self.threads.get(&entry.message).copied(),
+            uid,
+            entry,
+            thread: entry.and_then(|entry| self.threads.get(&entry.message).copied()),
             owner: self.selected.other_owner(),
             stream: self.stream,
             problem: &mut self.problem,
         };
         for item in &self.plan.fetch.items {
-            printer.print(item, entry).await?;
+            printer.print(item).await?;
         }
         printer.fetch.finish();
         Ok(())
@@ -565,11 +592,16 @@ impl FetchPlan<'_> {
     }
 
     /// Writes items that the client did not request but that the response must include.
-    fn print_implied_items(&self, entry: &MessageIndexEntry, fetch: &mut FetchResponseWriter<'_>) {
+    fn print_implied_items(
+        &self,
+        uid: Uid,
+        entry: Option<&MessageIndexEntry>,
+        fetch: &mut FetchResponseWriter<'_>,
+    ) {
         if self.tell_uid {
-            fetch.uid(entry.uid);
+            fetch.uid(uid);
         }
-        if self.tell_mod_seq {
+        if let Some(entry) = entry.filter(|_| self.tell_mod_seq) {
             fetch.mod_seq(entry.modseq);
         }
     }

@@ -71,3 +71,25 @@ async fn select_reads_uids_only_if_it_does_not_know_them() {
     run(&rig, &mut client, "FETCH 1 FLAGS", 2).await;
     select(&mut client, "INBOX", 2, " 1 4").await;
 }
+
+#[tokio::test]
+async fn fetch_reads_the_index_only_for_items_that_need_it() {
+    let rig = Rig::new().await;
+    rig.add_numbered(3).await;
+    let (mut client, mut other) = (rig.selected().await, rig.selected().await);
+    let lines = run(&rig, &mut client, "FETCH 2 RFC822.SIZE", 1).await;
+    assert_eq!(lines, ["* 2 FETCH (RFC822.SIZE 22)"]);
+    let fetch = "UID FETCH 2 (RFC822.SIZE BODY.PEEK[TEXT])";
+    let lines = run(&rig, &mut client, fetch, 1).await;
+    assert_eq!(lines[0], "* 2 FETCH (UID 2 RFC822.SIZE 22 BODY[TEXT] {8}");
+    run(&rig, &mut client, "FETCH 2 (FLAGS ENVELOPE)", 2).await;
+    other.play("C: b1 MOVE 2 Trash\nS~ b1 OK ...").await;
+    client
+        .play(
+            r#"C: a1 FETCH 1:3 ENVELOPE
+               S: * 1 FETCH (ENVELOPE (NIL "1" NIL NIL NIL NIL NIL NIL NIL NIL))
+               S: * 3 FETCH (ENVELOPE (NIL "3" NIL NIL NIL NIL NIL NIL NIL NIL))
+               S: a1 OK [EXPUNGEISSUED] ..."#,
+        )
+        .await;
+}

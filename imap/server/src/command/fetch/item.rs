@@ -6,7 +6,7 @@ use mailrook_imap_proto::{
     writer::{EnvelopeFields, FetchResponseWriter},
 };
 use mailrook_store_api::{StoreError, shard::MessageIndexEntry};
-use mailrook_types::{AccountId, Flags, ThreadId};
+use mailrook_types::{AccountId, Flags, ThreadId, Uid};
 
 use super::{
     binary,
@@ -55,6 +55,9 @@ pub(super) fn print_flags(fetch: &mut FetchResponseWriter<'_>, flags: &Flags) {
 pub(super) struct ItemPrinter<'p> {
     pub(super) fetch: FetchResponseWriter<'p>,
     pub(super) message: FetchedMessage<'p>,
+    pub(super) uid: Uid,
+    /// Index entry; `None` if no item needs it.
+    pub(super) entry: Option<&'p MessageIndexEntry>,
     pub(super) thread: Option<ThreadId>,
     /// Owner of the mailbox if that is another user.
     pub(super) owner: Option<AccountId>,
@@ -72,12 +75,10 @@ enum SectionLabel<'i> {
 }
 
 impl ItemPrinter<'_> {
-    pub(super) async fn print(
-        &mut self,
-        item: &FetchItem,
-        entry: &MessageIndexEntry,
-    ) -> Result<(), CommandError> {
+    pub(super) async fn print(&mut self, item: &FetchItem) -> Result<(), CommandError> {
         match item {
+            FetchItem::Uid => self.fetch.uid(self.uid),
+            FetchItem::Size => self.fetch.size(self.message.whole().len()),
             FetchItem::Envelope => self.envelope()?,
             FetchItem::Body => self.fetch.body(&self.message.detail()?.structure),
             FetchItem::BodyStructure => {
@@ -103,7 +104,11 @@ impl ItemPrinter<'_> {
             }
             FetchItem::BinarySize { part } => binary::print_size(self, part).await?,
             FetchItem::Preview { lazy } => self.preview(*lazy).await?,
-            indexed => print_indexed(&mut self.fetch, indexed, entry, self.thread, self.owner),
+            indexed => {
+                if let Some(entry) = self.entry {
+                    print_indexed(&mut self.fetch, indexed, entry, self.thread, self.owner);
+                }
+            }
         }
         Ok(())
     }

@@ -125,7 +125,7 @@ async fn fetch_of_a_thousand_messages_takes_a_few_round_trips() {
             let (output, round_trips) = imap.command(&command).await;
             assert_has_all(&output, expected);
             assert!(
-                (4..=limit).contains(&round_trips),
+                (2..=limit).contains(&round_trips),
                 "{command}: {round_trips}"
             );
         }
