@@ -32,14 +32,13 @@ pub(crate) struct StoredBody<'s> {
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl StoredBody<'_> {
-    /// Reads from the start of a non-empty range. Returns at least one byte, but possibly less than
-    /// the whole range.
+    /// Reads all bytes of a range, which is not empty and lies within one chunk.
     ///
     /// `retry_timeout` is the time, from the first attempt, during which a read is retried while
     /// the store is unavailable; it does not cut a running call short. It is zero when a temporary
     /// failure can be returned to the client; inside a literal, the only alternative to retrying is
     /// closing the connection.
-    pub(crate) async fn read(
+    pub(crate) async fn read_all(
         self,
         range: Range<u32>,
         retry_timeout: Duration,
@@ -51,7 +50,7 @@ impl StoredBody<'_> {
                 .read_ahead
                 .read(self.store, account, hash, range.clone());
             match read.await {
-                Ok(bytes) if bytes.is_empty() => return Err(self.truncated_error()),
+                Ok(bytes) if bytes.len() < range.len() => return Err(self.truncated_error()),
                 // Failover is quick, so a retry can hide the failure from the client.
                 Err(StoreError::Unavailable(cause)) if begun.elapsed() < retry_timeout => {
                     tracing::debug!(
@@ -62,20 +61,6 @@ impl StoredBody<'_> {
                 }
                 read => return read,
             }
-        }
-    }
-
-    /// Reads all bytes of a range, which is not empty and lies within one chunk.
-    pub(crate) async fn read_all(
-        self,
-        range: Range<u32>,
-        retry_timeout: Duration,
-    ) -> Result<Bytes, StoreError> {
-        let expected = range.len();
-        let bytes = self.read(range, retry_timeout).await?;
-        match bytes.len() < expected {
-            true => Err(self.truncated_error()),
-            false => Ok(bytes),
         }
     }
 

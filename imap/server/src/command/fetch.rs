@@ -143,6 +143,8 @@ struct FetchPlan<'f> {
     /// Part of the details that the items need; `None` if the index suffices.
     detail: Option<DetailUse>,
     needs_bytes: bool,
+    /// True if message data is needed, but only from the top-level header.
+    header_only: bool,
     sets_seen: bool,
     /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
     /// every connection.
@@ -188,6 +190,7 @@ impl<'f> FetchPlan<'f> {
         let is_in_detail = |item: &FetchItem| {
             matches!(item, FetchItem::Uid | FetchItem::Size) || DetailUse::of(item).is_some()
         };
+        let needs_bytes = fetch.items.iter().any(FetchItem::needs_bytes);
         FetchPlan {
             fetch,
             // RFC 9051 §6.4.9, RFC 7162 §3.1.4.1
@@ -195,7 +198,8 @@ impl<'f> FetchPlan<'f> {
             uid_only,
             tell_mod_seq: fetch.changed_since.is_some() && !is_requested(&FetchItem::ModSeq),
             detail,
-            needs_bytes: fetch.items.iter().any(FetchItem::needs_bytes),
+            needs_bytes,
+            header_only: needs_bytes && !fetch.items.iter().any(reads_past_header),
             sets_seen: fetch.items.iter().any(FetchItem::sets_seen),
             flags_alone: fetch
                 .items
@@ -203,6 +207,17 @@ impl<'f> FetchPlan<'f> {
                 .all(|item| matches!(item, FetchItem::Flags | FetchItem::Uid)),
             details_alone: detail.is_some() && fetch.items.iter().all(is_in_detail),
         }
+    }
+}
+
+/// True if an item may need message data after the top-level header.
+fn reads_past_header(item: &FetchItem) -> bool {
+    match item {
+        FetchItem::Rfc822Header => false,
+        FetchItem::Section { section, .. } if section.part.is_empty() => {
+            matches!(section.text, SectionText::Full | SectionText::Text)
+        }
+        other => other.needs_bytes(),
     }
 }
 
@@ -396,8 +411,12 @@ impl Fetcher<'_> {
             let timeout = self.literal_retry_timeout;
             if self.plan.needs_bytes {
                 for detail in &details {
-                    FetchedMessage::new(store, &read_ahead, account, detail, timeout)
-                        .plan_items(&self.plan.fetch.items);
+                    let mut message =
+                        FetchedMessage::new(store, &read_ahead, account, detail, timeout);
+                    if self.plan.header_only {
+                        message.read_header_only();
+                    }
+                    message.plan_items(&self.plan.fetch.items);
                 }
             }
             for detail in &details {
@@ -584,6 +603,9 @@ impl FetchPlan<'_> {
     fn decode_details(&self, message: &mut FetchedMessage<'_>) -> Result<(), CommandError> {
         if self.detail >= Some(DetailUse::Head) {
             message.decode_head()?;
+        }
+        if self.header_only {
+            message.read_header_only();
         }
         if self.detail == Some(DetailUse::All) {
             message.detail()?;

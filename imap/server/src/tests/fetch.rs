@@ -210,3 +210,22 @@ async fn giant_headers_come_whole_though_in_several_answers_of_the_store() {
     let last = lines.last().unwrap();
     assert!(last.starts_with("a1 OK FETCH completed"), "{last}");
 }
+
+#[tokio::test]
+async fn partial_ranges_cross_chunks_in_any_order() {
+    let rig = Rig::new().await;
+    let numbers: String = (0..100_000).map(|n| format!("{n:06},")).collect();
+    let raw = format!("Subject: x\r\n\r\n{numbers}");
+    rig.add_raw([raw.clone()]).await;
+    let mut client = rig.selected().await;
+    let starts = [600_000, 262_140, 20, 262_144, 524_278, raw.len() - 4];
+    let items = starts.map(|start| format!("BODY.PEEK[]<{start}.10>"));
+    let fetch = format!("a1 FETCH 1 ({})\r\n", items.join(" "));
+    client.send(fetch.as_bytes()).await;
+    let lines = client.lines_until("a1 ").await;
+    for (start, line) in starts.into_iter().zip(&lines[1..]) {
+        let bytes = line.split([' ', ')']).next().unwrap();
+        assert_eq!(bytes, &raw[start..raw.len().min(start + 10)], "{start}");
+    }
+    assert_eq!(lines.len(), starts.len() + 2);
+}

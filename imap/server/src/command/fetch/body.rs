@@ -20,12 +20,8 @@ use mailrook_types::AccountId;
 use super::item::cut;
 use crate::{command_result::CommandError, stored_body::StoredBody};
 
-/// Bodies up to this size are always read in full. It is one chunk, which the store has to
-/// decompress anyway.
-const CACHED_MAX: u32 = BodyChunk::RAW_LEN as u32;
-
-/// Read size for larger bodies: one store chunk.
-const PIECE: u64 = BodyChunk::RAW_LEN as u64;
+/// Read size: one chunk, which the store transfers in full anyway.
+const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
 
 /// Maximum number of header bytes to read for HEADER.FIELDS. A header may be longer than
 /// [`mailrook_mime::limits::HEADER_BYTES_MAX`].
@@ -43,7 +39,10 @@ pub(in crate::command) struct FetchedMessage<'s> {
     detail: OnceCell<Box<ParsedMessageDetail>>,
     /// Start of `stored_detail`, after [`FetchedMessage::decode_head`].
     head: Option<DetailHead<'s>>,
-    cached: Option<Bytes>,
+    /// Number of body bytes that hold the header, if no item needs more; otherwise zero.
+    header_len: u32,
+    /// Offset and bytes of the chunk that was read last.
+    last_read: Option<(u32, Bytes)>,
 }
 
 /// Content of a section.
@@ -97,17 +96,22 @@ impl<'s> FetchedMessage<'s> {
             stored_detail: &stored.detail,
             detail: OnceCell::new(),
             head: None,
-            cached: None,
+            header_len: 0,
+            last_read: None,
         }
+    }
+
+    /// Makes reads within the header stop at its end, instead of at the end of the chunk.
+    pub(super) fn read_header_only(&mut self) {
+        // An error recurs when the item is written.
+        let body_start = self.head().map_or(0, |head| head.body_start);
+        self.header_len = body_start.min(self.body_size);
     }
 
     /// Registers the reads that the items of a FETCH will need, for read-ahead.
     pub(super) fn plan_items(&self, items: &[FetchItem]) {
-        if self.body_size <= CACHED_MAX {
-            if items.iter().any(FetchItem::needs_bytes) {
-                self.plan_range(0..self.body_size);
-            }
-            return;
+        if self.body_size <= CHUNK_LEN && self.header_len == 0 {
+            return self.plan_range(0..self.body_size);
         }
         // Ignore errors here; they recur when the item is written.
         let spans = items.iter().filter_map(|item| self.item_span(item).ok()?);
@@ -122,8 +126,22 @@ impl<'s> FetchedMessage<'s> {
     }
 
     fn plan_range(&self, range: Range<u32>) {
-        let body = self.body;
-        body.read_ahead.plan(body.hash, self.body_size, range);
+        if !range.is_empty() {
+            let body = self.body;
+            body.read_ahead
+                .plan(body.hash, self.body_size, self.widen(range));
+        }
+    }
+
+    /// Widens a non-empty range of the body to whole chunks, or to the header, so that the reads
+    /// that follow can share the result.
+    fn widen(&self, range: Range<u32>) -> Range<u32> {
+        let limit = match range.end <= self.header_len {
+            true => self.header_len,
+            false => self.body_size,
+        };
+        let end = range.end.div_ceil(CHUNK_LEN).saturating_mul(CHUNK_LEN);
+        range.start - range.start % CHUNK_LEN..end.min(limit)
     }
 
     /// Range of the bytes that an item reads, if any.
@@ -377,22 +395,27 @@ impl<'s> FetchedMessage<'s> {
             let bytes = &self.prefix[start as usize..end as usize];
             return Ok(Bytes::copy_from_slice(bytes));
         }
-        let (from, to) = (start - body_start, span.end - body_start);
-        // Stop at the end of the chunk, so that no chunk is decompressed twice.
-        let to = to.min((from / PIECE + 1) * PIECE);
         // Offsets lie within a body, whose size fits in 32 bits.
-        let (from, to) = (from as u32, to as u32);
-        if self.body_size > CACHED_MAX {
-            return self.body.read(from..to, retry_timeout).await;
+        let (from, to) = ((start - body_start) as u32, (span.end - body_start) as u32);
+        if from >= to {
+            return Ok(Bytes::new());
         }
-        let all = match &self.cached {
-            Some(all) => all,
+        let chunk_start = from - from % CHUNK_LEN;
+        let to = to.min(chunk_start.saturating_add(CHUNK_LEN));
+        let wanted = (from - chunk_start) as usize..(to - chunk_start) as usize;
+        // Release an earlier chunk before the next is read.
+        let last_read = self.last_read.take();
+        let usable =
+            last_read.filter(|(at, bytes)| *at == chunk_start && wanted.end <= bytes.len());
+        let chunk = match usable {
+            Some((_, bytes)) => bytes,
             None => {
-                let all = self.body.read_all(0..self.body_size, retry_timeout).await?;
-                self.cached.insert(all)
+                let range = self.widen(from..to);
+                self.body.read_all(range, retry_timeout).await?
             }
         };
-        let end = (to as usize).min(all.len());
-        Ok(all.slice((from as usize).min(end)..end))
+        let piece = chunk.slice(wanted);
+        self.last_read = Some((chunk_start, chunk));
+        Ok(piece)
     }
 }
