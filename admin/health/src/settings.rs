@@ -202,7 +202,7 @@ mod tests {
         ("connections", &["max", "pending_max", "pending_per_address_max", "login_timeout", "drain_timeout", "proxies"]),
         ("dns", WHOLE_TABLE),
         ("hook", &["address", "name", "timeout", "password_file"]),
-        ("imap", &["memory_max", "idle_timeout"]),
+        ("imap", &["memory_max", "body_cache", "idle_timeout"]),
         ("ldap", &["urls", "bind_dn", "bind_password_file", "ca_file", "timeout"]),
         ("listen", WHOLE_TABLE),
         ("local", WHOLE_TABLE),

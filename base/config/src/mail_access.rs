@@ -15,6 +15,8 @@ pub struct ImapConfig {
     pub append_size_max: ByteSize,
     /// Memory limit for messages being appended, shared by all sessions.
     pub memory_max: ByteSize,
+    /// Size of the cache of message bodies for IMAP and POP3; zero disables it.
+    pub body_cache: ByteSize,
     /// Inactivity timeout.
     pub idle_timeout: TimeSpan,
     /// Server comment that clients can display.
@@ -42,6 +44,7 @@ pub(super) fn read_imap(section: &TableReader<'_, '_>) -> ImapConfig {
             ByteSize(512 << 20),
             value::size("64MB", "1TB"),
         ),
+        body_cache: section.get_or("body_cache", ByteSize(128 << 20), value::size("0B", "1TiB")),
         // RFC 9051 §5.4: at least 30 minutes.
         idle_timeout: section.get_or("idle_timeout", minutes(30), value::span("30m", "1d")),
         comment: section.get("comment", value::single_line),

@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     BackendProxy, ForwardingServices,
+    body_cache::BodyCache,
     command::{
         search::{ReceivedDateCache, SEARCH_MEMORY_KIB},
         sort::SortCache,
@@ -56,6 +57,8 @@ pub struct MailAccessSettings {
     pub server_comment: Option<String>,
     /// Maximum memory of all messages that are being received by APPEND, in bytes.
     pub append_memory_max: usize,
+    /// Size of the cache of message bodies in bytes. Zero, the default, disables it.
+    pub body_cache_bytes: usize,
     /// Time limit for logging in. RFC 9051 §5.4 sets no limit; Dovecot allows three minutes.
     pub login_timeout: Duration,
     /// Delay before responding to a connection's third and later failed logins.
@@ -91,6 +94,7 @@ impl Default for MailAccessSettings {
             append_limit: 50 << 20,
             server_comment: None,
             append_memory_max: 512 << 20,
+            body_cache_bytes: 0,
             login_timeout: Duration::from_secs(180),
             failed_login_delay: FailedLoginLimits::default().delay,
             imap_idle_timeout: Duration::from_secs(31 * 60),
@@ -121,6 +125,7 @@ pub struct MailAccessContext {
     pub(crate) append_memory: Arc<Semaphore>,
     /// Remaining memory budget in KiB for messages read by searches.
     pub(crate) search_memory: Arc<Semaphore>,
+    pub(crate) body_cache: BodyCache,
     pub(crate) sequence_maps: SequenceMapCache,
     pub(crate) received_dates: ReceivedDateCache,
     pub(crate) maildrops: MaildropCache,
@@ -145,6 +150,7 @@ impl MailAccessContext {
         settings: MailAccessSettings,
     ) -> Arc<MailAccessContext> {
         let append_memory = Arc::new(Semaphore::new(settings.append_memory_max >> 10));
+        let body_cache = BodyCache::new(settings.body_cache_bytes);
         Arc::new(MailAccessContext {
             store,
             directory,
@@ -153,6 +159,7 @@ impl MailAccessContext {
             settings,
             append_memory,
             search_memory: Arc::new(Semaphore::new(SEARCH_MEMORY_KIB as usize)),
+            body_cache,
             sequence_maps: SequenceMapCache::default(),
             received_dates: ReceivedDateCache::default(),
             maildrops: MaildropCache::default(),

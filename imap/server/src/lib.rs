@@ -17,6 +17,7 @@
 
 mod account;
 mod backend_proxy;
+mod body_cache;
 mod buffered_stream;
 mod changed_pages;
 mod client_info;

@@ -1,11 +1,16 @@
-//! Reads message bodies, retrying across back-end failures.
+//! Reads message bodies through the body cache, retrying across back-end failures.
 
 use std::{borrow::Cow, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use mailrook_store_api::{BodyReadAhead, Mailstore, StoreError};
+use mailrook_store_api::{BodyReadAhead, StoreError, shard::BodyChunk};
 use mailrook_types::{AccountId, BlobHash};
 use tokio::time::{Instant, sleep};
+
+use crate::{MailAccessContext, body_cache::ChunkKey};
+
+/// Length of each chunk of a body but the last.
+pub(crate) const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
 
 /// Replaces NUL, which neither literals nor POP3 may carry (RFC 9051 §4.3, RFC 1939 §3), with 0x80,
 /// as Dovecot does, so that sizes stay right. `BINARY` returns the original bytes.
@@ -22,10 +27,13 @@ pub(crate) fn replace_nul(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// Stored body of a message.
 #[derive(Clone, Copy)]
 pub(crate) struct StoredBody<'s> {
-    pub(crate) store: &'s dyn Mailstore,
+    pub(crate) context: &'s MailAccessContext,
     pub(crate) read_ahead: &'s BodyReadAhead,
     pub(crate) account: AccountId,
+    /// Hash of the body, from the details that the command has read.
     pub(crate) hash: BlobHash,
+    /// Size of the body in bytes.
+    pub(crate) size: u32,
 }
 
 /// Delay before retrying a failed read. Most failures are slow anyway, but some are immediate.
@@ -43,12 +51,36 @@ impl StoredBody<'_> {
         range: Range<u32>,
         retry_timeout: Duration,
     ) -> Result<Bytes, StoreError> {
+        let key = ChunkKey {
+            account: self.account,
+            hash: self.hash,
+            number: range.start / CHUNK_LEN,
+        };
+        let start = key.number * CHUNK_LEN;
+        let within = (range.start - start) as usize..(range.end - start) as usize;
+        let cached = self.context.body_cache.get(&key);
+        if let Some(chunk) = cached.filter(|chunk| within.end <= chunk.len()) {
+            return Ok(chunk.slice(within));
+        }
+        let is_whole = range == (start..start.saturating_add(CHUNK_LEN).min(self.size));
+        let bytes = self.read_from_store(range, retry_timeout).await?;
+        if is_whole {
+            self.context.body_cache.record_read(key, &bytes);
+        }
+        Ok(bytes)
+    }
+
+    async fn read_from_store(
+        self,
+        range: Range<u32>,
+        retry_timeout: Duration,
+    ) -> Result<Bytes, StoreError> {
         let begun = Instant::now();
         let (account, hash) = (self.account, self.hash);
         loop {
             let read = self
                 .read_ahead
-                .read(self.store, account, hash, range.clone());
+                .read(&*self.context.store, account, hash, range.clone());
             match read.await {
                 Ok(bytes) if bytes.len() < range.len() => return Err(self.truncated_error()),
                 // Failover is quick, so a retry can hide the failure from the client.

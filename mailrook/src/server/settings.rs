@@ -84,6 +84,7 @@ pub fn imap_server(config: &Config) -> MailAccessSettings {
     MailAccessSettings {
         append_limit: u32::try_from(config.imap.append_size_max.0).unwrap_or(u32::MAX),
         append_memory_max: config.imap.memory_max.as_usize(),
+        body_cache_bytes: config.imap.body_cache.as_usize(),
         server_comment: config.imap.comment.clone(),
         login_timeout: config.connections.login_timeout.0,
         imap_idle_timeout: config.imap.idle_timeout.0,

@@ -35,9 +35,8 @@ pub(super) async fn append_url(
     let uids = UidSet::from_range(parsed.uid..=parsed.uid);
     let found = context.store.details(account, mailbox, uids, 1).await?;
     let detail = found.unwrap_or_default().pop().ok_or_else(bad_url)?;
-    let retry_timeout = context.settings.literal_retry_timeout;
-    let (store, read_ahead) = (&*context.store, BodyReadAhead::default());
-    let mut message = FetchedMessage::new(store, &read_ahead, account, &detail, retry_timeout);
+    let read_ahead = BodyReadAhead::default();
+    let mut message = FetchedMessage::new(&context, &read_ahead, account, &detail);
     match message.octets(&parsed.section, parsed.partial).await? {
         None => Err(bad_url()),
         Some(SectionBytes::Generated(bytes)) => {

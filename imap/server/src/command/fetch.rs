@@ -8,7 +8,7 @@ mod binary;
 mod body;
 mod item;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
 use mailrook_imap_proto::{
     command::{FetchCommand, FetchItem, SectionText},
@@ -32,6 +32,7 @@ use super::{
     select::{INDEX_PAGE, vanished_since},
 };
 use crate::{
+    MailAccessContext,
     account::LoggedInAccount,
     buffered_stream::{BufferedStream, FLUSH_LEN},
     changed_pages::ChangedMessagePages,
@@ -78,7 +79,7 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
     };
     let mut fetcher = Fetcher {
         store: &*context.store,
-        literal_retry_timeout: context.settings.literal_retry_timeout,
+        context: &context,
         account,
         selected,
         out: std::mem::take(session.stream.output()),
@@ -224,7 +225,7 @@ fn reads_past_header(item: &FetchItem) -> bool {
 /// FETCH in progress.
 struct Fetcher<'s> {
     store: &'s dyn Mailstore,
-    literal_retry_timeout: Duration,
+    context: &'s MailAccessContext,
     account: &'s mut LoggedInAccount,
     selected: &'s mut SelectedMailbox,
     stream: &'s mut BufferedStream,
@@ -407,12 +408,10 @@ impl Fetcher<'_> {
         while let Some(details) = pages.next(self.store).await? {
             found += details.len() as u64;
             let read_ahead = BodyReadAhead::default();
-            let (store, account) = (self.store, self.selected.account);
-            let timeout = self.literal_retry_timeout;
+            let (context, account) = (self.context, self.selected.account);
             if self.plan.needs_bytes {
                 for detail in &details {
-                    let mut message =
-                        FetchedMessage::new(store, &read_ahead, account, detail, timeout);
+                    let mut message = FetchedMessage::new(context, &read_ahead, account, detail);
                     if self.plan.header_only {
                         message.read_header_only();
                     }
@@ -421,7 +420,7 @@ impl Fetcher<'_> {
             }
             for detail in &details {
                 let entry = entries.find(|entry| entry.uid == detail.uid);
-                let message = FetchedMessage::new(store, &read_ahead, account, detail, timeout);
+                let message = FetchedMessage::new(context, &read_ahead, account, detail);
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
                 let marked = marked.is_some_and(|marked| marked.changed.contains(detail.uid));

@@ -124,10 +124,11 @@ impl Pop3Session {
             return Ok(Bytes::new());
         }
         let body = StoredBody {
-            store: &*self.context.store,
+            context: &self.context,
             read_ahead: &open.pipeline.bodies,
             account: open.account.id,
             hash: detail.hash,
+            size: detail.body_size,
         };
         body.read_all(range, Duration::ZERO).await
     }
@@ -152,12 +153,13 @@ impl Pop3Session {
                 Some(open) => (open.account.id, Arc::clone(&open.pipeline.bodies)),
                 None => return Ok(()),
             };
-            let store = Arc::clone(&self.context.store);
+            let context = Arc::clone(&self.context);
             let body = StoredBody {
-                store: &*store,
+                context: &context,
                 read_ahead: &read_ahead,
                 account,
                 hash: outgoing.detail.hash,
+                size,
             };
             let retry_timeout = self.context.settings.literal_retry_timeout;
             let reading = body.read_all(next, retry_timeout);

@@ -216,17 +216,16 @@ pub(super) async fn flaky_rig() -> (Rig, Arc<AtomicI64>) {
 /// Sessions on a store that counts the items in its answers.
 pub(super) async fn counting_rig() -> (Rig, Arc<AtomicUsize>) {
     let items = Arc::default();
-    let (rig, ..) = rig_with(Arc::clone(&items)).await;
+    let (rig, ..) = rig_with(Rig::new().await, Arc::clone(&items));
     (rig, items)
 }
 
 /// Sessions on a store that fails on request, or lets another session make a change.
 async fn meddled_rig() -> (Rig, Arc<AtomicI64>, Between) {
-    rig_with(Arc::default()).await
+    rig_with(Rig::new().await, Arc::default())
 }
 
-async fn rig_with(items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between) {
-    let mut rig = Rig::new().await;
+fn rig_with(mut rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between) {
     let left = Arc::new(AtomicI64::new(-1));
     let between = Between::default();
     let store = Flaky {
@@ -633,6 +632,50 @@ async fn a_fetch_goes_on_where_the_back_end_died() {
         }
         assert!(whole >= 3, "{item}: {whole} went on in the middle");
     }
+}
+
+#[tokio::test]
+async fn cached_chunks_serve_imap_and_pop3_until_the_message_is_expunged() {
+    let rig = Rig::with(|settings| settings.body_cache_bytes = 8 << 20).await;
+    let (rig, left, _) = rig_with(rig, Arc::default());
+    // Two chunks.
+    let text: String = (0..3_000).map(|n| format!("{n:098}\n")).collect();
+    rig.add_mail(&[&format!("Subject: long\n\n{text}")]).await;
+    let mut client = rig.selected().await;
+    let mut pop3 = rig.connect(Door {
+        pop3: true,
+        ..Door::default()
+    });
+    pop3.play("S: +OK ...\nC: USER user1@example.test\nS: +OK ...\nC: PASS secret\nS: +OK ...")
+        .await;
+    // Returns the response, and the number of calls to the store, one of which reads the details.
+    let run = async |wire: &mut Wire, command: &str, end: &str| {
+        left.store(-1, Ordering::SeqCst);
+        wire.send(format!("{command}\r\n").as_bytes()).await;
+        let lines = wire.lines_until(end).await;
+        (lines, -1 - left.load(Ordering::SeqCst))
+    };
+    let (header, whole) = ("a FETCH 1 BODY.PEEK[HEADER]", "a FETCH 1 BODY.PEEK[]");
+    let partial = "a FETCH 1 BODY.PEEK[]<262100.100>";
+    let (header_lines, _) = run(&mut client, header, "a ").await;
+    for _ in 0..2 {
+        assert_eq!(run(&mut client, header, "a ").await.1, 2);
+    }
+    let (whole_lines, calls) = run(&mut client, whole, "a ").await;
+    assert_eq!(calls, 3);
+    let (partial_lines, calls) = run(&mut client, partial, "a ").await;
+    assert_eq!(calls, 3);
+    assert_eq!(run(&mut client, header, "a ").await, (header_lines, 1));
+    assert_eq!(run(&mut client, partial, "a ").await, (partial_lines, 1));
+    let (lines, calls) = run(&mut pop3, "RETR 1", ".").await;
+    assert_eq!((&lines[1..3_003], calls), (&whole_lines[1..3_003], 1));
+    assert_eq!(run(&mut client, whole, "a ").await, (whole_lines, 1));
+    let expunge = "C: b1 STORE 1 +FLAGS (\\Deleted)\nS~ b1 OK ...\nC: b2 EXPUNGE\nS~ b2 OK ...";
+    rig.selected().await.play(expunge).await;
+    client
+        .play("C: a FETCH 1 BODY.PEEK[]\nS: a OK [EXPUNGEISSUED] ...")
+        .await;
+    pop3.play("C: RETR 1\nS: -ERR ...").await;
 }
 
 /// Replaces the newest message of the selected mailbox by a new one in `to`, again and again, while

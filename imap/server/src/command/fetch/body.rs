@@ -12,16 +12,16 @@ use mailrook_mime::{
     PREVIEW_BODY_BYTES_MAX, PartRef, body_range, part_preview, preview_candidates,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX, BodyReadAhead, DetailHead, Mailstore, ParsedMessageDetail, StoreError,
-    shard::{BodyChunk, MessageDetail},
+    BODY_READ_MAX, BodyReadAhead, DetailHead, ParsedMessageDetail, StoreError, shard::MessageDetail,
 };
 use mailrook_types::AccountId;
 
 use super::item::cut;
-use crate::{command_result::CommandError, stored_body::StoredBody};
-
-/// Read size: one chunk, which the store transfers in full anyway.
-const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
+use crate::{
+    MailAccessContext,
+    command_result::CommandError,
+    stored_body::{CHUNK_LEN, StoredBody},
+};
 
 /// Maximum number of header bytes to read for HEADER.FIELDS. A header may be longer than
 /// [`mailrook_mime::limits::HEADER_BYTES_MAX`].
@@ -30,9 +30,6 @@ const HEADER_READ_MAX: u32 = BODY_READ_MAX;
 /// Message that is being fetched.
 pub(in crate::command) struct FetchedMessage<'s> {
     body: StoredBody<'s>,
-    /// Time limit for retrying a body read once its literal has been started.
-    literal_retry_timeout: Duration,
-    body_size: u32,
     prefix: &'s [u8],
     stored_detail: &'s [u8],
     /// `stored_detail`, decoded lazily because most fetches need only the raw data.
@@ -77,21 +74,19 @@ impl Span {
 
 impl<'s> FetchedMessage<'s> {
     pub(in crate::command) fn new(
-        store: &'s dyn Mailstore,
+        context: &'s MailAccessContext,
         read_ahead: &'s BodyReadAhead,
         account: AccountId,
         stored: &'s MessageDetail,
-        under_way_patience: Duration,
     ) -> FetchedMessage<'s> {
         FetchedMessage {
             body: StoredBody {
-                store,
+                context,
                 read_ahead,
                 account,
                 hash: stored.hash,
+                size: stored.body_size,
             },
-            literal_retry_timeout: under_way_patience,
-            body_size: stored.body_size,
             prefix: &stored.prefix,
             stored_detail: &stored.detail,
             detail: OnceCell::new(),
@@ -105,13 +100,13 @@ impl<'s> FetchedMessage<'s> {
     pub(super) fn read_header_only(&mut self) {
         // An error recurs when the item is written.
         let body_start = self.head().map_or(0, |head| head.body_start);
-        self.header_len = body_start.min(self.body_size);
+        self.header_len = body_start.min(self.body.size);
     }
 
     /// Registers the reads that the items of a FETCH will need, for read-ahead.
     pub(super) fn plan_items(&self, items: &[FetchItem]) {
-        if self.body_size <= CHUNK_LEN && self.header_len == 0 {
-            return self.plan_range(0..self.body_size);
+        if self.body.size <= CHUNK_LEN && self.header_len == 0 {
+            return self.plan_range(0..self.body.size);
         }
         // Ignore errors here; they recur when the item is written.
         let spans = items.iter().filter_map(|item| self.item_span(item).ok()?);
@@ -129,7 +124,7 @@ impl<'s> FetchedMessage<'s> {
         if !range.is_empty() {
             let body = self.body;
             body.read_ahead
-                .plan(body.hash, self.body_size, self.widen(range));
+                .plan(body.hash, body.size, self.widen(range));
         }
     }
 
@@ -138,7 +133,7 @@ impl<'s> FetchedMessage<'s> {
     fn widen(&self, range: Range<u32>) -> Range<u32> {
         let limit = match range.end <= self.header_len {
             true => self.header_len,
-            false => self.body_size,
+            false => self.body.size,
         };
         let end = range.end.div_ceil(CHUNK_LEN).saturating_mul(CHUNK_LEN);
         range.start - range.start % CHUNK_LEN..end.min(limit)
@@ -220,7 +215,7 @@ impl<'s> FetchedMessage<'s> {
     pub(super) fn whole(&self) -> Span {
         Span {
             start: 0,
-            end: self.prefix.len() as u64 + u64::from(self.body_size),
+            end: self.prefix.len() as u64 + u64::from(self.body.size),
         }
     }
 
@@ -247,7 +242,7 @@ impl<'s> FetchedMessage<'s> {
     /// Converts a body offset to a message offset, clamped to the message even if the stored record
     /// is corrupt.
     fn of_body(&self, at: usize) -> u64 {
-        self.prefix.len() as u64 + (at as u64).min(u64::from(self.body_size))
+        self.prefix.len() as u64 + (at as u64).min(u64::from(self.body.size))
     }
 
     /// Finds the MIME part with this part number.
@@ -373,12 +368,11 @@ impl<'s> FetchedMessage<'s> {
         span: Span,
         at: u64,
     ) -> Result<Bytes, CommandError> {
-        self.read(span, at, self.literal_retry_timeout)
-            .await
-            .map_err(|error| {
-                tracing::warn!(%error, "cannot read the rest of a message; closing the connection");
-                CommandError::Connection(std::io::Error::other("incomplete message"))
-            })
+        let retry_timeout = self.body.context.settings.literal_retry_timeout;
+        self.read(span, at, retry_timeout).await.map_err(|error| {
+            tracing::warn!(%error, "cannot read the rest of a message; closing the connection");
+            CommandError::Connection(std::io::Error::other("incomplete message"))
+        })
     }
 
     async fn read(
