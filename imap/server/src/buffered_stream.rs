@@ -2,6 +2,7 @@
 //! idle.
 
 mod deflate;
+mod spare_buffers;
 
 use std::{
     future::poll_fn,
@@ -19,6 +20,7 @@ use tokio::{
 
 use crate::RelayedClient;
 use deflate::Deflate;
+use spare_buffers::BufferKind;
 
 /// Number of bytes to read at a time: a full TLS record (RFC 8446 §5.1).
 const READ_LEN: usize = 16 * 1024;
@@ -88,6 +90,7 @@ impl BufferedStream {
         {
             return Ok(true);
         }
+        BufferKind::Output.release(&mut self.output);
         if self.input.is_empty() {
             self.release();
         }
@@ -106,12 +109,9 @@ impl BufferedStream {
         }
     }
 
-    /// Frees buffers that an idle session does not need.
+    /// Releases the other buffers that an idle session does not need.
     fn release(&mut self) {
-        self.input = Vec::new();
-        if self.output.is_empty() {
-            self.output = Vec::new();
-        }
+        BufferKind::Input.release(&mut self.input);
         if let Some(deflate) = &mut self.deflate
             && !self.unflushed
         {
@@ -126,7 +126,18 @@ impl BufferedStream {
 
     /// Buffer for responses, which [`BufferedStream::flush`] sends.
     pub fn output(&mut self) -> &mut Vec<u8> {
+        BufferKind::Output.acquire(&mut self.output);
         &mut self.output
+    }
+
+    /// Appends a buffer to the output; without a copy if that is empty.
+    pub(crate) fn append_output(&mut self, bytes: Vec<u8>) {
+        if self.output.is_empty() {
+            BufferKind::Output.release(&mut self.output);
+            self.output = bytes;
+        } else {
+            self.output.extend_from_slice(&bytes);
+        }
     }
 
     /// Sends the output if it has reached `FLUSH_LEN`. Called between responses, to bound the
@@ -219,6 +230,7 @@ impl BufferedStream {
     pub async fn start_tls(&mut self, acceptor: &TlsAcceptor) -> io::Result<()> {
         self.input = Vec::new();
         self.used = 0;
+        BufferKind::Output.release(&mut self.output);
         let stream = self.stream.take().ok_or_else(closed)?;
         let stream = stream.start_tls(acceptor).await.map_err(io::Error::other)?;
         self.stream = Some(stream);
@@ -292,15 +304,14 @@ impl BufferedStream {
 /// Timeout for the final flush. A client that is reading at all accepts the data immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Appends input to `buffer`. An empty buffer is freed while waiting: allocating it again costs
+/// Appends input to `buffer`. An empty buffer is released while waiting: acquiring it again costs
 /// less than the system call of [`Stream::wait_readable`].
 fn read_into(stream: &mut Stream, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<usize>> {
     poll_fn(move |cx| {
+        BufferKind::Input.acquire(buffer);
         buffer.reserve(READ_LEN);
         let read = pin!(stream.read_buf(buffer)).poll(cx);
-        if buffer.is_empty() {
-            *buffer = Vec::new();
-        }
+        BufferKind::Input.release(buffer);
         read
     })
 }

@@ -94,7 +94,7 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
     let (out, problem) = (fetcher.out, fetcher.problem);
     // The buffered output of `stream` follows everything already sent from `out`, so the order is
     // preserved.
-    session.stream.output().extend_from_slice(&out);
+    session.stream.append_output(out);
     let missing = fetched?;
     match problem {
         Some(reply) => Err(reply.into()),
