@@ -24,8 +24,9 @@ use crate::{
     shared_mailboxes::{REMOVAL_RIGHTS, permitted_flags, require_rights},
 };
 
-/// Minimum growth step of a message buffer, which otherwise grows by 50%.
-const GROWTH_MIN: usize = 16 << 10;
+/// Minimum growth step of a message buffer, which otherwise grows by 50%. Most messages fit in the
+/// first step.
+const GROWTH_MIN: usize = 128 << 10;
 
 /// Maximum number of messages in one APPEND (RFC 3502). They stay in memory, unacknowledged, until
 /// the command ends; an import can continue with another APPEND.
@@ -381,11 +382,11 @@ fn normalize_message(raw: Vec<u8>, binary: bool) -> Vec<u8> {
         true => raw,
         false => apply_edits(&raw, edits),
     };
-    let is_bare = |at: &usize| *at == 0 || raw[at - 1] != b'\r';
-    let bare_lines = memchr_iter(b'\n', &raw).filter(is_bare).count();
-    if bare_lines == 0 {
+    if !has_bare_lf(&raw) {
         return raw;
     }
+    let is_bare = |at: &usize| *at == 0 || raw[at - 1] != b'\r';
+    let bare_lines = memchr_iter(b'\n', &raw).filter(is_bare).count();
     let mut lines = Vec::with_capacity(raw.len() + bare_lines);
     let mut copied = 0;
     for at in memchr_iter(b'\n', &raw).filter(is_bare) {
@@ -397,7 +398,36 @@ fn normalize_message(raw: Vec<u8>, binary: bool) -> Vec<u8> {
     lines
 }
 
+/// True if some LF does not follow a CR.
+fn has_bare_lf(raw: &[u8]) -> bool {
+    let Some((first, rest)) = raw.split_first() else {
+        return false;
+    };
+    // Without branches, the compiler vectorizes this loop.
+    let pairs = raw.iter().zip(rest);
+    pairs.fold(*first == b'\n', |found, (before, byte)| {
+        found | ((*before != b'\r') & (*byte == b'\n'))
+    })
+}
+
 /// Response for a missing destination, which the client may create (RFC 9051 §6.3.12).
 pub(crate) fn no_such_destination() -> TaggedResponse {
     TaggedResponse::no("no such mailbox").with_code(ImapResponseCode::TryCreate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bare_line_feeds_become_crlf() {
+        for (raw, normal) in [
+            ("", ""),
+            ("\n", "\r\n"),
+            ("a\r\nb\r", "a\r\nb\r"),
+            ("a\r\n\n", "a\r\n\r\n"),
+        ] {
+            assert_eq!(normalize_message(raw.into(), false), normal.as_bytes());
+        }
+    }
 }
