@@ -93,8 +93,13 @@ impl SequenceMap {
     pub(crate) fn sequence_number(&self, uid: Uid) -> Option<u32> {
         let uid = uid.get();
         let at = self.pieces.partition_point(|piece| piece.end < uid);
-        let run = self.pieces.get(at)?.runs(uid).next()?;
-        (run.start == uid).then_some(run.before + 1)
+        let piece = self.pieces.get(at).filter(|piece| piece.start <= uid)?;
+        let below = match &piece.bits {
+            None => uid - piece.start,
+            Some(bits) if bits.contains(uid) => bits.count_below(uid),
+            Some(_) => return None,
+        };
+        Some(piece.before + below + 1)
     }
 
     /// Returns all UIDs.
@@ -363,6 +368,11 @@ impl BlockBits {
 
     fn count(&self) -> u32 {
         self.0.iter().map(|bits| bits.count_ones()).sum()
+    }
+
+    fn contains(&self, uid: u32) -> bool {
+        let (word, bit) = place(uid);
+        self.0[word] & (1 << bit) != 0
     }
 
     /// Number of UIDs below `uid`.

@@ -29,6 +29,24 @@ const IS_PLAIN: &[bool; 256] = &{
 /// Appends a number in decimal.
 #[inline]
 pub(crate) fn push_number(out: &mut Vec<u8>, mut number: u64) {
+    if number >= 100_000_000 {
+        return push_long_number(out, number);
+    }
+    // Eight digits fit in a register, and appending a fixed length needs no call of memcpy.
+    let (mut digits, mut end) = (0u64, out.len());
+    loop {
+        digits = (digits << 8) | u64::from(b'0') | (number % 10);
+        number /= 10;
+        end += 1;
+        if number == 0 {
+            break;
+        }
+    }
+    out.extend_from_slice(&digits.to_le_bytes());
+    out.truncate(end);
+}
+
+fn push_long_number(out: &mut Vec<u8>, mut number: u64) {
     // 20 digits: u64::MAX.
     let mut digits = [0u8; 20];
     let mut at = digits.len();
