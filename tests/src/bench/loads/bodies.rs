@@ -1,4 +1,7 @@
 //! FETCH BODY.PEEK[] of a whole mailbox of real mail, 98 MB, by one client and by eight at once.
+//!
+//! The first row reads the mailbox once after a restart. The others read it repeatedly, and so also
+//! measure a server's cache of bodies.
 
 use std::io;
 
@@ -11,6 +14,12 @@ use crate::client::wire_error;
 const OCTETS: usize = 98_000_000;
 /// Repetitions, as a single fetch takes a seventh of a second.
 const REPEATS: usize = 4;
+const FIRST: Metric = Metric {
+    name: "FETCH BODY.PEEK[], 98 MB, one client, first read",
+    unit: "MB/s",
+    better: Better::Higher,
+    target: Some(2.0),
+};
 const ONE: Metric = Metric {
     name: "FETCH BODY.PEEK[], 98 MB, one client",
     unit: "MB/s",
@@ -35,9 +44,10 @@ pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
 
 /// Implements [`super::Load::run`].
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
-    let least = (amount(OCTETS, quick) * REPEATS) as u64;
+    system.restart()?;
     let mut samples = Vec::new();
-    for (clients, metric) in [(1, ONE), (8, EIGHT)] {
+    for (clients, repeats, metric) in [(1, 1, FIRST), (1, REPEATS, ONE), (8, REPEATS, EIGHT)] {
+        let least = (amount(OCTETS, quick) * repeats) as u64;
         let sessions: Vec<_> = (0..clients)
             .map(|_| {
                 let mut imap = system.imap(0)?;
@@ -51,7 +61,7 @@ pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Samp
                 .lock()
                 .map_err(|_| io::Error::other("poisoned"))?;
             let mut octets = 0;
-            for _ in 0..REPEATS {
+            for _ in 0..repeats {
                 octets += imap.fetch_discarding("UID FETCH 1:* (UID BODY.PEEK[])")?.1;
             }
             if octets < least {

@@ -1,4 +1,6 @@
 //! POP3: a login and RETR of every message, by one client and by four, each with its own maildrop.
+//!
+//! POP3 clients download a message once, so the server is restarted before each measurement.
 
 use std::io;
 
@@ -37,6 +39,11 @@ pub fn prepare(system: &mut System, quick: bool) -> io::Result<()> {
 pub fn run(system: &mut System, quick: bool, _round: u64) -> io::Result<Vec<Sample>> {
     let mut samples = Vec::new();
     for (clients, metric) in [(1, ONE), (4, FOUR)] {
+        system.restart()?;
+        // A restart also empties the cache of passwords, whose hashing is not part of this load.
+        for client in 0..clients {
+            system.imap(client)?.logout()?;
+        }
         let meter = Meter::start(system);
         let octets = in_parallel(clients, |client| retrieve_all(system, client))?;
         let reading = meter.stop();
