@@ -6,7 +6,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::{
     BackupError, Identity,
-    age::{self, PayloadKey},
+    age::{self, DecryptedChunks, PayloadKey},
     known::{KnownObjects, KnownPack},
     pack::PackId,
     parallel,
@@ -17,8 +17,6 @@ use crate::{
 
 /// Objects separated by at most this many bytes are read in one request.
 const GAP_BYTES_MAX: u64 = 256 * 1024;
-/// Maximum bytes read by one request.
-const REQUEST_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Number of concurrent requests.
 const REQUESTS: usize = 8;
 /// Maximum number of packs whose keys and indexes are cached, about 50 MB.
@@ -88,13 +86,14 @@ impl ObjectReader {
         }
         places.sort_unstable();
         let objects = Mutex::new(vec![Vec::new(); ids.len()]);
-        parallel::for_each(REQUESTS, &requests(&places), |places| {
+        let requests = requests(&places, self.repository.storage.range_bytes_max());
+        parallel::for_each(REQUESTS, &requests, |places| {
             let (Some(first), Some(end)) =
                 (places.first(), places.iter().map(|place| place.end).max())
             else {
                 return Ok(());
             };
-            let content = match self.read_pack(first.pack, first.begin..end) {
+            let chunks = match self.read_pack(first.pack, first.begin..end) {
                 // The damage may lie between the objects, or a later backup may have stored them
                 // again.
                 Err(error) if error.is_damage() => {
@@ -104,13 +103,11 @@ impl ObjectReader {
                     }
                     return Ok(());
                 }
-                content => content?,
+                chunks => chunks?,
             };
-            let mut objects = objects.lock();
             for place in *places {
-                let range =
-                    (place.begin - first.begin) as usize..(place.end - first.begin) as usize;
-                objects[place.at] = content[range].to_vec();
+                let object = chunks.copy_range(place.begin..place.end);
+                objects.lock()[place.at] = object;
             }
             Ok(())
         })?;
@@ -123,7 +120,9 @@ impl ObjectReader {
     }
 
     fn read_any_copy(&self, id: ObjectId) -> Result<Vec<u8>, BackupError> {
-        self.try_copies(id, |pack, place| self.read_pack(pack, place))
+        self.try_copies(id, |pack, place| {
+            Ok(self.read_pack(pack, place.clone())?.copy_range(place))
+        })
     }
 
     /// Calls `attempt` for each copy of an object until one succeeds. Packs known to be damaged are
@@ -180,22 +179,15 @@ impl ObjectReader {
         Ok(open)
     }
 
-    /// Reads and decrypts a part of a pack.
-    fn read_pack(&self, pack: PackId, plain: Range<u64>) -> Result<Vec<u8>, BackupError> {
+    /// Reads and decrypts the chunks that hold a part of a pack.
+    fn read_pack(&self, pack: PackId, plain: Range<u64>) -> Result<DecryptedChunks, BackupError> {
         let open = self.open_pack(pack)?;
-        let (first, sealed, to_end) = age::sealed_range(plain.clone(), open.plain_len);
+        let (first, sealed, to_end) = age::sealed_range(plain, open.plain_len);
         self.rate.take((sealed.end - sealed.start) as usize);
         let place = open.header_len + sealed.start..open.header_len + sealed.end;
         let sealed = self.repository.storage.read_range(&pack.file(), place)?;
-        let mut content = open
-            .key
-            .open(first, &sealed, to_end)
-            .map_err(|error| self.repository.damaged(&pack.file(), error.to_string()))?;
-        let skip = (plain.start - first * age::CHUNK_BYTES as u64) as usize;
-        let len = (plain.end - plain.start) as usize;
-        content.truncate(skip + len);
-        content.drain(..skip);
-        Ok(content)
+        let chunks = open.key.open_range(first, sealed, to_end);
+        chunks.map_err(|error| self.repository.damaged(&pack.file(), error.to_string()))
     }
 
     pub(crate) fn damaged(&self, id: ObjectId) -> BackupError {
@@ -205,15 +197,15 @@ impl ObjectReader {
     }
 }
 
-/// Groups sorted object locations into read requests.
-fn requests(mut places: &[Place]) -> Vec<&[Place]> {
+/// Groups sorted object locations into read requests of at most `bytes_max`, or one larger object.
+fn requests(mut places: &[Place], bytes_max: u64) -> Vec<&[Place]> {
     let mut requests = Vec::new();
     while let Some(first) = places.first() {
         let mut end = first.end;
         let mut count = 0;
         for place in places {
             let near = place.pack == first.pack && place.begin <= end + GAP_BYTES_MAX;
-            if count > 0 && !(near && place.end - first.begin <= REQUEST_BYTES_MAX) {
+            if count > 0 && !(near && place.end - first.begin <= bytes_max) {
                 break;
             }
             end = end.max(place.end);

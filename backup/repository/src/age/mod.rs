@@ -11,7 +11,7 @@ mod payload;
 pub(crate) use header::open_header;
 pub(crate) use key::random;
 pub use key::{Identity, KeyError, Recipient};
-pub(crate) use payload::{CHUNK_BYTES, PayloadKey, SealedFile, sealed_len, sealed_range};
+pub(crate) use payload::{DecryptedChunks, PayloadKey, SealedFile, sealed_len, sealed_range};
 
 use thiserror::Error;
 
@@ -36,12 +36,12 @@ pub(crate) fn encrypt(recipients: &[Recipient], content: &[u8]) -> Vec<u8> {
 /// Decrypts a whole file.
 pub(crate) fn decrypt(identity: &Identity, file: &[u8]) -> Result<Vec<u8>, AgeError> {
     let (header_len, key) = open_header(identity, file)?;
-    key.open_to_end(0, &file[header_len..])
+    key.open_all(&file[header_len..])
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{payload::CHUNK_BYTES, *};
 
     #[test]
     fn what_is_encrypted_comes_back_whole() {
@@ -125,6 +125,36 @@ mod tests {
         );
         let opened = decrypt(&identity, &std::fs::read(path("theirs")).unwrap()).unwrap();
         assert!(opened == content);
+    }
+
+    #[test]
+    fn ranges_are_decrypted_across_chunks() {
+        let identity = Identity::generate().unwrap();
+        let len = 3 * CHUNK_BYTES + 100;
+        let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+        let file = encrypt(&[identity.recipient()], &content);
+        let (header_len, key) = open_header(&identity, &file).unwrap();
+        let payload = &file[header_len..];
+        for range in [
+            0..len,
+            5..5,
+            0..CHUNK_BYTES,
+            CHUNK_BYTES - 1..CHUNK_BYTES + 1,
+            CHUNK_BYTES + 7..3 * CHUNK_BYTES + 1,
+            len - 1..len,
+        ] {
+            let plain = range.start as u64..range.end as u64;
+            let (first, sealed, to_end) = sealed_range(plain.clone(), len as u64);
+            let mut sealed = payload[sealed.start as usize..sealed.end as usize].to_vec();
+            let chunks = key.open_range(first, sealed.clone(), to_end).unwrap();
+            assert!(
+                chunks.copy_range(plain) == content[range.clone()],
+                "{range:?}"
+            );
+            assert!(key.open_range(first, sealed.clone(), !to_end).is_err());
+            sealed[0] ^= 1;
+            assert!(key.open_range(first, sealed, to_end).is_err());
+        }
     }
 
     #[test]

@@ -22,39 +22,74 @@ impl PayloadKey {
         PayloadKey(key)
     }
 
-    /// Decrypts the chunks from number `first` to the file's end.
-    pub(crate) fn open_to_end(&self, first: u64, sealed: &[u8]) -> Result<Vec<u8>, AgeError> {
-        self.open(first, sealed, true)
-    }
-
-    /// Decrypts `sealed`, which consists of complete chunks starting at chunk number `first`.
-    pub(crate) fn open(
-        &self,
-        first: u64,
-        sealed: &[u8],
-        to_end: bool,
-    ) -> Result<Vec<u8>, AgeError> {
-        if sealed.is_empty() {
-            return Err(AgeError::Damaged);
-        }
-        let chunks = sealed.len().div_ceil(SEALED_CHUNK_BYTES);
+    /// Decrypts a whole payload.
+    pub(crate) fn open_all(&self, sealed: &[u8]) -> Result<Vec<u8>, AgeError> {
+        let chunks = count_chunks(sealed)?;
         let mut content = Vec::with_capacity(sealed.len());
         for (at, chunk) in sealed.chunks(SEALED_CHUNK_BYTES).enumerate() {
-            let last = to_end && at + 1 == chunks;
             let begin = content.len();
             content.extend_from_slice(chunk);
-            let opened = self
-                .0
-                .open_in_place(
-                    nonce(first + at as u64, last),
-                    Aad::empty(),
-                    &mut content[begin..],
-                )
-                .map_err(|_| AgeError::Damaged)?
-                .len();
-            content.truncate(begin + opened);
+            let len = self.open_chunk(at as u64, at + 1 == chunks, &mut content[begin..])?;
+            content.truncate(begin + len);
         }
         Ok(content)
+    }
+
+    /// Decrypts `buffer` in place. It consists of complete chunks starting at chunk number `first`.
+    pub(crate) fn open_range(
+        &self,
+        first: u64,
+        mut buffer: Vec<u8>,
+        to_end: bool,
+    ) -> Result<DecryptedChunks, AgeError> {
+        let chunks = count_chunks(&buffer)?;
+        for (at, chunk) in buffer.chunks_mut(SEALED_CHUNK_BYTES).enumerate() {
+            self.open_chunk(first + at as u64, to_end && at + 1 == chunks, chunk)?;
+        }
+        Ok(DecryptedChunks { first, buffer })
+    }
+
+    /// Decrypts a chunk in place, and returns the length of its plaintext.
+    fn open_chunk(&self, number: u64, last: bool, chunk: &mut [u8]) -> Result<usize, AgeError> {
+        match self
+            .0
+            .open_in_place(nonce(number, last), Aad::empty(), chunk)
+        {
+            Ok(plain) => Ok(plain.len()),
+            Err(_) => Err(AgeError::Damaged),
+        }
+    }
+}
+
+fn count_chunks(sealed: &[u8]) -> Result<usize, AgeError> {
+    match sealed.len().div_ceil(SEALED_CHUNK_BYTES) {
+        0 => Err(AgeError::Damaged),
+        chunks => Ok(chunks),
+    }
+}
+
+/// Consecutive chunks of a payload, decrypted in place: each is still followed by its tag.
+pub(crate) struct DecryptedChunks {
+    /// Number of the first chunk.
+    first: u64,
+    buffer: Vec<u8>,
+}
+
+impl DecryptedChunks {
+    /// Copies a range of the file's plaintext, which must lie within these chunks.
+    pub(crate) fn copy_range(&self, plain: Range<u64>) -> Vec<u8> {
+        let skipped = self.first * CHUNK_BYTES as u64;
+        let mut at = (plain.start - skipped) as usize;
+        let end = (plain.end - skipped) as usize;
+        let mut content = Vec::with_capacity(end - at);
+        while at < end {
+            let (chunk, offset) = (at / CHUNK_BYTES, at % CHUNK_BYTES);
+            let len = (CHUNK_BYTES - offset).min(end - at);
+            let begin = chunk * SEALED_CHUNK_BYTES + offset;
+            content.extend_from_slice(&self.buffer[begin..begin + len]);
+            at += len;
+        }
+        content
     }
 }
 

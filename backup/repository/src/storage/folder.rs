@@ -26,6 +26,10 @@ const UNFINISHED: &str = ".unfinished-";
 /// Age after which a temporary file is considered abandoned.
 const UNFINISHED_FOR: Duration = Duration::from_secs(24 * 3600);
 
+/// Maximum size of a read of several objects. The allocator reuses buffers of this size, and they
+/// are decrypted while still in the CPU's cache.
+const RANGE_BYTES_MAX: u64 = 1024 * 1024;
+
 /// `EIO`, the error of an unreadable sector.
 const IO_ERROR: i32 = 5;
 
@@ -163,16 +167,20 @@ impl Storage for FolderStorage {
         let read = || {
             let mut file = File::open(self.root.join(name))?;
             file.seek(SeekFrom::Start(range.start))?;
-            let mut content = Vec::new();
-            file.take(range.end - range.start)
-                .read_to_end(&mut content)?;
-            if content.len() as u64 == range.end - range.start {
+            let len = range.end - range.start;
+            let mut content = Vec::with_capacity(len as usize);
+            file.take(len).read_to_end(&mut content)?;
+            if content.len() as u64 == len {
                 Ok(content)
             } else {
                 Err(ErrorKind::UnexpectedEof.into())
             }
         };
         read().map_err(|error| self.explain_read(name, error))
+    }
+
+    fn range_bytes_max(&self) -> u64 {
+        RANGE_BYTES_MAX
     }
 
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {

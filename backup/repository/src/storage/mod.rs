@@ -10,6 +10,9 @@ use bytes::Bytes;
 
 use crate::{BackupError, BackupTarget};
 
+/// Maximum size of a read of several objects, where each request has a high latency and a price.
+const REMOTE_RANGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// Entry in a storage listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredFile {
@@ -28,6 +31,11 @@ pub(crate) trait Storage: Send + Sync {
 
     /// Reads a byte range of a file.
     fn read_range(&self, name: &str, range: Range<u64>) -> Result<Vec<u8>, BackupError>;
+
+    /// Size up to which adjacent ranges should be merged into one read.
+    fn range_bytes_max(&self) -> u64 {
+        REMOTE_RANGE_BYTES_MAX
+    }
 
     /// Atomically creates or replaces a file. The file is durable when this returns.
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError>;
