@@ -46,6 +46,10 @@ const PAGE: u32 = 1_000;
 /// interleaved in the packs, so a few large reads transfer less than many small ones.
 const READ_AHEAD_BYTES: u64 = 64 << 20;
 
+/// Size of a mailbox's first read-ahead, during which the server has nothing to do. Each further one
+/// is four times as large, up to [`READ_AHEAD_BYTES`].
+const FIRST_READ_AHEAD_BYTES: u64 = 4 << 20;
+
 /// Account directory of the backed-up cluster as of the restore's point in time.
 pub(super) struct DirectoryState<'a> {
     view: &'a dyn ReadView,
@@ -524,10 +528,19 @@ impl<'a> AccountState<'a> {
     /// Prefetches the leading `messages`, a few megabytes at a time, and returns how many were
     /// read.
     pub(super) fn read_ahead(&self, messages: &[&PastMessage]) -> Result<usize, CliError> {
+        self.read_ahead_up_to(messages, READ_AHEAD_BYTES)
+    }
+
+    /// Like [`AccountState::read_ahead`], for `bytes_max` of bodies or one larger body.
+    fn read_ahead_up_to(
+        &self,
+        messages: &[&PastMessage],
+        bytes_max: u64,
+    ) -> Result<usize, CliError> {
         let mut bytes = 0;
         let fits = |message: &&&PastMessage| {
             bytes += message.body_bytes();
-            bytes <= READ_AHEAD_BYTES
+            bytes <= bytes_max
         };
         let count = messages.iter().take_while(fits).count().max(1);
         let count = count.min(messages.len());
@@ -557,8 +570,10 @@ impl<'a> AccountState<'a> {
         mut messages: &[&PastMessage],
         visit: StoredMessageVisitor<'_>,
     ) -> Result<(), CliError> {
+        let mut window = FIRST_READ_AHEAD_BYTES;
         while !messages.is_empty() {
-            let (now, later) = messages.split_at(self.read_ahead(messages)?);
+            let (now, later) = messages.split_at(self.read_ahead_up_to(messages, window)?);
+            window = (4 * window).min(READ_AHEAD_BYTES);
             for some in now.chunks(BATCH_MESSAGES) {
                 let mut signatures = self.signatures(mailbox, some)?;
                 for message in some {

@@ -58,6 +58,11 @@ impl PresentMessages {
         }
     }
 
+    /// True if no message was added, so that every backed-up one is missing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_digest.is_empty()
+    }
+
     /// Excludes these messages from all mailboxes, so that they do not match another message with
     /// the same bytes.
     pub(super) fn exclude(&mut self, marks: &HashSet<MessageMark>) {
@@ -165,6 +170,16 @@ mod tests {
         let found = compare(&[("INBOX", "1:a 2:b 3:c 4:d 5:e")], &has);
         assert_eq!(found, [[Here, Moved, Missing, Here, Missing]]);
         assert_eq!(compare(&[("Trash", "3:c")], &has), [[Here]]);
+    }
+
+    #[test]
+    fn an_account_is_empty_until_a_mailbox_has_a_message() {
+        let mut present = PresentMessages::default();
+        present.add("INBOX", false, Vec::new());
+        assert!(present.is_empty());
+        let (id, digest) = ("1".to_owned(), "a".to_owned());
+        present.add("Trash", true, vec![MessageMark { id, digest }]);
+        assert!(!present.is_empty());
     }
 
     #[test]

@@ -42,18 +42,10 @@ impl MailTransfer<'_, '_> {
         had: &[PastMailbox],
         present: PresentMessages,
     ) -> Result<(), CliError> {
-        let marks: Vec<(String, Vec<MessageMark>)> = (had.iter())
-            .map(|of| {
-                (
-                    self.target_name(&of.info),
-                    of.messages.iter().map(PastMessage::mark).collect(),
-                )
-            })
-            .collect();
         if self.is_staged {
             self.discard_unknown(had)?;
         }
-        for (mailbox, presence) in had.iter().zip(present.compare(&marks)) {
+        for (mailbox, presence) in had.iter().zip(self.compare(had, present)) {
             if self
                 .restore
                 .selection
@@ -63,6 +55,23 @@ impl MailTransfer<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Looks up each backed-up message in the live account.
+    fn compare(&self, had: &[PastMailbox], present: PresentMessages) -> Vec<Vec<Presence>> {
+        if present.is_empty() {
+            let missing = |of: &PastMailbox| vec![Presence::Missing; of.messages.len()];
+            return had.iter().map(missing).collect();
+        }
+        let marks: Vec<(String, Vec<MessageMark>)> = (had.iter())
+            .map(|of| {
+                (
+                    self.target_name(&of.info),
+                    of.messages.iter().map(PastMessage::mark).collect(),
+                )
+            })
+            .collect();
+        present.compare(&marks)
     }
 
     fn target_name(&self, info: &MailboxInfo) -> String {

@@ -31,16 +31,17 @@ impl LoadedRecords {
         prefix: &[u8],
     ) -> Result<LoadedRecords, ReadError> {
         let load = |space| {
-            let mut records = Records::new();
+            // Building the map from sorted records needs no search for each of them.
+            let mut records = Vec::new();
             let end = match prefix.is_empty() {
                 true => vec![0xff; 64],
                 false => prefix_end(prefix),
             };
             let visited = source.visit_records(shard, space, (prefix, &end), &mut |key, value| {
-                records.insert(key.to_vec(), value.to_vec());
+                records.push((key.to_vec(), value.to_vec()));
                 ControlFlow::Continue(())
             });
-            visited.map(|()| records)
+            visited.map(|()| Records::from_iter(records))
         };
         Ok(LoadedRecords {
             shard,
