@@ -14,7 +14,7 @@ use tokio::{net::UnixStream, time::timeout};
 
 use crate::{
     AdminReply, AdminRequest, ConsoleSession, ErrorBody, RESTORE_BYTES_MAX, RemoteServer,
-    RestoreBatch, remote::PORT_ADVICE,
+    remote::PORT_ADVICE,
 };
 
 /// Maximum response size. A page of accounts is about 250 KB; the largest is a page of aliases with
@@ -93,16 +93,9 @@ impl AdminClient {
         }
     }
 
-    /// Restores messages from a backup to a mailbox. `octets` contains them in the store's format.
-    pub async fn restore(
-        &self,
-        batch: &RestoreBatch,
-        octets: &[u8],
-    ) -> Result<AdminReply, AdminClientError> {
-        let broken = |why: String| self.unreachable(why);
-        let head = serde_json::to_vec(batch).map_err(|error| broken(error.to_string()))?;
-        let len = u32::try_from(head.len()).map_err(|error| broken(error.to_string()))?;
-        let body = [&len.to_be_bytes(), &*head, octets].concat();
+    /// Restores messages from a backup to a mailbox. `body` is from
+    /// [`RestoreBatch::request_body`](crate::RestoreBatch::request_body).
+    pub async fn restore(&self, body: Vec<u8>) -> Result<AdminReply, AdminClientError> {
         let sent = self.post("/v1/restore", "application/octet-stream", body);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,

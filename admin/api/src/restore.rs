@@ -195,3 +195,12 @@ pub struct RestoreBatch {
     /// Original UID of each message, in ascending order.
     pub uids: Vec<u32>,
 }
+
+impl RestoreBatch {
+    /// Builds the body of a request: the length of this header, the header, and `messages`.
+    pub fn request_body(&self, messages: &[u8]) -> Vec<u8> {
+        let head = serde_json::to_vec(self).expect("strings and numbers are always encodable");
+        let len = u32::try_from(head.len()).expect("a batch has far fewer than a billion UIDs");
+        [&len.to_be_bytes(), &*head, messages].concat()
+    }
+}

@@ -7,8 +7,9 @@ use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
 
 use super::account::unexpected;
 
-/// Maximum stored size of the bodies in one request, unless a single body is larger.
-const BATCH_BYTES: usize = 8 << 20;
+/// Maximum stored size of the messages in one request, unless a single message is larger. The
+/// buffers of both sides must stay below 8 MiB, from where jemalloc does not reuse them.
+const BATCH_BYTES: usize = 3 << 20;
 /// Maximum number of messages in one request.
 pub(super) const BATCH_MESSAGES: usize = 2_000;
 
@@ -16,7 +17,7 @@ pub(super) const BATCH_MESSAGES: usize = 2_000;
 pub(super) struct MessageBatch {
     head: RestoreBatch,
     messages: Vec<NewMessage>,
-    /// Total size of the message bodies.
+    /// Total stored size of the messages.
     bytes: usize,
 }
 
@@ -41,14 +42,14 @@ impl MessageBatch {
     /// True if `message` does not fit into this batch.
     pub(super) fn is_full_with(&self, message: &NewMessage) -> bool {
         let count = self.messages.len();
-        count >= BATCH_MESSAGES || count > 0 && self.bytes + body_len(message) > BATCH_BYTES
+        count >= BATCH_MESSAGES || count > 0 && self.bytes + stored_len(message) > BATCH_BYTES
     }
 
     /// Adds a message. Its UID must be higher than all previous ones.
     pub(super) fn push(&mut self, uid: Uid, mut message: NewMessage) {
         // Clear `\Deleted`, or the next EXPUNGE would remove the message again.
         message.flags.system = message.flags.system - SystemFlags::DELETED;
-        self.bytes += body_len(&message);
+        self.bytes += stored_len(&message);
         self.head.uids.push(uid.get());
         self.messages.push(message);
     }
@@ -63,40 +64,44 @@ impl MessageBatch {
             messages: self.messages,
         };
         Ok(EncodedBatch {
-            head,
-            octets: messages.encode(),
+            body: head.request_body(&messages.encode()),
+            uids: head.uids,
         })
     }
 }
 
 /// Request with messages, ready to be sent.
 pub(super) struct EncodedBatch {
-    head: RestoreBatch,
-    octets: Vec<u8>,
+    body: Vec<u8>,
+    /// Original UIDs of the messages.
+    uids: Vec<u32>,
 }
 
 impl EncodedBatch {
     /// Sends the messages, and returns how many got new UIDs.
     pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
-        let EncodedBatch { head, octets } = &self;
-        let sent =
-            context.ask_all(|client| async move { Ok(client.restore(head, octets).await?) })?;
+        let EncodedBatch {
+            body,
+            uids: original,
+        } = self;
+        let sent = context.ask_all(|client| async move { Ok(client.restore(body).await?) })?;
         let AdminReply::Restored {
             restored: RestoreReply::Added { uids },
         } = sent
         else {
             return Err(unexpected());
         };
-        let kept = uids == sequence_set(&head.uids);
-        Ok(if kept { 0 } else { head.uids.len() })
+        let kept = uids == sequence_set(&original);
+        Ok(if kept { 0 } else { original.len() })
     }
 }
 
-fn body_len(message: &NewMessage) -> usize {
-    match &message.body.source {
+fn stored_len(message: &NewMessage) -> usize {
+    let body = match &message.body.source {
         BodySource::Inline(chunks) => chunks.iter().map(|chunk| chunk.bytes.len()).sum(),
         BodySource::Uploaded { .. } => 0,
-    }
+    };
+    body + message.body.detail.len() + message.body.signature.len() + message.prefix.len()
 }
 
 /// Formats ascending UIDs as a sequence set, such as `4:7,9`.

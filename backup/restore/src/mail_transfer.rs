@@ -21,7 +21,7 @@ use super::{
 };
 
 /// Number of queued batches; enough to keep the server busy while the next bodies are read.
-const BATCHES_AHEAD: usize = 4;
+const BATCHES_AHEAD: usize = 10;
 
 /// Transfer of one account's missing messages from the backup to the server.
 pub(super) struct MailTransfer<'a, 'c> {

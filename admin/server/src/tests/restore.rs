@@ -60,7 +60,8 @@ async fn restore(
         mailbox: MailboxRef::Name(MailboxName::inbox()),
         messages,
     };
-    server.client.restore(&batch, &messages.encode()).await
+    let body = batch.request_body(&messages.encode());
+    server.client.restore(body).await
 }
 
 async fn with_account() -> Server {
