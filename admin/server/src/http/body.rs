@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use axum::{
-    Json,
-    body::HttpBody,
+    BoxError, Json,
+    body::{Body, HttpBody},
     extract::Request,
     http::{StatusCode, header},
 };
@@ -39,6 +39,9 @@ pub(super) const MESSAGES: BodyLimit = BodyLimit {
     timeout: Duration::from_secs(3600),
 };
 
+/// Maximum memory reserved for a body before it has arrived; enough for a batch of messages.
+const RESERVED_BYTES_MAX: u64 = 4 << 20;
+
 pub(super) async fn read(request: Request, limit: BodyLimit) -> Result<Bytes, HttpError> {
     let too_large = || {
         let text = format!("the request body exceeds {} bytes", limit.bytes_max);
@@ -51,9 +54,8 @@ pub(super) async fn read(request: Request, limit: BodyLimit) -> Result<Bytes, Ht
     {
         return Err(too_large());
     }
-    let body = Limited::new(request.into_body(), limit.bytes_max);
-    match timeout(limit.timeout, body.collect()).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+    match timeout(limit.timeout, collect(request.into_body(), limit.bytes_max)).await {
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
         Ok(Err(error)) => Err(HttpError::bad_request(format!(
             "cannot read the request body: {error}"
@@ -63,6 +65,19 @@ pub(super) async fn read(request: Request, limit: BodyLimit) -> Result<Bytes, Ht
             Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, text))
         }
     }
+}
+
+/// Copies each frame as it arrives, so that the connection reuses its read buffer.
+async fn collect(body: Body, bytes_max: usize) -> Result<Bytes, BoxError> {
+    let declared = body.size_hint().lower().min(RESERVED_BYTES_MAX) as usize;
+    let mut content = Vec::with_capacity(declared.min(bytes_max));
+    let mut body = Limited::new(body, bytes_max);
+    while let Some(frame) = body.frame().await {
+        if let Ok(data) = frame?.into_data() {
+            content.extend_from_slice(&data);
+        }
+    }
+    Ok(content.into())
 }
 
 /// Reads a body that is empty or declared as JSON.
@@ -88,5 +103,24 @@ pub(super) async fn parse_json<T: DeserializeOwned>(
     match Json::from_bytes(&read_json(request, limit).await?) {
         Ok(Json(value)) => Ok(value),
         Err(rejection) => Err(HttpError::bad_request(rejection.body_text())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn frames_are_joined_up_to_the_limit() {
+        let body = || {
+            Body::from_stream(futures::stream::iter(
+                ["ab", "c", "de"].map(Ok::<_, Infallible>),
+            ))
+        };
+        assert_eq!(collect(body(), 5).await.unwrap(), "abcde");
+        let error = collect(body(), 4).await.unwrap_err();
+        assert!(error.is::<LengthLimitError>());
     }
 }
