@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mailrook_admin_api::{
     AdminReply, AdminRequest, RestoreBatch, RoleGrant, ServerHealth, ServerStatus,
 };
-use mailrook_migrate_mailbox::serve_request;
+use mailrook_migrate_mailbox::MailRequest;
 use mailrook_trace::AuditLog;
 
 use super::{
@@ -101,10 +101,10 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Handles an encoded request of an import or export.
-    pub async fn mail(&self, request: &[u8]) -> Result<Vec<u8>, AdminError> {
+    /// Handles a request of an import or export.
+    pub async fn mail(&self, request: MailRequest) -> Result<Vec<u8>, AdminError> {
         match self.admin.get() {
-            Some(admin) => Ok(serve_request(admin.stores(), request).await),
+            Some(admin) => Ok(request.serve(admin.stores()).await),
             None => Err(self.not_ready()),
         }
     }

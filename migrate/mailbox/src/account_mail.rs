@@ -284,35 +284,6 @@ impl AccountMail {
     }
 }
 
-/// Executes a request that [`AccountMail::connect`] has sent to the admin API, and returns the body
-/// of the response.
-pub async fn serve_request(stores: Stores, body: &[u8]) -> Vec<u8> {
-    let response = async {
-        let WireRequest {
-            user,
-            request,
-            reads_local_copy,
-        } = WireRequest::decode(body).map_err(|error| {
-            MailError::Refused(format!(
-                "{error}; is the server running a different version?"
-            ))
-        })?;
-        let account = stores.directory.account_by_address(&user).await?;
-        let account = account.ok_or(MailError::NoSuchAccount)?;
-        // For an account on a back end, imported mail would be invisible, and an export
-        // incomplete.
-        let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
-        if !is_allowed {
-            return Err(MailError::Refused(format!(
-                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first, or `mailrook export --local-copy` for mail that a migration left here"
-            )));
-        }
-        let local = LocalAccount::new(stores, account.id, None);
-        local.execute(request).await
-    };
-    WireResponse(response.await).encode()
-}
-
 fn wrong_response() -> MailError {
     let text = "cannot parse the server's response; is the server running a different version?";
     MailError::Refused(text.to_owned())

@@ -21,13 +21,13 @@ mod flags;
 mod folder;
 mod folder_names;
 mod local;
+mod mail_request;
 mod message;
 mod request;
-mod request_summary;
 #[cfg(test)]
 mod tests;
 
-pub use account_mail::{AccountMail, BATCH_BYTES, BATCH_MESSAGES, serve_request};
+pub use account_mail::{AccountMail, BATCH_BYTES, BATCH_MESSAGES};
 pub use date::internal_date;
 pub use error::MailError;
 pub use flags::{MappedFlags, map_flags};
@@ -36,8 +36,8 @@ pub use folder_names::{
     ForeignFolder, MappedFolder, NameEncoding, RenameReason, foreign_name, map_folders, split_name,
 };
 pub use local::Stores;
+pub use mail_request::{MailRequest, response_error};
 pub use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl, UidChoice, Uidl,
 };
 pub use message::{AddOutcome, AddedMessages, ForeignMessage, StoredMessage};
-pub use request_summary::{response_error, summarize_request};

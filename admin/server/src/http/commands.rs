@@ -8,7 +8,7 @@ use axum::{
     http::StatusCode,
 };
 use mailrook_admin_api::{AdminReply, AdminRequest, OperationError, RestoreBatch};
-use mailrook_migrate_mailbox::{MailError, response_error, summarize_request};
+use mailrook_migrate_mailbox::{MailError, MailRequest, response_error};
 use tokio::time::timeout;
 use tracing::{debug, field::display, info};
 
@@ -107,14 +107,14 @@ pub(super) async fn mail(
     request: Request,
 ) -> Result<Vec<u8>, HttpError> {
     let peer = require_site_role(&entry_point, authentication, "mail").await?;
-    let body = body::read(request, body::MESSAGES).await?;
-    let audited = summarize_request(&body).map(|(name, user)| AuditedRequest {
+    let request = MailRequest::decode(&body::read(request, body::MESSAGES).await?);
+    let audited = request.summary().map(|(name, user)| AuditedRequest {
         name,
         subject: Some(user.to_string()),
         is_part_of_series: true,
     });
     let entry = entry_point.begin_audit(&peer, audited).await;
-    let outcome = entry_point.mail(&body).await;
+    let outcome = entry_point.mail(request).await;
     if let Some(entry) = entry {
         let inner = outcome.as_deref().ok().and_then(response_error);
         let inner = inner.map(|error| match error {

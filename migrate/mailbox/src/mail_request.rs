@@ -1,0 +1,65 @@
+//! Server side of the requests that [`AccountMail::connect`](crate::AccountMail::connect) sends to
+//! the admin API.
+
+use mailrook_kv::RecordError;
+use mailrook_types::Address;
+
+use crate::{
+    MailError, Stores,
+    local::LocalAccount,
+    request::{Request, Response, WireRequest, WireResponse},
+};
+
+/// Request of an import or export, as the server received it.
+pub struct MailRequest(Result<WireRequest, RecordError>);
+
+impl MailRequest {
+    /// Decodes the body of a request. [`MailRequest::serve`] reports a malformed one.
+    pub fn decode(body: &[u8]) -> MailRequest {
+        MailRequest(WireRequest::decode(body))
+    }
+
+    /// Returns `import` for a request that changes an account's mail or `export` for one that reads
+    /// messages, with the account; `None` for any other. For the audit log.
+    pub fn summary(&self) -> Option<(&'static str, &Address)> {
+        let WireRequest { user, request, .. } = self.0.as_ref().ok()?;
+        match request {
+            Request::Read(..) => Some(("export", user)),
+            other => (!other.is_read_only()).then_some(("import", user)),
+        }
+    }
+
+    /// Executes the request, and returns the body of the response.
+    pub async fn serve(self, stores: Stores) -> Vec<u8> {
+        WireResponse(self.execute(stores).await).encode()
+    }
+
+    async fn execute(self, stores: Stores) -> Result<Response, MailError> {
+        let WireRequest {
+            user,
+            request,
+            reads_local_copy,
+        } = self.0.map_err(|error| {
+            MailError::Refused(format!(
+                "{error}; is the server running a different version?"
+            ))
+        })?;
+        let account = stores.directory.account_by_address(&user).await?;
+        let account = account.ok_or(MailError::NoSuchAccount)?;
+        // For an account on a back end, imported mail would be invisible, and an export
+        // incomplete.
+        let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
+        if !is_allowed {
+            return Err(MailError::Refused(format!(
+                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first, or `mailrook export --local-copy` for mail that a migration left here"
+            )));
+        }
+        let local = LocalAccount::new(stores, account.id, None);
+        local.execute(request).await
+    }
+}
+
+/// Returns the error in a response of [`MailRequest::serve`].
+pub fn response_error(response: &[u8]) -> Option<MailError> {
+    WireResponse::decode(response).ok()?.0.err()
+}
