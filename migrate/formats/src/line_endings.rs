@@ -3,13 +3,20 @@
 use memchr::memchr_iter;
 
 /// Turns each bare LF into CRLF.
-pub(crate) fn to_crlf(text: &[u8]) -> Vec<u8> {
-    let mut converted = Vec::with_capacity(crlf_len(text));
-    let mut start = 0;
-    for at in bare_lfs(text) {
+pub(crate) fn to_crlf(text: Vec<u8>) -> Vec<u8> {
+    // Counting all LFs is vectorized, and much faster than visiting them.
+    let lfs = memchr_iter(b'\n', &text).count();
+    let (mut converted, mut start) = (Vec::new(), 0);
+    for at in bare_lfs(&text) {
+        if converted.is_empty() {
+            converted.reserve_exact(text.len() + lfs);
+        }
         converted.extend_from_slice(&text[start..at]);
         converted.push(b'\r');
         start = at;
+    }
+    if converted.is_empty() {
+        return text;
     }
     converted.extend_from_slice(&text[start..]);
     converted
@@ -48,4 +55,22 @@ pub(crate) fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 fn bare_lfs(text: &[u8]) -> impl Iterator<Item = usize> {
     memchr_iter(b'\n', text).filter(|at| !text[..*at].ends_with(b"\r"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bare_lfs_are_converted() {
+        for (text, expected) in [
+            ("", ""),
+            ("\n", "\r\n"),
+            ("a\r\nb", "a\r\nb"),
+            ("a\r\nb\n\nc\r", "a\r\nb\r\n\r\nc\r"),
+        ] {
+            assert_eq!(to_crlf(text.into()), expected.as_bytes());
+            assert_eq!(crlf_len(text.as_bytes()), expected.len());
+        }
+    }
 }

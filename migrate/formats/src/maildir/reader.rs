@@ -195,7 +195,7 @@ impl Reader {
         // The sizes in the file's name are often wrong, and are ignored.
         let mut content = files::read(file)?;
         if !details.verbatim {
-            content = to_crlf(&read_decompressed(content, DECOMPRESSED_BYTES_MAX)?);
+            content = to_crlf(read_decompressed(content, DECOMPRESSED_BYTES_MAX)?);
         }
         if content.is_empty() {
             return Err(io::Error::other("the file is empty"));

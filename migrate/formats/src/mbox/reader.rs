@@ -153,7 +153,7 @@ impl Parser {
                 message.content = if details.verbatim {
                     content
                 } else {
-                    to_crlf(&content)
+                    to_crlf(content)
                 };
                 message.date = details.date.or(message.date);
                 message.pop3_order = details.pop3_order;
@@ -209,7 +209,7 @@ fn read_foreign(raw: &RawMessage, message: &mut Message) -> Option<()> {
     }
     kept.extend_from_slice(&raw.content[header_len..]);
     // mboxo cannot be told from mboxrd, so a line `>From ` in it loses its `>` too.
-    message.content = to_crlf(&if raw.has_length { kept } else { unquote(&kept) });
+    message.content = to_crlf(if raw.has_length { kept } else { unquote(&kept) });
     Some(())
 }
 
