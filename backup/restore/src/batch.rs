@@ -1,5 +1,7 @@
 //! Batches of restored messages to send to the server.
 
+use std::sync::mpsc;
+
 use mailrook_admin_api::{AdminReply, RestoreBatch, RestoreReply};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
@@ -12,6 +14,18 @@ use super::account::unexpected;
 const BATCH_BYTES: usize = 3 << 20;
 /// Maximum number of messages in one request.
 pub(super) const BATCH_MESSAGES: usize = 2_000;
+
+/// Number of queued batches; enough to keep the server busy while the next bodies are read.
+pub(super) const BATCHES_AHEAD: usize = 10;
+
+/// Queue of batches. `None` takes up a slot for the excess size of the batch before it.
+pub(super) type BatchQueue = mpsc::SyncSender<Option<EncodedBatch>>;
+
+/// Queues a batch, and blocks while the queue is full. Returns false if it is closed.
+pub(super) fn enqueue(queue: &BatchQueue, batch: EncodedBatch) -> bool {
+    let padding = batch.excess_batches().min(BATCHES_AHEAD);
+    queue.send(Some(batch)).is_ok() && (0..padding).all(|_| queue.send(None).is_ok())
+}
 
 /// Messages for one request.
 pub(super) struct MessageBatch {
@@ -78,6 +92,11 @@ pub(super) struct EncodedBatch {
 }
 
 impl EncodedBatch {
+    /// Number of further full batches that this one is as large as, because of a large message.
+    fn excess_batches(&self) -> usize {
+        (self.body.len() / BATCH_BYTES).saturating_sub(1)
+    }
+
     /// Sends the messages, and returns how many got new UIDs.
     pub(super) fn send(self, context: &Context) -> Result<usize, CliError> {
         let EncodedBatch {
@@ -108,4 +127,19 @@ fn stored_len(message: &NewMessage) -> usize {
 fn sequence_set(uids: &[u32]) -> String {
     let uids: UidSet = (uids.iter()).filter_map(|uid| Uid::new(*uid)).collect();
     uids.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_batch_takes_several_slots_of_the_queue() {
+        for (bytes, slots) in [(1, 1), (BATCH_BYTES + 1_000, 1), (3 * BATCH_BYTES, 3)] {
+            let (queue, queued) = mpsc::sync_channel(BATCHES_AHEAD);
+            let (body, uids) = (vec![0; bytes], Vec::new());
+            assert!(enqueue(&queue, EncodedBatch { body, uids }));
+            assert_eq!(queued.try_iter().count(), slots);
+        }
+    }
 }

@@ -14,14 +14,11 @@ use super::{
     account::{AccountRestore, unexpected},
     account_report::{AccountReport, MailboxResult},
     account_state::{AccountState, PastMailbox, PastMessage},
-    batch::{EncodedBatch, MessageBatch},
+    batch::{BATCHES_AHEAD, BatchQueue, EncodedBatch, MessageBatch, enqueue},
     comparison::{MessageMark, Presence, PresentMessages},
     live_account::{LiveAccount, UNFINISHED},
     progress::Progress,
 };
-
-/// Number of queued batches; enough to keep the server busy while the next bodies are read.
-const BATCHES_AHEAD: usize = 10;
 
 /// Transfer of one account's missing messages from the backup to the server.
 pub(super) struct MailTransfer<'a, 'c> {
@@ -215,9 +212,9 @@ impl MailTransfer<'_, '_> {
     ) -> Result<(usize, Vec<String>), CliError> {
         let target = &*self.target;
         thread::scope(|scope| {
-            let (batches, to_send) = mpsc::sync_channel::<EncodedBatch>(BATCHES_AHEAD);
+            let (batches, to_send) = mpsc::sync_channel::<Option<EncodedBatch>>(BATCHES_AHEAD);
             let sending = scope.spawn(move || {
-                let sent = to_send.iter().map(|batch| {
+                let sent = to_send.iter().flatten().map(|batch| {
                     target.check_lease()?;
                     batch.send(target.context)
                 });
@@ -240,7 +237,7 @@ impl MailTransfer<'_, '_> {
         info: &MailboxInfo,
         to: &str,
         messages: &[&PastMessage],
-        batches: &mpsc::SyncSender<EncodedBatch>,
+        batches: &BatchQueue,
     ) -> Result<Vec<String>, CliError> {
         let new_batch = || MessageBatch::new(&self.target.address, to);
         let (mut batch, mut lost, mut done) = (new_batch(), Vec::new(), 0);
@@ -253,7 +250,7 @@ impl MailTransfer<'_, '_> {
                 };
                 if batch.is_full_with(&stored) {
                     let full = std::mem::replace(&mut batch, new_batch());
-                    if batches.send(full.encode()?).is_err() {
+                    if !enqueue(batches, full.encode()?) {
                         return Ok(ControlFlow::Break(()));
                     }
                     let text = format!("{}: {done} of {} messages", info.name, messages.len());
@@ -264,7 +261,7 @@ impl MailTransfer<'_, '_> {
             })?;
         if !batch.is_empty() {
             // If the channel is closed, the sending thread reports the error.
-            let _ = batches.send(batch.encode()?);
+            enqueue(batches, batch.encode()?);
         }
         Ok(lost)
     }
