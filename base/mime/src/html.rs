@@ -3,6 +3,8 @@
 //!
 //! This is not a full HTML parser. It need not be exact, because the raw markup is searched too.
 
+use std::{borrow::Cow, convert::Infallible, ops::ControlFlow};
+
 use memchr::memchr;
 
 use crate::{HtmlTag, HtmlToken, HtmlTokenizer, decode_character_reference};
@@ -21,40 +23,54 @@ const HIDDEN_ELEMENTS_FOR_READERS: [&str; 3] = ["script", "style", "title"];
 
 /// Line of rendered text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RenderedLine {
-    pub(crate) text: String,
+pub(crate) struct RenderedLine<'t> {
+    pub(crate) text: Cow<'t, str>,
     /// True if the line is in a quotation.
     pub(crate) is_quoted: bool,
 }
 
-/// Renders `markup` as a reader sees it, line by line.
-pub(crate) fn rendered_lines(markup: &str) -> Vec<RenderedLine> {
-    // Starts and ends of quotations.
-    let mut marks = Vec::new();
-    let text = render(
+/// Renders `markup` as a reader sees it, and passes each line to `give` until that breaks off.
+pub(crate) fn render_lines<B>(
+    markup: &str,
+    mut give: impl FnMut(RenderedLine<'static>) -> ControlFlow<B>,
+) -> ControlFlow<B> {
+    let mut give_lines = |lines: &str, depth: usize| {
+        lines.split('\n').try_for_each(|line| {
+            give(RenderedLine {
+                text: Cow::Owned(line.to_owned()),
+                is_quoted: depth > 0,
+            })
+        })
+    };
+    let (mut text, mut depth) = (String::new(), 0);
+    render(
         markup,
         &HIDDEN_ELEMENTS_FOR_READERS,
+        &mut text,
         // Line breaks come from elements only.
-        |run, text| text.extend(run.chars().map(|c| if c == '\n' { ' ' } else { c })),
+        |mut run, text| {
+            while let Some(at) = memchr(b'\n', run.as_bytes()) {
+                text.extend([&run[..at], " "]);
+                run = &run[at + 1..];
+            }
+            text.push_str(run);
+        },
         |tag, text| {
             if tag.name.eq_ignore_ascii_case("blockquote") {
-                marks.push((text.len(), tag.is_end));
+                give_lines(text, depth)?;
+                text.clear();
+                depth = match tag.is_end {
+                    true => depth.saturating_sub(1),
+                    false => depth + 1,
+                };
+            } else if let Some(lines) = text.strip_suffix('\n') {
+                give_lines(lines, depth)?;
+                text.clear();
             }
+            ControlFlow::Continue(())
         },
-    );
-    let (mut lines, mut start, mut depth) = (Vec::new(), 0, 0_usize);
-    for (end, is_end) in marks.into_iter().chain([(text.len(), true)]) {
-        lines.extend(text[start..end].split('\n').map(|line| RenderedLine {
-            text: line.to_owned(),
-            is_quoted: depth > 0,
-        }));
-        start = end;
-        depth = match is_end {
-            true => depth.saturating_sub(1),
-            false => depth + 1,
-        };
-    }
-    lines
+    )?;
+    give_lines(&text, depth)
 }
 
 /// Renders only the regions around removed markup, with enough context that everything within
@@ -85,45 +101,49 @@ pub(crate) fn rendered_text_across_markup(markup: &str, reach: usize) -> (String
             _ => text.push_str(run),
         }
     };
-    let text = render(markup, &HIDDEN_ELEMENTS, take, |_, _| {});
+    let mut text = String::with_capacity(markup.len() / 2);
+    let ControlFlow::<Infallible>::Continue(()) =
+        render(markup, &HIDDEN_ELEMENTS, &mut text, take, |_, _| {
+            ControlFlow::Continue(())
+        });
     ends.push(text.len());
     (text, ends)
 }
 
-/// Renders markup. `take` appends each run of text, and `see` is called for each tag.
-fn render(
+/// Renders markup into `text`. `take` appends each run of text, and `see` is called for each tag.
+fn render<B>(
     markup: &str,
     hidden: &[&str],
+    text: &mut String,
     mut take: impl FnMut(&str, &mut String),
-    mut see: impl FnMut(&HtmlTag<'_>, &String),
-) -> String {
-    let mut text = String::with_capacity(markup.len() / 2);
+    mut see: impl FnMut(&HtmlTag<'_>, &mut String) -> ControlFlow<B>,
+) -> ControlFlow<B> {
     let mut tokens = HtmlTokenizer::new(markup);
     while let Some(token) = tokens.next() {
         match token {
             HtmlToken::Text(mut rest) => {
                 while let Some(at) = memchr(b'&', rest.as_bytes()) {
-                    take(&rest[..at], &mut text);
+                    take(&rest[..at], text);
                     let decoded = decode_character_reference(&rest[at..]);
                     let (character, after) = decoded.unwrap_or(('&', &rest[at + 1..]));
                     text.push(character);
                     rest = after;
                 }
-                take(rest, &mut text);
+                take(rest, text);
             }
             HtmlToken::Tag(tag) => {
                 let is = |known: &&str| known.eq_ignore_ascii_case(tag.name);
                 if !INLINE_ELEMENTS.iter().any(is) {
                     text.push('\n');
                 }
-                see(&tag, &text);
+                see(&tag, text)?;
                 if !tag.is_end && hidden.iter().any(is) {
                     tokens.take_raw_text(tag.name);
                 }
             }
         }
     }
-    text
+    ControlFlow::Continue(())
 }
 
 #[cfg(test)]

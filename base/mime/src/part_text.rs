@@ -1,11 +1,13 @@
 //! Decodes a part's text for display and reports encoding problems (RFC 8621 §4.1.4,
 //! `EmailBodyValue`).
 
+use std::{convert::Infallible, ops::ControlFlow};
+
 use mailrook_types::BodyPart;
 
 use crate::{
     charset::{TextDecoder, is_known_charset},
-    html::rendered_lines,
+    html::render_lines,
     limits::CHUNK_BYTES,
     part_header::find_parameter,
     transfer::TransferDecoder,
@@ -92,10 +94,11 @@ fn remove_open_tag(markup: &mut String) {
 /// Renders HTML as plain text, with one line per block.
 pub fn render_html(markup: &str) -> String {
     let mut text = String::with_capacity(markup.len() / 2);
-    for line in rendered_lines(markup) {
+    let ControlFlow::<Infallible>::Continue(()) = render_lines(markup, |line| {
         text.push_str(&line.text);
         text.push('\n');
-    }
+        ControlFlow::Continue(())
+    });
     text
 }
 

@@ -4,10 +4,12 @@
 //! a forwarded message. HTML is rendered and preferred to its plain-text alternative, which is
 //! often of poor quality. Encrypted parts have no preview.
 
+use std::{borrow::Cow, ops::ControlFlow};
+
 use mailrook_types::{BodyPart, PartContent};
 
 use crate::{
-    html::{RenderedLine, rendered_lines},
+    html::{RenderedLine, render_lines},
     part_header::find_parameter,
     section::{body_range, slice_range},
     text::decode_body_text,
@@ -56,19 +58,84 @@ pub fn part_preview(body: &[u8], part: &BodyPart) -> String {
     let is_html = part.fields.media_subtype.eq_ignore_ascii_case("html");
     let mut preview = String::new();
     for tried in BODY_BYTES_STEPS {
-        let text = decode_body_text(slice_range(body, 0..tried), part, tried);
-        let lines = match is_html {
-            true => rendered_lines(&text),
-            false if deletes_space(part) => join_flowed(&text).lines().map(plain_line).collect(),
-            false => text.lines().map(plain_line).collect(),
+        let mut text = decode_body_text(slice_range(body, 0..tried), part, tried);
+        if !is_html && deletes_space(part) {
+            text = join_flowed(&text);
+        }
+        let mut reader = LineReader::new();
+        let read = match is_html {
+            true => render_lines(&text, |line| reader.push(line)),
+            false => text
+                .lines()
+                .try_for_each(|line| reader.push(plain_line(line))),
         };
-        preview = preview_of_lines(&lines);
-        // A full preview is one character shorter if it would end in a space.
-        if body.len() <= tried || preview.chars().count() + 1 >= PREVIEW_CHARS_MAX {
+        preview = match read {
+            ControlFlow::Break(full) => return full,
+            ControlFlow::Continue(()) => preview_of_lines(&reader.lines),
+        };
+        if body.len() <= tried || is_full(&preview) {
             break;
         }
     }
     preview
+}
+
+/// True if no further line would fit. A full preview is one character shorter if it would end in a
+/// space.
+fn is_full(preview: &str) -> bool {
+    preview.chars().count() + 1 >= PREVIEW_CHARS_MAX
+}
+
+/// Collects the lines of a text until the rest cannot change its preview.
+struct LineReader<'t> {
+    lines: Vec<RenderedLine<'t>>,
+    unquoted_bytes: usize,
+    /// Value of `unquoted_bytes` from which a preview is attempted. It doubles, which bounds the
+    /// number of attempts.
+    attempt_bytes: usize,
+}
+
+impl<'t> LineReader<'t> {
+    fn new() -> Self {
+        LineReader {
+            lines: Vec::new(),
+            unquoted_bytes: 0,
+            attempt_bytes: PREVIEW_CHARS_MAX,
+        }
+    }
+
+    /// Adds a line. Breaks off with the preview once that is full and final.
+    fn push(&mut self, line: RenderedLine<'t>) -> ControlFlow<String> {
+        let mut is_due = false;
+        if !line.is_quoted {
+            let text = line.text.trim();
+            self.unquoted_bytes += text.len();
+            if parse_pgp_armour(text).is_some() {
+                // Its header may extend over any kind of line.
+                self.attempt_bytes = usize::MAX;
+            }
+            is_due = self.unquoted_bytes >= self.attempt_bytes && is_ordinary(text);
+        }
+        self.lines.push(line);
+        if is_due {
+            let own = collapse_whitespace(author_lines(&self.lines));
+            if is_full(&own) {
+                return ControlFlow::Break(own);
+            }
+            self.attempt_bytes = 2 * self.unquoted_bytes;
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// True for a line that can be part of neither an attribution nor a forwarded message's header.
+/// Later lines do not change what [`author_lines`] makes of it and of those before it.
+fn is_ordinary(line: &str) -> bool {
+    !(has_no_words(line)
+        || is_rule(line)
+        || is_field(line)
+        || ends_with_colon(line)
+        || tells_who(line))
 }
 
 /// Adds the parts within `part`. The parser bounds the depth.
@@ -129,25 +196,25 @@ fn join_flowed(text: &str) -> String {
     joined
 }
 
-fn plain_line(line: &str) -> RenderedLine {
+fn plain_line(line: &str) -> RenderedLine<'_> {
     let line = line.trim_start();
     RenderedLine {
-        text: line.trim_start_matches(['>', ' ']).to_owned(),
+        text: Cow::Borrowed(line.trim_start_matches(['>', ' '])),
         is_quoted: line.starts_with('>'),
     }
 }
 
-fn preview_of_lines(lines: &[RenderedLine]) -> String {
+fn preview_of_lines(lines: &[RenderedLine<'_>]) -> String {
     let own = collapse_whitespace(author_lines(lines));
     if !own.is_empty() || lines.iter().any(|line| is_encrypted(&line.text)) {
         return own;
     }
     // The text consists only of quotations.
-    collapse_whitespace(lines.iter().map(|line| line.text.as_str()))
+    collapse_whitespace(lines.iter().map(|line| &*line.text))
 }
 
 /// Returns the lines that the author wrote, without quotations and the signature.
-fn author_lines(lines: &[RenderedLine]) -> Vec<&str> {
+fn author_lines<'l>(lines: &'l [RenderedLine<'_>]) -> Vec<&'l str> {
     let mut own: Vec<&str> = Vec::new();
     let mut rest = lines;
     while let Some((line, following)) = rest.split_first() {
@@ -191,18 +258,24 @@ fn author_lines(lines: &[RenderedLine]) -> Vec<&str> {
 /// lines.
 fn remove_attribution(own: &mut Vec<&str>) {
     own.pop_if(|last| last.is_empty());
-    let has_year = |line: &str| line.contains("20") && line.contains(|c: char| c.is_alphabetic());
-    // Without this limit, consecutive quotations would rescan the same long line repeatedly.
-    let is_short = |line: &str| line.len() <= ATTRIBUTION_LEN_MAX;
-    let tells_who =
-        |line: &str| is_short(line) && (line.contains('@') || has_time(line) || has_year(line));
     let lines = match own[..] {
-        [.., last] if !last.ends_with([':', '：']) => 0,
+        [.., last] if !ends_with_colon(last) => 0,
         [.., last] if tells_who(last) => 1,
         [.., before, _] if tells_who(before) => 2,
         _ => 0,
     };
     own.truncate(own.len() - lines);
+}
+
+fn ends_with_colon(line: &str) -> bool {
+    line.ends_with([':', '：'])
+}
+
+/// True for a line with an address, a time or a year, as in an attribution.
+fn tells_who(line: &str) -> bool {
+    let has_year = || line.contains("20") && line.contains(|c: char| c.is_alphabetic());
+    // Without this limit, consecutive quotations would rescan the same long line repeatedly.
+    line.len() <= ATTRIBUTION_LEN_MAX && (line.contains('@') || has_time(line) || has_year())
 }
 
 /// Kinds of PGP armour (RFC 9580 §6.2).
@@ -232,8 +305,8 @@ fn has_no_words(line: &str) -> bool {
 
 /// Returns the number of lines after `first` that belong to an inline forwarded-message header; 0
 /// if `first` does not start one.
-fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
-    let has_rule = first.starts_with("-----") || first.starts_with("_____");
+fn forwarded_header_len(first: &str, following: &[RenderedLine<'_>]) -> usize {
+    let has_rule = is_rule(first);
     if !has_rule && !is_field(first) {
         return 0;
     }
@@ -253,6 +326,10 @@ fn forwarded_header_len(first: &str, following: &[RenderedLine]) -> usize {
         false => fields.len() >= 2 && has_address && has_time,
     };
     if is_header { blank + fields.len() } else { 0 }
+}
+
+fn is_rule(line: &str) -> bool {
+    line.starts_with("-----") || line.starts_with("_____")
 }
 
 /// True if the line looks like a header field, `Name: value`, in any language.
@@ -279,7 +356,7 @@ fn has_time(line: &str) -> bool {
 
 /// Joins lines and removes invisible characters, which newsletters use to pad their previews.
 fn collapse_whitespace<'t>(lines: impl IntoIterator<Item = &'t str>) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(PREVIEW_CHARS_MAX);
     let (mut count, mut is_parted, mut joiner) = (0, false, None);
     for c in lines.into_iter().flat_map(|line| line.chars().chain([' '])) {
         match c {
@@ -309,6 +386,9 @@ fn collapse_whitespace<'t>(lines: impl IntoIterator<Item = &'t str>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*, sample::select};
+
+    use super::*;
     use crate::parse_message;
 
     fn of(message: &str) -> String {
@@ -359,6 +439,38 @@ mod tests {
         ] {
             assert_eq!(plain(text), preview, "{text}");
         }
+    }
+
+    proptest! {
+        #[test]
+        fn stopping_early_changes_no_preview(lines in vec(select(&LINES[..]), 0..40)) {
+            let mut reader = LineReader::new();
+            let lines: Vec<_> = lines.into_iter().map(plain_line).collect();
+            if let ControlFlow::Break(early) = lines.iter().try_for_each(|line| reader.push(line.clone())) {
+                prop_assert_eq!(early, preview_of_lines(&lines));
+            }
+        }
+    }
+
+    const LINES: [&str; 10] = [
+        "",
+        "> quoted",
+        "Ordinary words of the author, enough of them to fill a good part of the preview",
+        "On 5 May 2025 somebody with a name that fills a good part of the preview",
+        "and whose title is long enough to fill a good part of the preview wrote:",
+        "From: Somebody with a name that fills a good part of the preview <a@example.test>",
+        "Sent: on a day with a name that fills a good part of the preview, at 10:00",
+        "-----Original Message-----",
+        "-----BEGIN PGP SIGNED MESSAGE-----",
+        "=====",
+    ];
+
+    #[test]
+    fn reading_stops_when_the_preview_is_full() {
+        let mut reader = LineReader::new();
+        let read = (0..100).try_for_each(|_| reader.push(plain_line(LINES[2])));
+        assert!(read.is_break());
+        assert_eq!(reader.lines.len(), 3);
     }
 
     /// Checks a text that would take minutes if the long line was read again before each quotation.
@@ -432,10 +544,10 @@ mod tests {
             "On 2025:\n> x\n",
             "\n",
         ] {
-            plain(&line.repeat(super::PREVIEW_BODY_BYTES_MAX / line.len()));
+            plain(&line.repeat(PREVIEW_BODY_BYTES_MAX / line.len()));
         }
         let markup = "<blockquote>a</blockquote><p>";
-        html(&markup.repeat(super::PREVIEW_BODY_BYTES_MAX / markup.len()));
+        html(&markup.repeat(PREVIEW_BODY_BYTES_MAX / markup.len()));
         assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
     }
 
