@@ -60,6 +60,15 @@ impl TextDecoder {
         matches!(self, TextDecoder::Guessed { has_other_bytes, .. } if *has_other_bytes)
     }
 
+    /// True if a text of only ASCII bytes decodes to itself.
+    pub(crate) fn preserves_ascii(&self) -> bool {
+        match self {
+            TextDecoder::Labelled(decoder) => decoder.encoding().is_ascii_compatible(),
+            TextDecoder::Guessed { .. } => true,
+            _ => false,
+        }
+    }
+
     fn for_label(label: &str) -> Option<Self> {
         let label = label
             .trim_matches(|c: char| !c.is_ascii_alphanumeric())

@@ -56,6 +56,24 @@ pub fn decode_header(value: &[u8]) -> String {
     out
 }
 
+/// Appends what [`decode_header`] returns. Most values only need unfolding, and no allocation.
+pub(crate) fn decode_header_into(value: &[u8], out: &mut String) {
+    let Ok(mut rest) = std::str::from_utf8(value.trim_ascii()) else {
+        return out.push_str(&decode_header(value));
+    };
+    let start = out.len();
+    while let Some(at) = memchr::memchr3(b'\n', b'?', 0, rest.as_bytes()) {
+        let (line, after) = rest.split_at(at);
+        let Some(after) = after.strip_prefix('\n') else {
+            out.truncate(start);
+            return out.push_str(&decode_header(value));
+        };
+        out.push_str(line.strip_suffix('\r').unwrap_or(line));
+        rest = after;
+    }
+    out.push_str(rest);
+}
+
 fn flush_charset(decoder: &mut Option<(&[u8], TextDecoder)>, out: &mut String) {
     if let Some((_, mut decoder)) = decoder.take() {
         decoder.push(&[], true, out);
@@ -183,5 +201,20 @@ mod tests {
         }
         assert_eq!(decoded("=?=?utf-8?Q?a?="), "=?a");
         assert_eq!(decode_header(b"gr\xfc\xdf"), "grüß");
+    }
+
+    #[test]
+    fn decoding_into_a_string_gives_the_same_text() {
+        for value in [
+            &b" plain "[..],
+            b" a\r\n\tb\r\r\n c\n d\re",
+            b"a\r\n =?utf-8?q?b?= ?",
+            b"a\r\n \0",
+            b"gr\xc3\xbcn\r\n gr\xfcn",
+        ] {
+            let mut line = "Name: ".to_owned();
+            decode_header_into(value, &mut line);
+            assert_eq!(line, format!("Name: {}", decode_header(value)));
+        }
     }
 }

@@ -42,7 +42,8 @@ impl<'a> Iterator for HeaderFieldIter<'a> {
             self.rest = &[];
             return None;
         }
-        let mut end = line_length(self.rest);
+        let first_line_len = line_length(self.rest);
+        let mut end = first_line_len;
         while matches!(self.rest.get(end), Some(b' ' | b'\t')) {
             end += line_length(&self.rest[end..]);
         }
@@ -50,7 +51,7 @@ impl<'a> Iterator for HeaderFieldIter<'a> {
         self.rest = rest;
         let content = without_line_end(raw);
         // Look for the colon only on the first line, not on continuation lines.
-        let first_line = &content[..line_length(content)];
+        let first_line = &content[..first_line_len.min(content.len())];
         Some(match memchr(b':', first_line) {
             Some(colon) => HeaderField {
                 name: content[..colon].trim_ascii(),

@@ -3,7 +3,7 @@
 //! Tags and comments end where a browser would end them (HTML §13.2.5), so that spam cannot hide
 //! visible text from the filter. No tree is built. Runs in linear time.
 
-use memchr::{memchr, memchr2, memmem};
+use memchr::{memchr, memchr3, memmem};
 
 /// Maximum number of bytes parsed per tag. A longer tag, such as one with an inline image, ends at
 /// its first `>`.
@@ -65,10 +65,12 @@ impl<'m> HtmlTokenizer<'m> {
 
     /// Finds the `>` that ends a tag. A quoted `>` does not end a tag, but does end a declaration.
     fn find_tag_end(&mut self, tag: &[u8]) -> Option<usize> {
-        let first = memchr(b'>', tag)?;
-        let has_quotes = memchr2(b'"', b'\'', &tag[..first]).is_some();
-        if !has_quotes || matches!(tag[0], b'!' | b'?') || tag.len() > self.quoted_len_max {
-            return Some(first);
+        let special = memchr3(b'>', b'"', b'\'', tag)?;
+        if tag[special] == b'>' {
+            return Some(special);
+        }
+        if matches!(tag[0], b'!' | b'?') || tag.len() > self.quoted_len_max {
+            return memchr(b'>', tag);
         }
         let scanned = &tag[..tag.len().min(TAG_BYTES_MAX)];
         let (mut state, mut at) = (TagState::TagName, 0);
@@ -83,7 +85,7 @@ impl<'m> HtmlTokenizer<'m> {
             }
         }
         self.quoted_len_max = tag.len() - scanned.len();
-        Some(first)
+        memchr(b'>', tag)
     }
 }
 

@@ -333,7 +333,7 @@ impl StructureParser<'_> {
             return stop_at(from, delimiter);
         }
         let rest = &self.raw[from.min(self.raw.len())..];
-        for newline in memchr::memchr_iter(b'\n', rest) {
+        for newline in memchr::memmem::find_iter(rest, b"\n--") {
             let line = from + newline + 1;
             if let Some(delimiter) = self.delimiter_at(line) {
                 return stop_at(line, delimiter);

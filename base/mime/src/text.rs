@@ -16,7 +16,7 @@ use mailrook_types::{BodyPart, PartContent};
 
 use crate::{
     charset::TextDecoder,
-    encoded_word::decode_header,
+    encoded_word::decode_header_into,
     header::parse_header_fields,
     html::rendered_text_across_markup,
     limits::{CHUNK_BYTES, RENDERED_HTML_BYTES_MAX, SEARCHED_HEADER_BYTES_MAX},
@@ -78,7 +78,7 @@ fn read_part_headers(
 ) -> ControlFlow<()> {
     let header = truncate_to_lines(slice_range(raw, header_range(part)), *bytes_left);
     *bytes_left -= header.len();
-    let mut line = String::new();
+    let mut line = String::with_capacity(header.len().min(SHORT_BYTES));
     for field in parse_header_fields(header) {
         // Push the line as one piece, because the value may begin with white space.
         line.clear();
@@ -86,7 +86,7 @@ fn read_part_headers(
             line.push_str(name);
             line.push_str(": ");
         }
-        line.push_str(&decode_header(field.value));
+        decode_header_into(field.value, &mut line);
         sink.push_text(SearchScope::Header, &line)?;
         sink.end_text(SearchScope::Header);
     }
@@ -164,6 +164,19 @@ fn decode_body(
     let mut charset = TextDecoder::new(&String::from_utf8_lossy(label));
     let mut transfer =
         TransferDecoder::new(&part.fields.encoding).unwrap_or_else(|_| TransferDecoder::identity());
+    // Most texts are short and ASCII, and need no copy.
+    if transfer.is_identity()
+        && charset.preserves_ascii()
+        && body.len() <= CHUNK_BYTES
+        && body.is_ascii()
+        && let Ok(text) = std::str::from_utf8(body)
+        && text.len() - text.trim_end().len() <= BLANKS_MAX
+    {
+        see(text);
+        sink.push_text(SearchScope::Body, text)?;
+        sink.end_text(SearchScope::Body);
+        return ControlFlow::Continue(());
+    }
     let mut bytes = Vec::with_capacity(body.len().min(CHUNK_BYTES));
     let mut text = String::with_capacity(body.len().min(CHUNK_BYTES));
     for chunk in body.chunks(CHUNK_BYTES) {
@@ -195,10 +208,12 @@ fn decode_body(
 /// for [`find_split`].
 const SHORT_BYTES: usize = 1 << 10;
 
+/// Maximum length of trailing blanks that are passed on unchanged.
+const BLANKS_MAX: usize = 128;
+
 /// Collapses a run of trailing blanks too long for [`find_split`] into one blank, which is its
 /// folded form.
 fn collapse_trailing_blanks(text: &mut String) {
-    const BLANKS_MAX: usize = 128;
     let words = text.trim_end().len();
     let blanks = &text[words..];
     if blanks.len() > BLANKS_MAX {

@@ -116,20 +116,25 @@ const BASE64_VALUES: [u8; 256] = {
 
 fn decode_base64(bits: &mut u32, count: &mut u32, mut input: &[u8], out: &mut Vec<u8>) {
     let value = |byte: u8| BASE64_VALUES[usize::from(byte)];
-    while let Some((&byte, rest)) = input.split_first() {
-        // Fast path: decode four characters at a time when at a group boundary.
-        if *count == 0
-            && let Some(group) = input.first_chunk::<4>()
+    loop {
+        // Fast path: decode eight characters at a time when at a group boundary.
+        while *count == 0
+            && let Some((groups, rest)) = input.split_first_chunk::<8>()
         {
-            let [a, b, c, d] = group.map(value);
-            if (a | b | c | d) < 64 {
-                let word =
-                    u32::from(a) << 18 | u32::from(b) << 12 | u32::from(c) << 6 | u32::from(d);
-                out.extend_from_slice(&word.to_be_bytes()[1..]);
-                input = &input[4..];
-                continue;
+            let (mut word, mut union) = (0_u64, 0);
+            for &byte in groups {
+                word = word << 6 | u64::from(value(byte));
+                union |= value(byte);
             }
+            if union >= 64 {
+                break;
+            }
+            out.extend_from_slice(&word.to_be_bytes()[2..]);
+            input = rest;
         }
+        let Some((&byte, rest)) = input.split_first() else {
+            return;
+        };
         input = rest;
         match value(byte) {
             NONE => {}
@@ -177,9 +182,49 @@ enum EscapeState {
     LineEnd,
 }
 
+/// Fast path: decodes quoted-printable as long as no state is needed, and returns the rest.
+fn decode_well_formed<'i>(mut input: &'i [u8], out: &mut Vec<u8>) -> &'i [u8] {
+    let hex = |byte: u8| char::from(byte).to_digit(16);
+    loop {
+        let at = match input {
+            [b'=', ..] => Some(0),
+            _ => memchr::memchr3(b'=', b'\n', b'\r', input),
+        };
+        let Some(at) = at else {
+            return input;
+        };
+        let (run, special) = input.split_at(at);
+        input = match special {
+            [b'\r', b'\n', rest @ ..] if !matches!(run.last(), Some(b' ' | b'\t')) => {
+                out.extend_from_slice(&input[..at + 2]);
+                rest
+            }
+            [b'=', b'\r', b'\n', rest @ ..] => {
+                out.extend_from_slice(run);
+                rest
+            }
+            [b'=', high, low, rest @ ..] => {
+                let (Some(high), Some(low)) = (hex(*high), hex(*low)) else {
+                    return input;
+                };
+                out.extend_from_slice(run);
+                out.push((high << 4 | low) as u8);
+                rest
+            }
+            _ => return input,
+        };
+    }
+}
+
 impl QuotedPrintable {
     fn push(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
-        while let Some((&byte, rest)) = input.split_first() {
+        loop {
+            if self.escape == EscapeState::None && self.spaces.is_empty() {
+                input = decode_well_formed(input, out);
+            }
+            let Some((&byte, rest)) = input.split_first() else {
+                return;
+            };
             if self.escape == EscapeState::None {
                 let run = memchr::memchr3(b'=', b'\n', b'\r', input).unwrap_or(input.len());
                 if run > 0 {
@@ -335,6 +380,28 @@ mod tests {
                     .for_each(|chunk| decoder.push(chunk, &mut out));
                 decoder.finish(&mut out);
                 assert_eq!(out, whole, "{encoding} in chunks of {size}");
+            }
+        }
+    }
+
+    #[test]
+    fn fast_paths_decode_like_single_bytes() {
+        const PIECES: [&str; 8] = ["QUJDREVG", "a", " ", "\r", "\r\n", "=", "=4", "=C3"];
+        for number in 0..PIECES.len().pow(5) {
+            let piece = |place| PIECES[number / PIECES.len().pow(place) % PIECES.len()];
+            let input: String = (0..5).map(piece).collect();
+            for encoding in ["base64", "quoted-printable"] {
+                let (mut decoder, mut expected) =
+                    (TransferDecoder::new(encoding).unwrap(), Vec::new());
+                input
+                    .bytes()
+                    .for_each(|byte| decoder.push(&[byte], &mut expected));
+                decoder.finish(&mut expected);
+                assert_eq!(
+                    decode_transfer(encoding, input.as_bytes()),
+                    Ok(expected),
+                    "{input:?}"
+                );
             }
         }
     }
