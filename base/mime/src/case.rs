@@ -66,7 +66,7 @@ fn fold_into(text: &str, out: &mut Vec<u8>) {
 }
 
 /// Returns the length of the ASCII prefix of `text`, scanning several bytes at a time.
-pub fn ascii_prefix_len(text: &[u8]) -> usize {
+fn ascii_prefix_len(text: &[u8]) -> usize {
     const STRIDE: usize = 32;
     let strides = text
         .chunks_exact(STRIDE)

@@ -46,7 +46,7 @@ mod transfer;
 
 pub use address::parse_address_list;
 pub use base_subject::{BaseSubject, extract_base_subject};
-pub use case::{ascii_prefix_len, fold_case, fold_char};
+pub use case::{fold_case, fold_char};
 pub use character_reference::decode_character_reference;
 pub use charset::{decode as decode_or_guess_charset, decode_charset};
 pub use date::{SentDate, parse_date};

@@ -13,10 +13,7 @@
 
 use std::sync::LazyLock;
 
-use mailrook_mime::{
-    ascii_prefix_len, depends_on_previous, fold_char, is_invisible, is_trailing_jamo,
-};
-use memchr::memchr;
+use mailrook_mime::{depends_on_previous, fold_char, is_invisible, is_trailing_jamo};
 use unicode_normalization::char::{
     canonical_combining_class, compose, decompose_canonical, decompose_compatible,
 };
@@ -83,131 +80,46 @@ pub(crate) fn fold_search_text(needle: &str) -> Vec<u8> {
 /// Appends the folded `text` to `out`, as the continuation of the text there.
 pub(crate) fn fold_into(text: &str, out: &mut Vec<u8>) {
     out.reserve(text.len());
+    let mut rest = text.chars();
+    while let Some(character) = rest.next() {
+        match character {
+            ' ' | '\t'..='\r' => push_space(out),
+            '\0'..='\x7f' => {
+                out.push(character.to_ascii_lowercase() as u8);
+                let at = text.len() - rest.as_str().len();
+                let len = fold_plain_ascii(&text.as_bytes()[at - 1..], out);
+                rest = text[at + len..].chars();
+            }
+            _ => fold_char_into(character, out),
+        }
+    }
+}
+
+/// Fast path: appends the bytes after the first in lower case, eight at a time. Stops at a control
+/// character, a non-ASCII byte, a second consecutive space, or near the end. Returns their number.
+fn fold_plain_ascii(text: &[u8], out: &mut Vec<u8>) -> usize {
+    let each = |byte: u8| u64::from_le_bytes([byte; 8]);
     let mut rest = text;
-    while !rest.is_empty() {
-        // There may be millions of empty lines.
-        if let Some(after) = rest
-            .strip_prefix("\r\n")
-            .or_else(|| rest.strip_prefix('\n'))
-        {
-            push_space(out);
-            rest = after;
-            continue;
+    while let (Some(before), Some([_, bytes @ ..])) = (rest.first_chunk(), rest.first_chunk::<9>())
+    {
+        let (before, bytes) = (u64::from_le_bytes(*before), u64::from_le_bytes(*bytes));
+        // Each test sets the top bit of a byte. Carries only spoil bytes after the first stop.
+        let from_a = bytes.wrapping_add(each(0x80 - b'A'));
+        let after_z = bytes.wrapping_add(each(0x7f - b'Z'));
+        let upper = from_a & !after_z & each(0x80);
+        out.extend_from_slice(&(bytes | upper >> 2).to_le_bytes());
+        let non_spaces = (before ^ each(b' ')) | (bytes ^ each(b' '));
+        let second_space = non_spaces.wrapping_sub(each(1)) & !non_spaces;
+        let stops = (bytes | bytes.wrapping_sub(each(b' ')) | second_space) & each(0x80);
+        if stops != 0 {
+            let len = stops.trailing_zeros() as usize / 8;
+            out.truncate(out.len() - 8 + len);
+            rest = &rest[len..];
+            break;
         }
-        let near = &rest.as_bytes()[..rest.len().min(CHUNK_BYTES_MAX)];
-        let end = memchr(b'\n', near).map(|at| at + 1);
-        let end = end.unwrap_or_else(|| rest.floor_char_boundary(CHUNK_BYTES_MAX));
-        let (line, after) = rest.split_at(end);
-        if !try_fold_ascii(line.as_bytes(), out) {
-            fold_line(line, out);
-        }
-        rest = after;
+        rest = &rest[8..];
     }
-}
-
-/// Maximum bytes folded at once within a line, so that a character that needs the slow path slows
-/// down only its neighbours.
-const CHUNK_BYTES_MAX: usize = 512;
-
-fn fold_line(line: &str, out: &mut Vec<u8>) {
-    let mut rest = line;
-    while !rest.is_empty() {
-        let (head, tail) = rest.split_at(ascii_prefix_len(rest.as_bytes()));
-        let parts = head.as_bytes().split(|byte| matches!(byte, b'\t'..=b'\r'));
-        for (number, part) in parts.enumerate() {
-            if number > 0 {
-                push_space(out);
-            }
-            if !part.is_empty() && !try_fold_ascii(part, out) {
-                for &byte in part {
-                    match byte {
-                        b' ' => push_space(out),
-                        byte => out.push(byte.to_ascii_lowercase()),
-                    }
-                }
-            }
-        }
-        // All others up to the next ASCII character are folded one by one.
-        let other = tail.bytes().position(|byte| byte.is_ascii());
-        let (other, tail) = tail.split_at(other.unwrap_or(tail.len()));
-        other
-            .chars()
-            .for_each(|character| fold_char_into(character, out));
-        rest = tail;
-    }
-}
-
-/// Fast path for a line or part of one: ASCII, with no double spaces and no control characters
-/// except at its ends. For any other line, returns false and appends at most the line's leading
-/// space.
-fn try_fold_ascii(line: &[u8], out: &mut Vec<u8>) -> bool {
-    let ended = line.strip_suffix(b"\n");
-    let ended = ended.map(|words| words.strip_suffix(b"\r").unwrap_or(words));
-    let mut words = ended.unwrap_or(line);
-    if let [b' ' | b'\t', after @ ..] = words {
-        push_space(out);
-        words = after;
-    }
-    let start = out.len();
-    out.extend_from_slice(words);
-    if !try_lowercase_ascii(words, &mut out[start..]) {
-        out.truncate(start);
-        return false;
-    }
-    if ended.is_some() {
-        push_space(out);
-    }
-    true
-}
-
-/// Writes `text` in lower case to `out`, which has the same length. Returns false if a byte needs
-/// the slow path. Always reads all bytes, several at a time.
-fn try_lowercase_ascii(text: &[u8], out: &mut [u8]) -> bool {
-    let (Some((&first, after)), Some((first_out, out))) =
-        (text.split_first(), out.split_first_mut())
-    else {
-        return true;
-    };
-    *first_out = first.to_ascii_lowercase();
-    let before = &text[..after.len()];
-    let (Some(before_last), Some(after_last)) = (before.last_chunk(), after.last_chunk()) else {
-        out.copy_from_slice(after);
-        out.make_ascii_lowercase();
-        let mut pairs = before.iter().zip(after);
-        return !needs_slow_path(b' ', first)
-            && !pairs.any(|(&before, &byte)| needs_slow_path(before, byte));
-    };
-    let mut found = [false; LANES];
-    let chunks = before.as_chunks().0.iter().zip(after.as_chunks().0);
-    for ((before, after), out) in chunks.zip(out.as_chunks_mut().0) {
-        (*out, found) = lowercase_lanes(before, after, found);
-    }
-    // The rest, overlapping bytes that were done.
-    if let Some(out_last) = out.last_chunk_mut() {
-        (*out_last, found) = lowercase_lanes(before_last, after_last, found);
-    }
-    !needs_slow_path(b' ', first) && !found.contains(&true)
-}
-
-/// Number of bytes that are processed together.
-const LANES: usize = 16;
-
-/// Returns `bytes` in lower case, and adds to `found` those that need the slow path; `before` holds the preceding
-/// byte of each.
-fn lowercase_lanes(
-    before: &[u8; LANES],
-    bytes: &[u8; LANES],
-    mut found: [bool; LANES],
-) -> ([u8; LANES], [bool; LANES]) {
-    for ((found, &before), &byte) in found.iter_mut().zip(before).zip(bytes) {
-        *found |= needs_slow_path(before, byte);
-    }
-    (bytes.map(|byte| byte.to_ascii_lowercase()), found)
-}
-
-/// True for a control character, a non-ASCII byte, or a second consecutive space.
-fn needs_slow_path(before: u8, byte: u8) -> bool {
-    (byte.cast_signed() < b' '.cast_signed()) | ((before == b' ') & (byte == b' '))
+    text.len() - rest.len()
 }
 
 fn fold_char_into(character: char, out: &mut Vec<u8>) {
@@ -221,7 +133,12 @@ fn fold_char_into(character: char, out: &mut Vec<u8>) {
         code @ 0..TABLE_CHARS => match &TABLE[code as usize] {
             (_, NEEDS_CONTEXT) => {}
             (_, FOLDS_TO_SPACE) => return push_space(out),
-            (bytes, length) => return out.extend_from_slice(&bytes[..usize::from(*length)]),
+            (bytes, length) => {
+                // A copy of a fixed size needs no call.
+                let end = out.len() + usize::from(*length);
+                out.extend_from_slice(bytes);
+                return out.truncate(end);
+            }
         },
         // Han, Hangul, emoji, and replacement characters are their own folded form.
         0xfffd | 0x3400..0xa000 | 0xac00..0xd7a4 | 0x1_f300..0x1_fb00 => {
@@ -415,6 +332,20 @@ mod tests {
                 }
             }
             assert_eq!(folded(&text), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_fast_path_folds_like_single_characters() {
+        let pairs = ('\0'..='\u{a1}').flat_map(|c| [[c, c], [' ', c], [c, 'Z'], [c, '!']]);
+        for pair in pairs {
+            for at in 0..10 {
+                let mut text = "@AZ[`az{ Mixed Case Words".to_owned();
+                text.insert_str(at, &String::from_iter(pair));
+                let mut expected = Vec::new();
+                text.chars().for_each(|c| fold_char_into(c, &mut expected));
+                assert_eq!(fold_for_search(&text), expected, "{text:?}");
+            }
         }
     }
 

@@ -174,7 +174,7 @@ impl SearchSignature {
         let mut builder = SignatureBuilder {
             header: BitmapBuilder::new(),
             body: BitmapBuilder::new(),
-            folded: Vec::new(),
+            folded: Vec::with_capacity(raw.len().min(2 * PIECE_BYTES)),
         };
         // The sink breaks off when a bitmap is full: then the rest of that text does not matter.
         if total_header_bytes(root) > HEADER_BYTES_MAX {
@@ -285,6 +285,9 @@ fn tetragram_hash(tetragram: u32) -> u16 {
 
 const HASH_SHIFT: u32 = 32 - (SIZE_LOG2_MAX + 3);
 
+/// Approximate number of bytes folded at once, so that the folded text stays in the cache.
+const PIECE_BYTES: usize = 4096;
+
 struct SignatureBuilder {
     header: BitmapBuilder,
     body: BitmapBuilder,
@@ -293,13 +296,21 @@ struct SignatureBuilder {
 
 impl TextSink for SignatureBuilder {
     fn push_text(&mut self, scope: SearchScope, text: &str) -> ControlFlow<()> {
-        self.folded.clear();
-        fold_into(text, &mut self.folded);
         let bitmap = match scope {
             SearchScope::Header => &mut self.header,
             SearchScope::Body | SearchScope::Text => &mut self.body,
         };
-        bitmap.add(&self.folded);
+        let mut rest = text;
+        while !rest.is_empty() {
+            // Folding never looks back beyond a visible ASCII character.
+            let beyond = rest.as_bytes().get(PIECE_BYTES..).unwrap_or_default();
+            let split = beyond.iter().position(u8::is_ascii_graphic);
+            let (piece, after) = rest.split_at(split.map_or(rest.len(), |at| PIECE_BYTES + at));
+            self.folded.clear();
+            fold_into(piece, &mut self.folded);
+            bitmap.add(&self.folded);
+            rest = after;
+        }
         if bitmap.is_full() {
             return ControlFlow::Break(());
         }
@@ -338,7 +349,7 @@ const SHORT_BYTES_MAX: usize = 4096;
 impl BitmapBuilder {
     fn new() -> Self {
         BitmapBuilder {
-            short: Vec::new(),
+            short: Vec::with_capacity(SHORT_BYTES_MAX),
             ends: Vec::new(),
             marks: ByteBitmap::new(0),
             bytes_left: SIGNATURE_TEXT_BYTES_MAX,
@@ -522,4 +533,31 @@ fn count_ones_of_union(low: &[u8], high: &[u8]) -> usize {
         .zip(high.chunks(RUN * 16))
         .map(run)
         .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folding_in_pieces_changes_no_bitmap() {
+        let bitmap = |builder: BitmapBuilder| {
+            let mut bytes = Vec::new();
+            builder.append_to(&mut bytes);
+            bytes
+        };
+        let seam = "a \r\n 日本 \n語 e\u{302}\u{323}  Z";
+        for before in PIECE_BYTES - seam.len()..=PIECE_BYTES {
+            let text = "x".repeat(before) + seam;
+            let mut pieces = SignatureBuilder {
+                header: BitmapBuilder::new(),
+                body: BitmapBuilder::new(),
+                folded: Vec::new(),
+            };
+            assert!(pieces.push_text(SearchScope::Body, &text).is_continue());
+            let mut whole = BitmapBuilder::new();
+            whole.add(&fold_for_search(&text));
+            assert_eq!(bitmap(pieces.body), bitmap(whole), "{before}");
+        }
+    }
 }
