@@ -11,6 +11,7 @@
 
 mod adoption;
 mod body_read_ahead;
+mod chunk_codec;
 mod cluster_broadcast;
 mod contacts;
 pub mod delegation;
@@ -42,6 +43,7 @@ mod uploaded_files;
 
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
+pub use chunk_codec::{copy_body_range, decompress_chunk};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use contacts::batch_card_writes;
 pub use detail_head::{DetailHead, StoredAddresses};
@@ -57,9 +59,7 @@ pub use mailstore::{
 };
 pub use operation_fingerprint::OperationFingerprint;
 pub use operation_sequence::{OperationTracker, StartedOperation};
-pub use prepared_message::{
-    ParsedMessageDetail, PreparedMessage, copy_body_range, decompress_chunk,
-};
+pub use prepared_message::{ParsedMessageDetail, PreparedMessage};
 pub use search_index::{CandidateFilter, SearchIndex};
 pub use shared_tables::SharedTables;
 pub use sharing_owners::{SHARING_OWNERS_MAX, ShareAudience, SharingOwners};

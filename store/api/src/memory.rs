@@ -39,7 +39,7 @@ use crate::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
     PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
-    StoreFuture, TransmissionBegin, prepared_message, unexpected_reply,
+    StoreFuture, TransmissionBegin, copy_body_range, unexpected_reply,
 };
 
 /// In-memory cluster as one process sees it. Clones share its state.
@@ -507,7 +507,7 @@ impl MemoryCluster {
             .saturating_sub(first);
         match self.shard_query(&ShardQuery::Chunks { hash, first, count })? {
             ShardAnswer::Chunks(chunks) => {
-                prepared_message::copy_body_range(chunks, first, start, end).map(Bytes::from)
+                copy_body_range(chunks, first, start, end).map(Bytes::from)
             }
             ShardAnswer::NoSuchBody => {
                 Err(StoreError::Internal(format!("body {hash} does not exist")))

@@ -4,12 +4,16 @@
 use std::borrow::Cow;
 
 use mailrook_kv::RecordError;
-use mailrook_mailbox::{BodyChunk, BodyChunkCodec, BodySource, NewMessageBody, read_thread_keys};
+use mailrook_mailbox::{BodyChunk, BodySource, NewMessageBody, read_thread_keys};
 use mailrook_mime::SentDate;
 use mailrook_types::{BlobHash, BodyPart, Envelope};
 use serde::{Deserialize, Serialize};
 
-use crate::{StoreError, thread_keys::derive_thread_keys};
+use crate::{
+    StoreError,
+    chunk_codec::{compress_chunk, raw_chunk},
+    thread_keys::derive_thread_keys,
+};
 
 /// Message with everything that is derived from it. Preparation takes CPU time in proportion to the
 /// size; large messages are prepared outside the threads that serve connections.
@@ -146,8 +150,16 @@ impl PreparedMessage {
 /// Number of bytes by which the message grows when every line, including the last, ends with CRLF.
 /// POP3 sends and counts it that way (RFC 1939 §11).
 fn crlf_growth(raw: &[u8]) -> u32 {
-    let bare = |at: &usize| *at == 0 || raw[at - 1] != b'\r';
-    let bare = memchr::memchr_iter(b'\n', raw).filter(bare).count();
+    // The count of a run fits in a byte, which lets it be vectorised.
+    const RUN: usize = 224;
+    let count = |(before, bytes): (&[u8], &[u8])| {
+        let pairs = before.iter().zip(bytes);
+        let is_bare = pairs.map(|(&before, &byte)| u8::from((before != b'\r') & (byte == b'\n')));
+        usize::from(is_bare.fold(0, u8::wrapping_add))
+    };
+    let after = raw.get(1..).unwrap_or_default();
+    let runs = raw.chunks(RUN).zip(after.chunks(RUN));
+    let bare = usize::from(raw.starts_with(b"\n")) + runs.map(count).sum::<usize>();
     let end = match raw.last() {
         None | Some(b'\n') => 0,
         Some(b'\r') => 1,
@@ -332,80 +344,10 @@ impl ParsedMessageDetail {
     }
 }
 
-fn compress_chunk(raw: &[u8]) -> BodyChunk {
-    let bytes = lz4_flex::block::compress_prepend_size(raw);
-    if bytes.len() < raw.len() {
-        return BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes,
-        };
-    }
-    BodyChunk {
-        codec: BodyChunkCodec::Raw,
-        bytes: raw.to_vec(),
-    }
-}
-
-/// Decompresses a chunk.
-///
-/// # Errors
-/// [`StoreError::Internal`] if the chunk is damaged.
-pub fn decompress_chunk(chunk: BodyChunk) -> Result<Vec<u8>, StoreError> {
-    match chunk.codec {
-        BodyChunkCodec::Raw => Ok(chunk.bytes),
-        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes),
-    }
-}
-
-fn raw_chunk(chunk: &BodyChunk) -> Result<Cow<'_, [u8]>, StoreError> {
-    match chunk.codec {
-        BodyChunkCodec::Raw => Ok(Cow::Borrowed(&chunk.bytes)),
-        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes).map(Cow::Owned),
-    }
-}
-
-fn decompress_lz4(bytes: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let damaged = |cause: &dyn std::fmt::Display| {
-        StoreError::Internal(format!("cannot decompress a chunk of a body: {cause}"))
-    };
-    let (len, block) =
-        lz4_flex::block::uncompressed_size(bytes).map_err(|error| damaged(&error))?;
-    if len > BodyChunk::RAW_LEN {
-        return Err(damaged(&format!("invalid length of {len} bytes")));
-    }
-    lz4_flex::block::decompress(block, len).map_err(|error| damaged(&error))
-}
-
-/// Copies the bytes `start..end` of a body out of `chunks`, the first of which has number `first`.
-///
-/// # Errors
-/// [`StoreError::Internal`] if a chunk is damaged.
-pub fn copy_body_range(
-    chunks: Vec<BodyChunk>,
-    first: u32,
-    start: u32,
-    end: u32,
-) -> Result<Vec<u8>, StoreError> {
-    let (start, end) = (start as usize, end as usize);
-    let mut bytes = Vec::new();
-    for (index, chunk) in chunks.into_iter().enumerate() {
-        let chunk_start = (first as usize + index) * BodyChunk::RAW_LEN;
-        let raw = decompress_chunk(chunk)?;
-        let from = start.saturating_sub(chunk_start).min(raw.len());
-        let to = end.saturating_sub(chunk_start).min(raw.len());
-        if bytes.is_empty() && from == 0 && to == raw.len() {
-            // Most bodies are one chunk.
-            bytes = raw;
-        } else if from < to {
-            bytes.extend_from_slice(&raw[from..to]);
-        }
-    }
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::copy_body_range;
 
     #[test]
     fn the_envelope_is_decoded_alone_in_every_version() {
@@ -525,17 +467,7 @@ mod tests {
         ] {
             assert_eq!(crlf_growth(raw), growth, "{raw:?}");
         }
-    }
-
-    #[test]
-    fn a_damaged_chunk_is_an_error() {
-        let chunk = BodyChunk {
-            codec: BodyChunkCodec::Lz4,
-            bytes: b"no frame".to_vec(),
-        };
-        assert!(matches!(
-            decompress_chunk(chunk),
-            Err(StoreError::Internal(_))
-        ));
+        assert_eq!(crlf_growth(&[b'\n'; 1_000]), 1_000);
+        assert_eq!(crlf_growth(&b"\r\n\n".repeat(1_000)), 1_000);
     }
 }

@@ -1,0 +1,231 @@
+//! Compression of body chunks. A compressed chunk is its raw length (four bytes, little-endian)
+//! followed by one LZ4 block.
+
+use std::borrow::Cow;
+
+use mailrook_mailbox::{BodyChunk, BodyChunkCodec};
+
+use crate::StoreError;
+
+/// A prefix is decoded alone if it is at most this fraction of its chunk. [`decompress_prefix`]
+/// takes longer for each byte than the library.
+const PREFIX_SHARE_MAX: usize = 4;
+
+/// Length of the shortest match, which a token encodes as zero.
+const MATCH_BYTES_MIN: usize = 4;
+
+/// Compresses a chunk, unless that does not make it shorter.
+pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
+    match lz4::block::compress(raw, None, true) {
+        Ok(mut bytes) if bytes.len() < raw.len() => {
+            // It has the capacity of the worst case.
+            bytes.shrink_to_fit();
+            BodyChunk {
+                codec: BodyChunkCodec::Lz4,
+                bytes,
+            }
+        }
+        _ => BodyChunk {
+            codec: BodyChunkCodec::Raw,
+            bytes: raw.to_vec(),
+        },
+    }
+}
+
+/// Decompresses a chunk.
+///
+/// # Errors
+/// [`StoreError::Internal`] if the chunk is damaged.
+pub fn decompress_chunk(chunk: BodyChunk) -> Result<Vec<u8>, StoreError> {
+    decompress_at_least(chunk, BodyChunk::RAW_LEN)
+}
+
+/// Decompresses a chunk, but may stop after `wanted` bytes.
+fn decompress_at_least(chunk: BodyChunk, wanted: usize) -> Result<Vec<u8>, StoreError> {
+    match chunk.codec {
+        BodyChunkCodec::Raw => Ok(chunk.bytes),
+        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes, wanted),
+    }
+}
+
+/// Decompresses a chunk, or borrows one that is not compressed.
+pub(crate) fn raw_chunk(chunk: &BodyChunk) -> Result<Cow<'_, [u8]>, StoreError> {
+    match chunk.codec {
+        BodyChunkCodec::Raw => Ok(Cow::Borrowed(&chunk.bytes)),
+        BodyChunkCodec::Lz4 => decompress_lz4(&chunk.bytes, BodyChunk::RAW_LEN).map(Cow::Owned),
+    }
+}
+
+fn decompress_lz4(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
+    let damaged = |cause: &dyn std::fmt::Display| {
+        StoreError::Internal(format!("cannot decompress a chunk of a body: {cause}"))
+    };
+    let (len, block) =
+        lz4_flex::block::uncompressed_size(bytes).map_err(|error| damaged(&error))?;
+    if len > BodyChunk::RAW_LEN {
+        return Err(damaged(&format!("invalid length of {len} bytes")));
+    }
+    if wanted <= len / PREFIX_SHARE_MAX
+        && let Some(prefix) = decompress_prefix(block, wanted)
+    {
+        return Ok(prefix);
+    }
+    lz4_flex::block::decompress(block, len).map_err(|error| damaged(&error))
+}
+
+/// Decodes the first `len` bytes of an LZ4 block, which neither library offers in safe Rust. `None`
+/// if the block is damaged or ends before that. The format is in LZ4's `doc/lz4_Block_format.md`.
+fn decompress_prefix(mut block: &[u8], len: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(len);
+    while out.len() < len {
+        let token = *block.split_off_first()?;
+        let literals = read_length(token >> 4, &mut block)?.min(len - out.len());
+        out.extend_from_slice(block.split_off(..literals)?);
+        if out.len() == len {
+            break;
+        }
+        let offset = u16::from_le_bytes(block.split_off(..2)?.try_into().ok()?);
+        let from = out.len().checked_sub(usize::from(offset));
+        let from = from.filter(|_| offset > 0)?;
+        let matched = read_length(token & 0xf, &mut block)? + MATCH_BYTES_MIN;
+        let end = len.min(out.len() + matched);
+        // A match that overlaps its own output repeats.
+        while out.len() < end {
+            let step = (out.len() - from).min(end - out.len());
+            out.extend_from_within(from..from + step);
+        }
+    }
+    Some(out)
+}
+
+/// Reads a length that starts in half of a token and, if that is 15, continues in `block`.
+fn read_length(half: u8, block: &mut &[u8]) -> Option<usize> {
+    let (mut length, mut continues) = (usize::from(half), half == 0xf);
+    while continues {
+        let byte = *block.split_off_first()?;
+        length += usize::from(byte);
+        continues = byte == u8::MAX;
+    }
+    Some(length)
+}
+
+/// Copies the bytes `start..end` of a body out of `chunks`, the first of which has number `first`.
+///
+/// # Errors
+/// [`StoreError::Internal`] if a chunk is damaged.
+pub fn copy_body_range(
+    chunks: Vec<BodyChunk>,
+    first: u32,
+    start: u32,
+    end: u32,
+) -> Result<Vec<u8>, StoreError> {
+    let (start, end) = (start as usize, end as usize);
+    let mut bytes = Vec::new();
+    for (index, chunk) in chunks.into_iter().enumerate() {
+        let chunk_start = (first as usize + index) * BodyChunk::RAW_LEN;
+        let raw = decompress_at_least(chunk, end.saturating_sub(chunk_start))?;
+        let from = start.saturating_sub(chunk_start).min(raw.len());
+        let to = end.saturating_sub(chunk_start).min(raw.len());
+        if bytes.is_empty() && from == 0 && to == raw.len() {
+            // Most bodies are one chunk.
+            bytes = raw;
+        } else if from < to {
+            bytes.extend_from_slice(&raw[from..to]);
+        }
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*, sample::Index};
+
+    use super::*;
+
+    /// Bytes with literals and matches of all lengths, overlapping ones included.
+    fn repetitive_bytes() -> impl Strategy<Value = Vec<u8>> {
+        let run = prop_oneof![
+            (vec(0..3_u8, 0..20), 1..3_usize),
+            (vec(any::<u8>(), 0..4), 1..400_usize),
+            (vec(any::<u8>(), 0..600), 1..3_usize),
+        ];
+        vec(run.prop_map(|(bytes, times)| bytes.repeat(times)), 0..12)
+            .prop_map(|runs| runs.concat())
+    }
+
+    proptest! {
+        #[test]
+        fn any_range_is_read_back(raw in repetitive_bytes(), start: Index, end: Index) {
+            let end = end.index(raw.len() + 1);
+            let start = start.index(end + 1);
+            let chunk = compress_chunk(&raw);
+            prop_assert_eq!(chunk.bytes.capacity(), chunk.bytes.len());
+            let read = copy_body_range(vec![chunk], 0, start as u32, end as u32).unwrap();
+            prop_assert_eq!(read, &raw[start..end]);
+        }
+
+        #[test]
+        fn prefixes_of_both_compressors_are_decoded(raw in repetitive_bytes(), len: Index) {
+            let len = len.index(raw.len() + 1);
+            let released = lz4_flex::block::compress(&raw);
+            for block in [released, lz4::block::compress(&raw, None, false).unwrap()] {
+                prop_assert_eq!(decompress_prefix(&block, len), Some(raw[..len].to_vec()));
+            }
+        }
+
+        #[test]
+        fn prefix_of_a_damaged_block_agrees_with_the_library(
+            raw in repetitive_bytes(),
+            damage in vec(any::<(Index, u8)>(), 0..4),
+            cut: Option<Index>,
+            len: Index,
+        ) {
+            let mut block = lz4_flex::block::compress(&raw);
+            for (at, byte) in damage {
+                *at.get_mut(&mut block) = byte;
+            }
+            block.truncate(cut.map_or(usize::MAX, |cut| cut.index(block.len())));
+            let len = len.index(raw.len() + 1);
+            let prefix = decompress_prefix(&block, len);
+            prop_assert!(prefix.as_ref().is_none_or(|prefix| prefix.len() == len));
+            if let Ok(whole) = lz4_flex::block::decompress(&block, BodyChunk::RAW_LEN) {
+                prop_assert_eq!(prefix.as_deref(), whole.get(..len));
+            }
+        }
+    }
+
+    #[test]
+    fn a_short_read_stops_early() {
+        let raw = b"some words\n".repeat(1_000);
+        let mut chunk = compress_chunk(&raw);
+        chunk.bytes.pop();
+        assert_eq!(
+            copy_body_range(vec![chunk.clone()], 0, 5, 99).unwrap(),
+            raw[5..99]
+        );
+        assert!(copy_body_range(vec![chunk], 0, 0, 11_000).is_err());
+    }
+
+    #[test]
+    fn a_match_outside_the_output_is_an_error() {
+        for offset in [0, 2] {
+            let chunk = BodyChunk {
+                codec: BodyChunkCodec::Lz4,
+                bytes: vec![99, 0, 0, 0, 0x10, b'a', offset, 0, 0],
+            };
+            assert!(copy_body_range(vec![chunk], 0, 0, 3).is_err());
+        }
+    }
+
+    #[test]
+    fn a_damaged_chunk_is_an_error() {
+        let chunk = BodyChunk {
+            codec: BodyChunkCodec::Lz4,
+            bytes: b"no frame".to_vec(),
+        };
+        assert!(matches!(
+            decompress_chunk(chunk),
+            Err(StoreError::Internal(_))
+        ));
+    }
+}
