@@ -218,21 +218,6 @@ enum StoredMessageDetail<'a> {
     },
 }
 
-/// Fields of each version of [`StoredMessageDetail`], up to the envelope.
-#[derive(Deserialize)]
-enum StoredEnvelope<'a> {
-    V1 {
-        envelope: Envelope,
-    },
-    V2 {
-        envelope: Envelope,
-    },
-    V3 {
-        _thread_keys: &'a [u8],
-        envelope: Envelope,
-    },
-}
-
 impl ParsedMessageDetail {
     /// Encodes the parsed details in their storage format.
     pub fn encode(&self) -> Vec<u8> {
@@ -293,15 +278,6 @@ impl ParsedMessageDetail {
         Ok(detail.encode())
     }
 
-    /// Decodes only the envelope of the stored form.
-    pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope, RecordError> {
-        match mailrook_kv::decode_prefix(bytes)?.0 {
-            StoredEnvelope::V1 { envelope }
-            | StoredEnvelope::V2 { envelope }
-            | StoredEnvelope::V3 { envelope, .. } => Ok(envelope),
-        }
-    }
-
     /// Decodes the stored form.
     pub fn decode(bytes: &[u8]) -> Result<ParsedMessageDetail, RecordError> {
         let thread_keys = read_thread_keys(bytes);
@@ -348,18 +324,6 @@ impl ParsedMessageDetail {
 mod tests {
     use super::*;
     use crate::copy_body_range;
-
-    #[test]
-    fn the_envelope_is_decoded_alone_in_every_version() {
-        let raw = b"From: Ann <ann@example.org>\r\nSubject: x\r\nMessage-ID: <1@x>\r\n\r\ntext";
-        let v3 = PreparedMessage::new(raw).unwrap().detail;
-        let v2 = ParsedMessageDetail::without_thread_keys(&v3).unwrap();
-        let v1 = ParsedMessageDetail::without_preview(&v3).unwrap();
-        for stored in [v1, v2, v3] {
-            let envelope = ParsedMessageDetail::decode_envelope(&stored).unwrap();
-            assert_eq!(envelope, mailrook_mime::parse_message(raw).envelope);
-        }
-    }
 
     #[test]
     fn a_body_is_read_back_in_any_range() {
