@@ -93,11 +93,11 @@ impl StoreClient {
             mailbox: mailbox.clone(),
             messages: new.collect::<Result<_, StoreError>>()?,
         };
-        let bytes = to.encode();
-        if bytes.len() <= APPEND_INLINE_MAX {
+        // Its wire format adds one byte for the version.
+        if mailrook_kv::encoded_len(&to) < APPEND_INLINE_MAX {
             return Ok(ReplacementMessage::Carried(to));
         }
-        let (upload, digests) = self.upload_raw(shard, &bytes).await?;
+        let (upload, digests) = self.upload_raw(shard, &to.encode()).await?;
         Ok(ReplacementMessage::Uploaded { upload, digests })
     }
 

@@ -22,7 +22,7 @@ use thiserror::Error;
 pub use answer_budget::{ANSWER_BYTES_MAX, AnswerBudget};
 pub use memory::{MemorySnapshot, MemoryStore};
 pub use overlay::{KvWriteBatch, WriteOp, WriteOverlay};
-pub use record::{RecordError, decode, decode_prefix, encode, encode_exact};
+pub use record::{RecordError, decode, decode_prefix, encode, encode_exact, encoded_len};
 pub use state_machine::{ApplyError, ApplyResult, BodyKeyDecoder, StateMachine, StateView};
 #[doc(hidden)]
 pub use wire::Versioned;

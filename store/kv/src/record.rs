@@ -26,8 +26,13 @@ pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
 /// Encodes like [`encode`], but computes the length first. This suits messages that carry bodies,
 /// which a growing buffer would copy, and those that stay in memory.
 pub fn encode_exact<T: Serialize>(message: &T) -> Vec<u8> {
-    let len = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
-    encode_with_capacity(message, len.unwrap_or(0))
+    encode_with_capacity(message, encoded_len(message))
+}
+
+/// Length of the result of [`encode`], without copying anything.
+pub fn encoded_len<T: Serialize>(record: &T) -> usize {
+    postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
+        .expect("a record of plain values is always encodable")
 }
 
 fn encode_with_capacity<T: Serialize>(record: &T, capacity: usize) -> Vec<u8> {
