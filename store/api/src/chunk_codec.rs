@@ -15,20 +15,20 @@ const PREFIX_SHARE_MAX: usize = 4;
 const MATCH_BYTES_MIN: usize = 4;
 
 /// Compresses a chunk, unless that does not make it shorter.
+///
+/// Another compressor would need a feature level: a replica that catches up keeps its own encoding
+/// of a body, and replica digests cover the stored bytes.
 pub(crate) fn compress_chunk(raw: &[u8]) -> BodyChunk {
-    match lz4::block::compress(raw, None, true) {
-        Ok(mut bytes) if bytes.len() < raw.len() => {
-            // It has the capacity of the worst case.
-            bytes.shrink_to_fit();
-            BodyChunk {
-                codec: BodyChunkCodec::Lz4,
-                bytes,
-            }
-        }
-        _ => BodyChunk {
-            codec: BodyChunkCodec::Raw,
-            bytes: raw.to_vec(),
-        },
+    let bytes = lz4_flex::block::compress_prepend_size(raw);
+    if bytes.len() < raw.len() {
+        return BodyChunk {
+            codec: BodyChunkCodec::Lz4,
+            bytes,
+        };
+    }
+    BodyChunk {
+        codec: BodyChunkCodec::Raw,
+        bytes: raw.to_vec(),
     }
 }
 
@@ -73,7 +73,7 @@ fn decompress_lz4(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
     lz4_flex::block::decompress(block, len).map_err(|error| damaged(&error))
 }
 
-/// Decodes the first `len` bytes of an LZ4 block, which neither library offers in safe Rust. `None`
+/// Decodes the first `len` bytes of an LZ4 block, which the library does not offer. `None`
 /// if the block is damaged or ends before that. The format is in LZ4's `doc/lz4_Block_format.md`.
 fn decompress_prefix(mut block: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
@@ -159,18 +159,15 @@ mod tests {
             let end = end.index(raw.len() + 1);
             let start = start.index(end + 1);
             let chunk = compress_chunk(&raw);
-            prop_assert_eq!(chunk.bytes.capacity(), chunk.bytes.len());
             let read = copy_body_range(vec![chunk], 0, start as u32, end as u32).unwrap();
             prop_assert_eq!(read, &raw[start..end]);
         }
 
         #[test]
-        fn prefixes_of_both_compressors_are_decoded(raw in repetitive_bytes(), len: Index) {
+        fn any_prefix_is_decoded(raw in repetitive_bytes(), len: Index) {
             let len = len.index(raw.len() + 1);
-            let released = lz4_flex::block::compress(&raw);
-            for block in [released, lz4::block::compress(&raw, None, false).unwrap()] {
-                prop_assert_eq!(decompress_prefix(&block, len), Some(raw[..len].to_vec()));
-            }
+            let block = lz4_flex::block::compress(&raw);
+            prop_assert_eq!(decompress_prefix(&block, len), Some(raw[..len].to_vec()));
         }
 
         #[test]
