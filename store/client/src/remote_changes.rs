@@ -59,7 +59,7 @@ pub(crate) async fn follow_remote_changes(
 fn apply_event(watches: &AccountWatches, shard: ShardId, event: &ChangeEvent) -> Vec<u64> {
     match event {
         ChangeEvent::Nothing => {}
-        ChangeEvent::Keys(keys) => return watches.notify_accounts(keys),
+        ChangeEvent::Keys(keys) => return watches.notify_accounts(shard, keys),
         ChangeEvent::Everything | ChangeEvent::NameAccounts => watches.notify_shard(shard),
         ChangeEvent::Watching(accounts) => watches.wake_watchers(accounts),
     }

@@ -148,7 +148,7 @@ async fn follow_local_replica(
 ) {
     loop {
         match tokio::time::timeout(SILENCE_MAX, watch.next()).await {
-            Ok(Some(GroupChange::Keys(keys))) => drop(watches.notify_accounts(&keys)),
+            Ok(Some(GroupChange::Keys(keys))) => drop(watches.notify_accounts(shard, &keys)),
             Ok(Some(GroupChange::Everything)) => watches.notify_shard(shard),
             Ok(None) => return,
             Err(_) => {
@@ -236,13 +236,17 @@ impl AccountWatches {
         accounts.map(|account| account.0).collect()
     }
 
-    /// Wakes the watchers of changed accounts. Returns the accounts that nobody watches.
-    pub(crate) fn notify_accounts(&self, keys: &[(u64, u64)]) -> Vec<u64> {
+    /// Wakes the watchers of accounts that changed on `shard`. Returns the accounts that nobody
+    /// watches.
+    pub(crate) fn notify_accounts(&self, shard: ShardId, keys: &[(u64, u64)]) -> Vec<u64> {
         let mut state = self.state.lock();
         let mut unwatched = Vec::new();
         for (account, modseq) in keys {
             let watched = state.accounts.get(&AccountId(*account));
-            let notice = Some(ModSeq(*modseq));
+            // A channel keeps only its last notice. A lagging replica of the shard that an account
+            // has left must not hide a later change behind an old MODSEQ.
+            let is_current = watched.is_some_and(|watched| watched.shard == Some(shard));
+            let notice = is_current.then_some(ModSeq(*modseq));
             if watched.is_some_and(|watched| watched.changes.send(notice).is_ok()) {
                 continue;
             }
@@ -288,11 +292,22 @@ mod tests {
         let told = one.wait_for_change().now_or_never();
         assert!(matches!(told, Some(Ok(None))));
         assert!(two.wait_for_change().now_or_never().is_none());
-        watches.notify_accounts(&[(2, 7)]);
+        watches.notify_accounts(ShardId(2), &[(2, 7)]);
         let told = two.wait_for_change().now_or_never();
         assert!(matches!(told, Some(Ok(Some(ModSeq(7))))));
         watches.wake_watchers(&[2]);
         let told = two.wait_for_change().now_or_never();
         assert!(matches!(told, Some(Ok(None))), "an old state is no news");
+    }
+
+    #[test]
+    fn a_late_notice_from_the_previous_shard_hides_no_change() {
+        let watches = AccountWatches::default();
+        let mut watch = watches.watch(AccountId(1), Some(ShardId(2)));
+        watches.update_shard(AccountId(1), ShardId(3));
+        watches.notify_accounts(ShardId(3), &[(1, 11)]);
+        watches.notify_accounts(ShardId(2), &[(1, 10)]);
+        let notice = watch.wait_for_change().now_or_never();
+        assert!(matches!(notice, Some(Ok(None))));
     }
 }
