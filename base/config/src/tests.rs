@@ -685,15 +685,13 @@ fn a_file_of_another_kind_is_bounded() {
     let said = problems(&many);
     assert_eq!(said.lines().count(), 31);
     assert!(said.contains("more problems"));
-    // In a long run, the largest file: neither lines nor names are counted over and over.
-    let is_long = std::env::var_os("MAILROOK_LONG").is_some();
-    let keys = if is_long { 60_000 } else { 15_000 };
-    let huge: String = (0..keys).map(|n| format!("k{n} = 1\n")).collect();
+    // The largest file: neither lines nor names are counted over and over.
+    let huge: String = (0..60_000).map(|n| format!("k{n} = 1\n")).collect();
     // Time of the processor, as other programs may hold this one up.
     let used = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     let begin = used();
     assert!(problems(&huge).contains("more problems"));
-    assert!(used() - begin < keys / 1_000);
+    assert!(used() - begin < 60);
     for garbage in [
         "\0\0\0",
         "\u{feff}[",

@@ -31,8 +31,18 @@ fn overtaking_a_query<T>(node: &Node, what: &str, ask: impl Fn() -> T) -> T {
     answer.unwrap()
 }
 
+/// Fails if a request to a starting node has waited for the directory's timeout of 30 seconds. Such
+/// a node refuses all queries, so there is none to overtake.
+fn without_timeout<T>(what: &str, ask: impl FnOnce() -> T) -> T {
+    let begun = Instant::now();
+    let answer = ask();
+    let took = begun.elapsed();
+    assert!(took < Duration::from_secs(25), "{what} took {took:?}");
+    answer
+}
+
 fn greeting(node: &Node, service: &str) -> String {
-    Session::open(node.port(service)).1
+    without_timeout(service, || Session::open(node.port(service)).1)
 }
 
 /// After a power failure, one of three nodes is up.
@@ -47,10 +57,9 @@ fn a_node_that_waits_for_the_others_says_so() {
     let asked = &mut nodes[0];
     asked.serve();
     asked.until_not_ready("waiting for the cluster's directory: ");
-    // Startup cannot end before a second node is up, so no answer below has waited for it.
-    let (code, said) = http(asked.port("http"), "/livez");
+    let (code, said) = without_timeout("livez", || http(asked.port("http"), "/livez"));
     assert_eq!((code, said.as_str()), (200, "live\n"));
-    let (_, figures) = http(asked.port("http"), "/metrics");
+    let (_, figures) = without_timeout("metrics", || http(asked.port("http"), "/metrics"));
     assert!(figures.contains("\nmailrook_ready 0\n"), "{figures}");
     for (service, begins) in [
         ("smtp", "421 4.3.2 "),
@@ -64,7 +73,7 @@ fn a_node_that_waits_for_the_others_says_so() {
         }
     }
 
-    let status = asked.json(&["status", "--json"]).unwrap();
+    let status = without_timeout("status", || asked.json(&["status", "--json"])).unwrap();
     assert_eq!(status["ready"], false);
     let known = &status["cluster_unreached"];
     assert_eq!(known["nodes"].as_array().unwrap().len(), 2, "{known}");
@@ -76,7 +85,7 @@ fn a_node_that_waits_for_the_others_says_so() {
         "{text}"
     );
     assert!(text.contains("\nmeta ") && text.contains("n2"), "{text}");
-    let (code, _, said) = asked.run(&["domain", "list"]);
+    let (code, _, said) = without_timeout("domain list", || asked.run(&["domain", "list"]));
     assert_eq!(code, 3, "{said}");
     assert!(
         said.contains("not ready: waiting for the cluster's"),
