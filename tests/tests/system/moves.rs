@@ -243,12 +243,16 @@ fn a_mailbox_moves_under_its_clients() {
 }
 
 #[test]
-fn who_waits_in_idle_hears_of_what_comes_after_the_move() {
+fn idle_and_notify_report_mail_after_a_move() {
     let node = cluster();
     let account = node.account(0).clone();
     let mut idle = imap(&node, &account);
     idle.ok("SELECT INBOX").unwrap();
     let tag = idle.idle().unwrap();
+    let mut notified = imap(&node, &account);
+    notified.ok("SELECT INBOX").unwrap();
+    let events = "NOTIFY SET (SELECTED (MessageNew MessageExpunge))";
+    notified.ok(events).unwrap();
     for number in 1..=2_u32 {
         let to = shard_of(&node, &account.user) % 8 + 1;
         said(
@@ -264,13 +268,15 @@ fn who_waits_in_idle_hears_of_what_comes_after_the_move() {
         imap(&node, &account)
             .append("INBOX", "", mail(7).as_bytes())
             .unwrap();
-        let told = loop {
-            let told = String::from_utf8(idle.response().unwrap()).unwrap();
-            if !told.contains("RECENT") {
-                break told;
-            }
-        };
-        assert!(told.contains(&format!("{number} EXISTS")), "{told}");
+        for session in [&mut idle, &mut notified] {
+            let told = loop {
+                let told = String::from_utf8(session.response().unwrap()).unwrap();
+                if !told.contains("RECENT") {
+                    break told;
+                }
+            };
+            assert!(told.contains(&format!("{number} EXISTS")), "{told}");
+        }
     }
     idle.idle_done(&tag).unwrap();
 }
