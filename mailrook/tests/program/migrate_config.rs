@@ -51,10 +51,7 @@ fn translation_of_debians_files_runs_against_a_server() {
     let arguments = ["migrate", "config", "--postfix", path, "--dovecot", path];
     let (code, script, warning) = outcome(&mailrook(&arguments).output().unwrap());
     assert!(code == 0 && warning.contains("not translated"), "{warning}");
-    assert!(
-        script.contains("mail_location: bring the mail over"),
-        "{script}"
-    );
+    assert!(script.contains("mail_location: copy the mail"), "{script}");
     assert!(
         !script.contains("not understood") && !script.contains("secret"),
         "{script}"

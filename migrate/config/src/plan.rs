@@ -1,7 +1,7 @@
 //! Collects the settings, commands and notes of a translation.
 //!
-//! Each setting passes through the parser of the configuration file. One that it refuses is left
-//! out, and gets a note with the parser's reason.
+//! Each setting passes through the parser of the configuration file. A setting that the parser
+//! rejects is omitted, and reported in a note with the parser's reason.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -54,7 +54,8 @@ impl Plan {
         }
     }
 
-    /// Appends to an array of tables, such as `outgoing.route`, unless it has that table already.
+    /// Appends to an array of tables, such as `outgoing.route`, unless the array already contains
+    /// that table.
     pub(crate) fn append(&mut self, from: &Setting, key: &str, fields: Vec<(&str, Value)>) {
         let fields = fields.into_iter();
         let entry = Value::Table(fields.map(|(k, value)| (k.to_owned(), value)).collect());

@@ -37,7 +37,9 @@ impl Files {
             "mbox" if !path.is_empty() => Format::Mbox,
             "imap" | "imaps" | "sdbox" | "mdbox" | "dbox" => {
                 return Err(
-                    "this mail can only be copied over IMAP, with `mailrook migrate`".to_owned(),
+                    "mail in this format can only be copied over IMAP, with `mailrook \
+                     migrate`"
+                        .to_owned(),
                 );
             }
             _ => return Err("expected maildir:PATH or mbox:PATH".to_owned()),

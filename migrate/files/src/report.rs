@@ -28,7 +28,7 @@ pub(crate) struct Report {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Counts {
     pub(crate) copied: u64,
-    /// Found at the destination.
+    /// Messages that were already at the destination.
     pub(crate) present: u64,
     pub(crate) failed: u64,
 }
@@ -55,7 +55,8 @@ impl Report {
         }
     }
 
-    /// Records the failure of one folder, and passes on an error that would hit the others too.
+    /// Records the failure of a single folder, but propagates an error that would affect all
+    /// folders.
     pub(crate) fn isolate(
         &mut self,
         folder: &MailboxName,
@@ -139,7 +140,8 @@ impl Report {
     }
 }
 
-/// Names are not used as keys, because the output adds aliases for keys such as `junk`.
+/// Serializes the folders as a list. In a map, the JSON output would mistake a folder name such as
+/// `junk` for a renamed field, and add an alias for it.
 fn as_list<S: Serializer>(
     folders: &BTreeMap<MailboxName, Counts>,
     serializer: S,

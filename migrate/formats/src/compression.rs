@@ -1,4 +1,5 @@
-//! Decompression. Dovecot does not mark compressed files by name, so the first bytes decide.
+//! Decompression. Dovecot does not mark compressed files by name, so the format is detected by its
+//! magic number.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -83,7 +84,7 @@ pub(crate) fn decompress(mut input: impl Read + 'static) -> io::Result<Box<dyn R
 }
 
 /// Reader of all frames of a zstd stream (RFC 8878 §3.1). The library reads one frame, and does not
-/// compare its checksum.
+/// verify its checksum.
 struct ZstdReader<R: Read>(Option<StreamingDecoder<R, FrameDecoder>>);
 
 impl<R: BufRead> ZstdReader<R> {
@@ -152,6 +153,8 @@ fn read_chunk_len(input: &mut impl Read) -> io::Result<usize> {
     input.read_exact(&mut bytes)?;
     match u32::from_be_bytes(bytes) as usize {
         len @ ..=LZ4_CHUNK_BYTES_MAX => Ok(len),
-        len => Err(io::Error::other(format!("LZ4 chunk of {len} bytes"))),
+        len => Err(io::Error::other(format!(
+            "oversized LZ4 chunk of {len} bytes"
+        ))),
     }
 }

@@ -104,7 +104,7 @@ impl Export {
     }
 }
 
-/// Creates a directory for its owner only, unless it exists.
+/// Creates a directory that only its owner can access, unless it exists.
 ///
 /// # Errors
 /// Fails if it is not empty.

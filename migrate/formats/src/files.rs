@@ -18,13 +18,13 @@ use crate::{MESSAGE_BYTES_MAX, Problem};
 
 /// Reason for not reading a symbolic link.
 pub(crate) const SYMLINK: &str =
-    "symbolic links are not followed; import the target itself, or copy it here";
+    "symbolic links are not followed; import the target itself, or replace the link with a copy";
 
 /// Maximum length of a line of metadata. Real ones have a few hundred bytes.
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
-/// Resolves the path that the administrator named. A link in it must belong to root or to the owner
-/// of its target: a user could replace `~/Maildir` by a link to another user's.
+/// Resolves the path that the administrator specified. A link in it must belong to root or to the
+/// owner of its target: a user could replace `~/Maildir` by a link to another user's.
 pub(crate) fn resolve_root(path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     for level in std::path::absolute(path)?.components() {
@@ -33,7 +33,8 @@ pub(crate) fn resolve_root(path: &Path) -> io::Result<PathBuf> {
         resolved = fs::canonicalize(&next)?;
         if owner != 0 && owner != resolved.metadata()?.uid() {
             return Err(io::Error::other(format!(
-                "{} is a user's symbolic link to {}, which has another owner; if that is right, import the target itself",
+                "{} is a user's symbolic link to {}, which has another owner; if that is \
+                 intended, import the target itself",
                 next.display(),
                 resolved.display()
             )));
@@ -176,13 +177,14 @@ pub(crate) fn shorten(name: String) -> String {
     format!("{kept}-{}", &digest[..16])
 }
 
-/// Creates a file for its owner only. Fails if the name exists, even as a symbolic link.
+/// Creates a file that only its owner can access. Fails if the name exists, even as a symbolic
+/// link.
 pub(crate) fn create(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Creates a directory and its parents, for their owner only.
+/// Creates a directory and its parents, accessible only to their owner.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

@@ -1,4 +1,4 @@
-//! Metadata of an export for which Maildir and mbox have no place. Later versions may add fields,
+//! Metadata of an export that Maildir and mbox cannot represent. Later versions may add fields,
 //! but must keep reading these.
 
 use std::{collections::BTreeMap, path::Path};
@@ -20,7 +20,7 @@ pub(crate) struct Manifest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ManifestFolder {
     pub(crate) name: MailboxName,
-    /// Number of messages, by which an import notices lost or truncated files.
+    /// Number of messages, which lets an import detect lost or truncated files.
     #[serde(default)]
     pub(crate) messages: u64,
     #[serde(flatten)]

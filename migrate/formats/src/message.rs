@@ -1,12 +1,12 @@
-//! Folders and messages as files describe them.
+//! Folders and messages, as they are read from or written to files.
 
 use std::{fmt, path::Path};
 
 use mailrook_types::{SpecialUse, SystemFlags, Timestamp, Uid, UidValidity};
 use serde::{Deserialize, Serialize};
 
-/// Levels of a folder's name, in UTF-8 unless the files are wrongly encoded. There are none for the
-/// root of a Maildir and for a single mbox file.
+/// Hierarchy levels of a folder's name, in UTF-8 unless the files are wrongly encoded. There are
+/// none for the root of a Maildir and for a single mbox file.
 pub type Levels = Vec<Vec<u8>>;
 
 /// Metadata of a folder.

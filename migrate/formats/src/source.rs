@@ -88,7 +88,8 @@ impl Source {
         });
     }
 
-    /// Fails if a directory's entries show a format that keeps flags and UIDs in binary indexes.
+    /// Fails if a directory's entries indicate an unsupported format that keeps flags and UIDs in
+    /// binary indexes.
     pub(crate) fn check_format(
         &self,
         directory: &Path,

@@ -1,4 +1,4 @@
-//! Ordered map that moves into a temporary file when it gets large, so that an index with an entry
+//! Ordered map that spills to a temporary file when it gets large, so that an index with an entry
 //! for each message of a folder takes bounded memory.
 
 use std::{collections::BTreeMap, env, fmt};
@@ -20,7 +20,7 @@ const TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries")
 
 /// Map from byte strings to values. Every call fails if the temporary file cannot be used.
 pub struct SpillMap<V> {
-    /// All entries, until there is a file.
+    /// All entries, until the map spills to a file.
     memory: BTreeMap<Vec<u8>, V>,
     file: Option<SpillFile>,
     /// Reason why the file could not be created. The map then takes no more entries.
@@ -124,7 +124,8 @@ fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, Problem> {
 
 fn failed(error: impl fmt::Display) -> Problem {
     let reason = format!(
-        "cannot keep the index of a large folder here: {error}; set TMPDIR to another directory"
+        "cannot store the temporary index of a large folder in this directory: {error}; set \
+         TMPDIR to another directory"
     );
     Problem::at(&env::temp_dir(), reason)
 }

@@ -18,8 +18,8 @@ use crate::{
 };
 
 /// Size at which a batch of messages is full: large enough that parsing overlaps with commits, and
-/// small enough that its buffers stay below 8 MiB, from where jemalloc returns them to the kernel at
-/// once. A single message may be larger, up to 1 GiB.
+/// small enough that its buffers stay below 8 MiB, the size at which jemalloc returns freed buffers
+/// to the kernel immediately. A single message may be larger, up to 1 GiB.
 pub const BATCH_BYTES: usize = 3 << 20;
 
 /// Number of messages at which a batch is full.
@@ -57,7 +57,7 @@ macro_rules! call {
 
 impl AccountMail {
     /// Opens an account through the admin API, for import and export. All calls are refused unless
-    /// the account's home is this cluster.
+    /// this cluster hosts the account.
     pub fn connect(client: AdminClient, user: Address) -> AccountMail {
         AccountMail(Arc::new(Target::Remote {
             client,
@@ -66,8 +66,8 @@ impl AccountMail {
         }))
     }
 
-    /// Like [`AccountMail::connect`], but also reads the hidden copy of an account that lives at a
-    /// back end.
+    /// Like [`AccountMail::connect`], but also reads the hidden local copy of an account that an
+    /// external back end hosts.
     pub fn connect_to_local_copy(client: AdminClient, user: Address) -> AccountMail {
         AccountMail(Arc::new(Target::Remote {
             client,
@@ -86,12 +86,12 @@ impl AccountMail {
     /// Opens an account for its migration, and stores `fence` in its shard. From then on, writes
     /// with a lower token fail with [`MailError::Superseded`].
     ///
-    /// An exclusive fence is for the time that the account's home is elsewhere: the shard defers
+    /// An exclusive fence applies while an external back end hosts the account: the shard defers
     /// deliveries, refuses other writers and hides the account's shares. It stays until a claim
     /// that is not exclusive, which the cutover (or an abandoned migration) must make. Sieve
     /// scripts are not fenced.
     ///
-    /// Tokens must rise over the account's whole life, also from one migration to the next. A
+    /// Tokens must increase monotonically over the account's lifetime, even across migrations. A
     /// token that has given up exclusivity cannot take it again, so that a delayed claim cannot
     /// undo a later one: a rollback needs a higher token. Repeating a claim is harmless.
     pub async fn claim(
@@ -120,7 +120,7 @@ impl AccountMail {
     }
 
     /// Returns flags, date, size and MODSEQ of the first few thousand messages among `uids`,
-    /// ascending. Continue after the last one until a page is empty.
+    /// ascending. For the next page, call again with the remaining UIDs; an empty page marks the end.
     pub async fn index(
         &self,
         folder: &Folder,
@@ -130,7 +130,7 @@ impl AccountMail {
     }
 
     /// Reads the first messages among `uids`, ascending: about [`BATCH_BYTES`], or one larger
-    /// message. Continue after the last one until a page is empty.
+    /// message. For the next page, call again with the remaining UIDs; an empty page marks the end.
     pub async fn read_messages(
         &self,
         folder: &Folder,
@@ -149,8 +149,9 @@ impl AccountMail {
         call!(self, Request::Origins(folder.id, origins), Origins)
     }
 
-    /// Returns a page of the stored POP3 UIDLs, by ascending UID. Continue after the last one until
-    /// a page is empty. For a message without one, POP3 serves [`Uidl::derived`](crate::Uidl::derived).
+    /// Returns a page of the stored POP3 UIDLs, by ascending UID. For the next page, continue after the
+    /// last UID; an empty page marks the end. For a message without a stored UIDL, POP3 serves
+    /// [`Uidl::derived`](crate::Uidl::derived).
     pub async fn uidls(
         &self,
         inbox: &Folder,
@@ -173,9 +174,9 @@ impl AccountMail {
     /// other message is never reset: it reports `keeps_uids: false`, also after a rollback. Then
     /// rename it (renaming INBOX moves its messages) or reset it, and open it again.
     ///
-    /// The folder takes `special_use` from a folder that has never held a message, or from any under
-    /// an exclusive fence, so open the folders with special uses first. An unused default folder
-    /// that loses its use is deleted. `None` leaves the folder's use as it is.
+    /// If another folder has `special_use`, the attribute moves to this folder only if the other has
+    /// never held a message, or under an exclusive fence, so open the folders with special uses first.
+    /// An unused default folder that loses its use is deleted. `None` leaves the folder's use as it is.
     pub async fn open_folder(
         &self,
         name: &MailboxName,

@@ -1,4 +1,4 @@
-//! Choice of a foreign message's INTERNALDATE.
+//! Chooses the INTERNALDATE of an imported message.
 
 use mailrook_mime::{parse_date, parse_header_fields, unfold};
 use mailrook_types::Timestamp;

@@ -22,7 +22,7 @@ pub enum MailError {
     /// The folder does not exist, or was replaced by another one with its name.
     #[error("there is no such folder")]
     NoSuchFolder,
-    /// The call cannot succeed as it is.
+    /// The call was refused, and retrying it unchanged cannot succeed.
     #[error("{0}")]
     Refused(String),
 }

@@ -7,7 +7,8 @@ use mailrook_types::{Flags, Keyword, SystemFlags};
 pub struct MappedFlags {
     /// Flags to store.
     pub flags: Flags,
-    /// Flags that are not valid keywords, each with the keyword that replaces it. To be reported.
+    /// Flags that are not valid keywords, each with the keyword that replaces it. The caller should
+    /// report them.
     pub renamed: Vec<(String, Keyword)>,
 }
 

@@ -1,8 +1,8 @@
 //! Mapping of another server's folder names to ours, and back.
 //!
 //! Clients cache by folder name, so a name changes only if it is invalid in Mailrook. The result
-//! depends only on the set of folders, not on their order, so every pass of a migration maps
-//! alike.
+//! depends only on the set of folders, not on their order, so every pass of a migration produces
+//! the same mapping.
 
 use std::{collections::HashSet, fmt};
 
@@ -112,7 +112,7 @@ pub struct MappedFolder {
     pub name: MailboxName,
     /// Special use, stated or guessed from the name, unique among the mapped folders.
     pub special_use: Option<SpecialUse>,
-    /// Reason why the name differs by more than prefix and delimiter. To be reported.
+    /// Reason why the name differs by more than prefix and delimiter. The caller should report it.
     pub renamed: Option<RenameReason>,
 }
 
@@ -141,7 +141,7 @@ impl fmt::Display for RenameReason {
             RenameReason::Character => "a level is empty, or contains '/' or a control character",
             RenameReason::Length => "the name is too long",
             RenameReason::Reserved => "the name is reserved for other users' folders",
-            RenameReason::Collision => "another folder has the same name here",
+            RenameReason::Collision => "another folder maps to the same local name",
         })
     }
 }

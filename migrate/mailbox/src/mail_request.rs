@@ -51,7 +51,9 @@ impl MailRequest {
         let is_allowed = account.home.is_here() || reads_local_copy && request.is_read_only();
         if !is_allowed {
             return Err(MailError::Refused(format!(
-                "{user} lives on a back end, not here: use `mailrook migrate` to move the account first, or `mailrook export --local-copy` for mail that a migration left here"
+                "{user} is hosted on an external back end, not in this cluster: use `mailrook \
+                 migrate` to move the account first, or `mailrook export --local-copy` for mail \
+                 that a migration left here"
             )));
         }
         let local = LocalAccount::new(stores, account.id, None);

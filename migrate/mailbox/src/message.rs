@@ -1,4 +1,4 @@
-//! Messages on their way into and out of the store.
+//! Messages that are written to or read from the store.
 
 use mailrook_store_api::shard::{MessageIndexEntry, UidChoice};
 use mailrook_types::{Flags, Keyword, Timestamp, Uid};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Message from another server or a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignMessage {
-    /// UID to store it under, and its identity for a repeated run.
+    /// UID to store the message under, or the origin by which a repeated run recognises it.
     pub uid: UidChoice,
     /// Flags; see [`map_flags`](crate::map_flags).
     pub flags: Flags,
@@ -24,7 +24,8 @@ pub struct ForeignMessage {
 pub struct AddedMessages {
     /// Outcome for each message, in order.
     pub outcomes: Vec<AddOutcome>,
-    /// Keywords that were left out because the folder has reached its limit. To be reported.
+    /// Keywords that were left out because the folder has reached its limit. The caller should
+    /// report them.
     pub dropped_keywords: Vec<Keyword>,
 }
 
@@ -55,9 +56,9 @@ impl AddOutcome {
 pub struct StoredMessage {
     /// UID, flags, date and size.
     pub entry: MessageIndexEntry,
-    /// The message as IMAP serves it; empty if it is damaged.
+    /// The message as IMAP serves it; empty if it is corrupt.
     #[serde(with = "serde_bytes")]
     pub content: Vec<u8>,
-    /// Reason why the message cannot be read. To be reported.
+    /// Reason why the message cannot be read. The caller should report it.
     pub damage: Option<String>,
 }

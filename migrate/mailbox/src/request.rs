@@ -70,7 +70,7 @@ impl Request {
 pub(crate) struct WireRequest {
     pub user: Address,
     pub request: Request,
-    /// True to read the local copy even if the account lives at a back end.
+    /// True to read the local copy even if an external back end hosts the account.
     pub reads_local_copy: bool,
 }
 

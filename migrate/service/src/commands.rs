@@ -142,7 +142,7 @@ impl MigrationService {
         Ok(AdminReply::MigrationOutcomes { outcomes })
     }
 
-    /// Reads a record, without a request if the cluster has never had a migration.
+    /// Reads a migration record. Skips the store request if the cluster has never had a migration.
     async fn find(&self, account: AccountId) -> Result<Option<Migration>, StoreError> {
         match self.directory.setting(SETTING_CHANGES).await? {
             Some(_) => self.table.get(account).await,
@@ -169,7 +169,7 @@ impl MigrationService {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Describes a migration, under the address by which it was asked for.
+    /// Describes a migration, using the address that the request specified.
     async fn describe(&self, user: Address) -> Result<Option<MigrationInfo>, StoreError> {
         let Some(account) = self.directory.account_by_address(&user).await? else {
             return Ok(None);
@@ -181,7 +181,8 @@ impl MigrationService {
         Ok(Some(MigrationInfo { user, ..info }))
     }
 
-    /// Starts a migration. For one that is running, replaces its password and asks for a pass.
+    /// Starts a migration. If it is already running, replaces its password and requests a sync
+    /// pass.
     async fn start(
         &self,
         wanted: &MigrationAccount,
@@ -193,7 +194,8 @@ impl MigrationService {
         if !force && !account.home.is_here() && known.as_ref().is_some_and(Migration::has_leftovers)
         {
             return refused(
-                "a forced rollback left items that may exist only here, and a new migration would \
+                "a forced rollback left items that may exist only in this cluster, and a new \
+                 migration would \
                  delete them; see `mailrook migrate status`, save them, then pass --force",
             );
         }
@@ -204,13 +206,15 @@ impl MigrationService {
             (Some(record), _) => record.home.clone(),
             (None, AccountHome::Here) => {
                 return Err(Refusal::Skipped(
-                    "the account lives here; to copy it from a back end, first run `mailrook \
+                    "the account is already hosted in this cluster; to copy it from a back end, \
+                     first run `mailrook \
                      backend assign`",
                 ));
             }
             (None, AccountHome::Switching(_)) => {
                 return refused(
-                    "the account is switching; repair it with `mailrook backend assign`",
+                    "the account is stuck in a cutover or rollback; repair it with `mailrook \
+                     backend assign`",
                 );
             }
         };
@@ -232,7 +236,8 @@ impl MigrationService {
         Ok(None)
     }
 
-    /// Stores a login name in the account's home, where the proxy finds it too.
+    /// Stores the back end login name in the account's directory record, where the proxy also reads
+    /// it.
     async fn set_login(&self, account: &AccountRecord, home: &ExternalHome) -> Result<(), Refusal> {
         if !matches!(account.home, AccountHome::Backend(_)) {
             return refused("the login name cannot be changed after the cutover");
@@ -324,7 +329,7 @@ impl MigrationService {
         }
     }
 
-    /// Checks that an action fits the migration's phase.
+    /// Checks that an action is valid in the migration's current phase.
     fn request_for(&self, record: &Migration, action: MigrationAction) -> Result<Request, Refusal> {
         let request = match action {
             MigrationAction::Cutover {
@@ -378,7 +383,7 @@ fn check_batch(accounts: usize, limit: usize) -> Result<(), AdminError> {
     match accounts <= limit {
         true => Ok(()),
         false => Err(AdminError::Invalid(format!(
-            "this request can name at most {limit} accounts"
+            "this request can specify at most {limit} accounts"
         ))),
     }
 }

@@ -1,4 +1,4 @@
-//! The boundary to `mailrook-migrate-sync`, which tests replace with a model.
+//! Interface to `mailrook-migrate-sync`; tests replace it with a model.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl Source {
                 format!("back end {name} has no IMAP server")
             }
             Some(record) if password.is_none() && record.backend.credentials.is_none() => format!(
-                "back end {name} has no master or OAuth credentials; add them, or give the \
+                "back end {name} has no master or OAuth credentials; add them, or specify the \
                  account's password with --password-stdin or --file"
             ),
             Some(record) => {
@@ -104,7 +104,7 @@ pub(crate) trait AccountEngine: Send + Sync {
     fn disconnect(&mut self) -> BoxFuture<'_, ()>;
 }
 
-/// The real engine.
+/// Production engine, based on `mailrook-migrate-sync`.
 pub(crate) struct SyncEngine {
     pub stores: SyncStores,
     /// Keeps TLS sessions and OAuth tokens across accounts.

@@ -2,8 +2,9 @@
 //! request or a routine pass.
 //!
 //! A job may be dropped at any `await`, and a dropped or deposed job's writes may still arrive
-//! later. Claiming renews the account's home epoch, which fences the directory at once. The epoch
-//! is then the fencing token for the record and for the account's shard.
+//! later. Claiming increments the account's home epoch (the version of its back end assignment),
+//! which fences the directory at once. The epoch is then the fencing token for the record and for
+//! the account's shard.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +30,7 @@ use crate::{
 /// Interval at which a running pass stores its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Delay after a refusal. Frequent wrong logins would lock the account or ban this node.
+/// Delay after a refusal. Frequent failed logins would lock the account or ban this node.
 pub(crate) const REFUSED_DELAY: Duration = Duration::from_secs(3_600);
 
 /// Timeout for logging out of the back end.
@@ -71,7 +72,7 @@ impl From<SyncError> for JobError {
 /// A claimed migration.
 pub(crate) struct Job {
     pub service: Arc<MigrationService>,
-    /// The account, as of this job's last change of its home.
+    /// The account record, as of this job's last change to its back end assignment.
     pub account: AccountRecord,
     /// The record, as of this job's last write.
     pub record: Migration,
@@ -194,7 +195,7 @@ impl Job {
         }
     }
 
-    /// Moves to a final phase, and erases the checkpoint and the password.
+    /// Moves the migration to a final phase, and erases the checkpoint and the password.
     pub async fn end(&mut self, phase: Phase) -> Result<(), JobError> {
         if self.record.phase != phase {
             self.save(|record| record.phase = phase).await?;
@@ -215,7 +216,7 @@ impl Job {
         Ok(())
     }
 
-    /// Clears the request. The home must be settled.
+    /// Clears the request. The account must no longer be *switching*.
     pub async fn complete(&mut self, aborted: Option<String>) -> Result<(), JobError> {
         if let Some(why) = &aborted {
             warn!(user = %self.record.user, "{why}");
@@ -275,7 +276,7 @@ impl Job {
         };
         if !is_expected {
             return Err(SyncError::Refused(
-                "the account's home was changed outside the migration".to_owned(),
+                "the account's back end assignment was changed outside the migration".to_owned(),
             ));
         }
         let password = record.password.clone();
@@ -413,7 +414,7 @@ impl Job {
         self.service.table.update(self.record.account, change).await
     }
 
-    /// Sets the home, unless another job has claimed the account since.
+    /// Sets the server that hosts the account, unless another job has claimed the account since.
     pub async fn set_home(&mut self, home: AccountHome) -> Result<(), JobError> {
         let command = MetaCommand::SetHome {
             account: self.account.id,
@@ -432,7 +433,8 @@ impl Job {
 /// Report of a step, or the error that ended it.
 pub(crate) type StepOutcome = Result<SyncReport, String>;
 
-/// Returns the reason not to go on after a step. `force` accepts failed items, but never an error.
+/// Returns the reason to abort after a step, if any. `force` accepts failed items, but never an
+/// error.
 pub(crate) fn objection(outcome: &StepOutcome, force: bool) -> Option<String> {
     match outcome {
         Ok(report) if force || report.is_complete() => None,
@@ -441,7 +443,7 @@ pub(crate) fn objection(outcome: &StepOutcome, force: bool) -> Option<String> {
     }
 }
 
-/// Extrapolates from the messages that were copied in `elapsed`.
+/// Estimates the remaining time from the number of messages copied in `elapsed`.
 fn estimate_seconds(first: &Progress, now: &Progress, elapsed: Duration) -> Option<u64> {
     let left = now.messages_total.saturating_sub(now.messages_done);
     let copied = now.copied.saturating_sub(first.copied);

@@ -25,7 +25,7 @@ use crate::{
 /// that a login waits during a cutover or rollback.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
-/// Interval of renewals, and of the polls of other nodes.
+/// Interval at which the holder renews the lease, and other nodes poll it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Age of the last renewal at which `status` reports that no node runs the migrations.
@@ -191,7 +191,7 @@ impl Runner {
         }
     }
 
-    /// Writes the lease if it is still as last seen.
+    /// Writes the lease by compare-and-swap against the last value seen.
     async fn write(&mut self, holder: Holder) -> Result<bool, StoreError> {
         let value = encode(&Lease {
             holder,

@@ -6,7 +6,7 @@
 //! `docs/design/migration.md`.
 //!
 //! *Architecture Invariant:* this crate reads no mail and speaks no mail protocol. It decides when
-//! `mailrook-migrate-sync` runs, and where an account lives.
+//! `mailrook-migrate-sync` runs, and which server hosts an account.
 
 mod commands;
 mod engine;

@@ -1,6 +1,6 @@
 //! Stored state of one account's migration.
 //!
-//! Invariant: the account's home is the one that the [`Phase`] implies, except that it may be
+//! Invariant: the account is hosted on the server that the [`Phase`] implies, except that it may be
 //! *switching* while there is a [`Request`]. A request is cleared only after the home is settled, so
 //! whoever finds a request also finds every unfinished switch.
 
@@ -31,7 +31,7 @@ pub(crate) struct Migration {
     /// Write counter, which orders the versions of the record.
     pub revision: u64,
     pub started: Timestamp,
-    /// End of the last pass that had no error.
+    /// End time of the last pass without an error.
     pub synced: Option<Timestamp>,
     pub pause_ms: Option<u64>,
     pub progress: Counts,
@@ -94,7 +94,7 @@ pub(crate) struct Findings {
 }
 
 impl Phase {
-    /// True if the account's home is this cluster.
+    /// True if this cluster hosts the account in this phase.
     pub fn lives_here(self) -> bool {
         matches!(self, Phase::CutOver { .. } | Phase::Finished)
     }
@@ -151,7 +151,8 @@ impl Migration {
         self.aborted = None;
     }
 
-    /// State as administrators see it. A switch is shown until the home is settled.
+    /// State as administrators see it. A cutover or rollback is shown as running until the account is
+    /// no longer *switching*.
     pub fn state(&self) -> MigrationState {
         match (self.request, self.phase) {
             (Some(Request::Cutover { .. }), _) => MigrationState::CuttingOver,
@@ -203,7 +204,7 @@ impl Migration {
     }
 }
 
-/// Says how many items have failed.
+/// Formats the number of items that could not be copied.
 pub(crate) fn not_copied(failed: u64) -> String {
     let noun = if failed == 1 { "item" } else { "items" };
     format!("{failed} {noun} could not be copied")

@@ -1,4 +1,4 @@
-//! Decides which migration runs when, on the node that holds the lease.
+//! Schedules the migration jobs, on the node that holds the lease.
 //!
 //! The schedule is only in memory. A new holder starts with every migration due.
 
@@ -33,11 +33,11 @@ pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
 /// First delay after an error, and after a cutover, when deliveries may still be in flight.
 const DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// Interval at which [`SETTING_CHANGES`] is read, which costs no request.
+/// Interval at which [`SETTING_CHANGES`] is read, from the local directory cache.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Interval at which the table is read in any case: a command may have died before announcing its
-/// change.
+/// Interval at which the table is rescanned unconditionally, because a command may have crashed
+/// before announcing its change.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Kind of work. Each has its own slots, so that first copies, which may take days, delay neither a

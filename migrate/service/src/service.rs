@@ -23,7 +23,8 @@ use crate::{
 };
 
 /// Directory setting that gets a new random value after every admin command. Nodes read it under
-/// their lease on the directory, so a cluster without migrations pays no request for them.
+/// their lease on the directory, so a cluster without migrations sends no requests to poll for
+/// them.
 pub(crate) const SETTING_CHANGES: &str = "migration-changes";
 
 /// Directory setting with the rate limit of all migrations, in bytes per second, as decimal digits.
@@ -40,7 +41,7 @@ pub struct MigrationService {
     pub(crate) clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     pub(crate) rate_limit: RateLimit,
     pub(crate) metrics: Metrics,
-    /// Signals an admin command on this node, which spares it the wait for the next poll.
+    /// Signals an admin command on this node, so that the node need not wait for the next poll.
     pub(crate) changed: Notify,
 }
 
@@ -102,7 +103,7 @@ impl MigrationService {
         (self.clock)()
     }
 
-    /// Tells all nodes that the table has changed.
+    /// Notifies all nodes that the table has changed.
     pub(crate) async fn announce_change(&self) -> Result<(), StoreError> {
         let value = rand::random::<[u8; 8]>().to_vec();
         self.put_setting(SETTING_CHANGES, Some(value)).await?;

@@ -61,7 +61,8 @@ impl Job {
         }
     }
 
-    /// Ends *switching*, in favour of the home that the record's phase implies.
+    /// Ends the *switching* state, and assigns the account to the server that the record's phase
+    /// implies.
     pub async fn settle_home(&mut self) -> Result<(), JobError> {
         let AccountHome::Switching(home) = self.account.home.clone() else {
             return Ok(());
@@ -117,7 +118,7 @@ impl Job {
         }
         if objection.is_none() {
             let (user, here) = (&self.record.user, phase.lives_here());
-            info!(%user, here, pause_ms, "the account has changed its home");
+            info!(%user, here, pause_ms, "cutover or rollback completed");
         }
         Ok(objection)
     }

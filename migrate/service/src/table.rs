@@ -23,7 +23,8 @@ use crate::record::{Findings, Migration};
 /// Time for which an ended migration is still listed.
 const ENDED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
-/// Attempts at a write. A record has only two writers: its job, and an administrator.
+/// Maximum compare-and-swap attempts per write. A record has only two writers: its job, and an
+/// administrator.
 const CONFLICTS_MAX: u32 = 20;
 
 const RECORD: u8 = b'm';
@@ -87,7 +88,10 @@ impl MigrationTable {
                 Err(found) => stored = found,
             }
         }
-        Err(StoreError::Unavailable("the migration's record keeps changing".to_owned()).into())
+        Err(StoreError::Unavailable(
+            "cannot update the migration's record: too many concurrent changes".to_owned(),
+        )
+        .into())
     }
 
     /// Writes `value` if the entry is `expected`. Otherwise returns the entry.

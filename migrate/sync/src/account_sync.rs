@@ -42,8 +42,8 @@ impl SyncStores {
 /// Parameters of an [`AccountSync`].
 #[derive(Clone, Debug, Default)]
 pub struct SyncOptions {
-    /// Fencing token of the caller's lease. After the first call with a higher token, calls with a
-    /// lower one fail with [`SyncError::Fenced`]. Tokens must rise until [`forget`](crate::forget) is called.
+    /// Fencing token of the caller's lease. After the first call with a higher token, calls with a lower one
+    /// fail with [`SyncError::Fenced`]. Tokens must increase until [`forget`](crate::forget) is called.
     pub fencing_token: u64,
     /// Login name on the old server, which identifies the owner in its ACLs.
     pub login: String,
@@ -104,7 +104,7 @@ impl AccountSync {
     }
 
     /// Compares the UIDs, flags and dates of every message on both sides, and repairs differences.
-    /// Takes time in proportion to the account, so call it in place of the last
+    /// Takes time proportional to the account's size, so call it in place of the last
     /// [`AccountSync::sync`] before the account is switching.
     pub async fn verify(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Mirror, Pace::Limited).await?;
@@ -112,9 +112,9 @@ impl AccountSync {
         pass.finish().await
     }
 
-    /// Copies the last changes on the open connections, verifies each folder's UIDVALIDITY, UIDNEXT
-    /// and message count on both sides, and records the cutover point. If the report is complete,
-    /// the home may change. If it does not change, [`AccountSync::sync`] continues as before.
+    /// Copies the last changes on the open connections, verifies each folder's UIDVALIDITY, UIDNEXT and
+    /// message count on both sides, and records the cutover point. If the report is complete, the caller may
+    /// switch the account to this cluster. If it does not, [`AccountSync::sync`] continues as before.
     pub async fn final_delta(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Mirror, Pace::Urgent).await?;
         pass.cut_over(&mut self.gmail).await?;
@@ -133,8 +133,9 @@ impl AccountSync {
     }
 
     /// Applies the changes since the cutover to the old server. Nothing else may write to the local account
-    /// meanwhile. If the report is complete, the home may change back; then call [`forget`](crate::forget).
-    /// Otherwise the account can return to service in this cluster, and a later call continues.
+    /// meanwhile. If the report is complete, the caller may switch the account back to the old server; then
+    /// call [`forget`](crate::forget). Otherwise the account can return to service in this cluster, and a
+    /// later call continues.
     pub async fn sync_back(&mut self) -> Result<SyncReport, SyncError> {
         let mut pass = self.worker.begin(Purpose::Rollback, Pace::Urgent).await?;
         pass.sync_back().await?;
@@ -142,7 +143,7 @@ impl AccountSync {
     }
 
     /// Lifts the exclusive fence that the other calls put on the account's shard, so that the user
-    /// and deliveries can write. Call it whenever the home becomes this cluster: after a cutover
+    /// and deliveries can write. Call it whenever this cluster starts to serve the account: after a cutover
     /// or an incomplete rollback. [`AccountSync::fetch_stragglers`] implies it. The caller must
     /// not claim the shard's fence itself: this crate derives those tokens.
     pub async fn release(&mut self) -> Result<(), SyncError> {
@@ -161,7 +162,7 @@ impl AccountSync {
 
 enum Pace {
     Limited,
-    /// The user is waiting.
+    /// No rate limit, because the user is waiting.
     Urgent,
 }
 

@@ -138,12 +138,12 @@ impl Pass<'_> {
         } else if identifier.starts_with(['$', '!', '#'])
             || identifier.starts_with("group") && identifier.contains([':', '='])
         {
-            return Ok(Err("there are no groups here"));
+            return Ok(Err("group entries are not supported"));
         } else {
             match self.address_of(identifier, users).await? {
                 Some(address) if address == users.owner => return Ok(Ok(None)),
                 Some(address) => Grantee::User(address),
-                None => return Ok(Err("there is no such account here")),
+                None => return Ok(Err("there is no such account in this cluster")),
             }
         };
         // Mailrook has no negative rights (RFC 4314 §2). Dropping them must not give anyone more

@@ -29,9 +29,10 @@ pub(crate) struct Checkpoint {
     pub shard_token: u64,
     pub stage: Stage,
     pub links: Vec<Link>,
-    /// Folders that were here at the cutover without a counterpart: defaults, and parents.
+    /// Local folders that had no counterpart on the old server at the cutover: default folders and
+    /// parents.
     pub placeholders: Vec<MailboxId>,
-    /// Scripts that both sides have, with the digest of the text here.
+    /// Scripts that both sides have, with the digest of the local text.
     pub scripts: Vec<(String, [u8; 32])>,
     pub active_script: Option<String>,
     /// ID, UIDNEXT and message count of INBOX when all its UIDLs were last stored.
@@ -44,37 +45,37 @@ pub(crate) struct Checkpoint {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// The account here is a mirror.
+    /// The local account mirrors the one on the old server.
     #[default]
     Mirror,
     /// The cutover point is recorded. The cutover may still be abandoned.
     CutOver,
-    /// The account has been in service here.
+    /// This cluster has served the account.
     Live,
 }
 
-/// A folder of the old server, and its counterpart here.
+/// A folder of the old server, and its local counterpart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Link {
     /// Name on the old server, as LIST gives it.
     pub source: Vec<u8>,
     /// UIDVALIDITY on the old server.
     pub validity: UidValidity,
-    /// Folder here, which the user may have renamed or deleted since.
+    /// Local folder, which the user may have renamed or deleted since.
     pub mailbox: Option<MailboxId>,
-    /// Name here that `source` stands for; `None` while `source` is a temporary name.
+    /// Local name that `source` stands for; `None` while `source` is a temporary name.
     pub name: Option<MailboxName>,
     /// Status on the old server before the last pass, if that pass copied everything.
     pub marks: Option<Marks>,
-    /// HIGHESTMODSEQ here after the last pass.
+    /// Local HIGHESTMODSEQ after the last pass.
     pub local_modseq: ModSeq,
-    /// UIDs below this name the same message on both sides.
+    /// UIDs below this value identify the same message on both sides.
     pub shared_below: Uid,
-    /// UIDs on the old server that need not be fetched: they were, or never will exist, or a
-    /// rollback has appended them.
+    /// UIDs on the old server that need not be fetched: those already fetched, those that will
+    /// never exist, and those that a rollback appended.
     pub accounted: UidSet,
     /// True until a folder that is new, or has a new UIDVALIDITY, has been read once after the
-    /// cutover. Its messages may be here already, and can be recognised only by their content.
+    /// cutover. Its messages may already exist locally, and can be recognised only by their content.
     pub is_renumbered: bool,
     /// Messages that a rollback has appended.
     pub returned: UidPairs,
@@ -228,7 +229,10 @@ impl CheckpointEntry {
         match current.as_deref().map(Checkpoint::decode).transpose()? {
             // A delayed write of this worker, or of its predecessor.
             Some(current) if current.lease_token <= checkpoint.lease_token => {
-                Err(StoreError::Unavailable("the migration checkpoint changed".to_owned()).into())
+                Err(StoreError::Unavailable(
+                    "the migration checkpoint was changed concurrently".to_owned(),
+                )
+                .into())
             }
             _ => Err(SyncError::Fenced),
         }

@@ -1,7 +1,7 @@
 //! Downloading of messages in batches, so that the store writes one while the next arrives.
 //!
-//! All messages are requested at once. If that fails, or leaves some out, the suspects are fetched
-//! singly, so that one bad message does not fail the others.
+//! All messages are requested at once. If that fails, or leaves some out, the affected messages are
+//! fetched one at a time, so that one bad message does not fail the others.
 
 use std::time::Duration;
 
@@ -142,7 +142,10 @@ impl Download<'_> {
         let size = message.body.as_ref().map_or(0, Vec::len);
         if message.too_large {
             self.todo.remove(message.uid);
-            let reason = format!("it is larger than {} MiB", RESPONSE_BYTES_MAX >> 20);
+            let reason = format!(
+                "the message is larger than {} MiB",
+                RESPONSE_BYTES_MAX >> 20
+            );
             self.batch.failures.push((message.uid, reason));
         } else if size > 0 && !message.body.as_deref().is_some_and(is_placeholder) {
             self.todo.remove(message.uid);

@@ -25,7 +25,7 @@ pub enum SyncError {
     /// The old server rejected the credentials.
     #[error("the old server refused the login: {0}")]
     Login(String),
-    /// Retrying will not help until the administrator acts on the text.
+    /// Retrying will not help until the administrator fixes the reported cause.
     #[error("{0}")]
     Refused(String),
     /// Another worker has taken over the account.
@@ -69,7 +69,7 @@ impl From<MailError> for SyncError {
     }
 }
 
-/// Failure of a step, classified by whether the operation can go on with the next item.
+/// Failure of a step, classified by whether the operation can continue with the next item.
 #[derive(Debug)]
 pub(crate) enum Fault {
     /// The old server failed for this item.

@@ -33,7 +33,7 @@ pub(crate) fn is_filler(body: &[u8]) -> bool {
 }
 
 impl Pass<'_> {
-    /// Uses up the UIDs from `uid_next` to below `floor` in the link's folder, which must be open
+    /// Consumes the UIDs in `uid_next..floor` in the link's folder, which must be open
     /// for writing.
     pub async fn advance_uid_next(
         &mut self,
@@ -89,7 +89,8 @@ impl Pass<'_> {
             uid_next = after(&fillers)
                 .filter(|next| *next > uid_next)
                 .ok_or_else(|| {
-                    let reason = refusal.unwrap_or_else(|| "the UIDs do not rise".to_owned());
+                    let reason = refusal
+                        .unwrap_or_else(|| "appended messages do not get higher UIDs".to_owned());
                     Fault::Item(format!(
                         "its UIDNEXT cannot be raised on the old server: {reason}"
                     ))

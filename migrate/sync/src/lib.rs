@@ -12,8 +12,8 @@
 //! Every call may be cancelled, or its process killed, at any point: the same call on any node then
 //! continues without loss or duplicates. The crate keeps its own checkpoint in replicated state.
 //!
-//! *Architecture Invariant:* this crate knows no homes, leases or schedules. Its caller guarantees
-//! that the account's home fits the call.
+//! *Architecture Invariant:* this crate knows nothing of back end assignments, leases or schedules.
+//! Its caller guarantees that the account is hosted where the table says for each call.
 
 mod account_sync;
 mod acl;

@@ -15,8 +15,8 @@ use crate::{
     plan::{Plan, PlannedFolder, folder_item},
 };
 
-/// Maximum rounds of the last delta. Only an old server that still takes mail changes meanwhile,
-/// and that mail is fetched after the cutover.
+/// Maximum rounds of the final delta. More than one is needed only if the old server still accepts
+/// mail, and that mail is fetched after the cutover.
 const ROUNDS_MAX: u32 = 3;
 
 /// Extent of a pass.
@@ -177,7 +177,8 @@ impl Pass<'_> {
         let copied: u64 = local.values().map(|folder| folder.messages).sum();
         if copied > 0 && there != here {
             return Err(SyncError::Refused(format!(
-                "the account on the old server is empty and has a new INBOX; the {copied} messages here are kept"
+                "refusing to sync: the account on the old server is empty and has a new INBOX; \
+                 the {copied} local messages are kept"
             )));
         }
         self.report.note(SyncItem::FolderList, NO_MESSAGES);
@@ -265,7 +266,7 @@ impl Pass<'_> {
                 };
                 if let Some(reason) = reason {
                     let reason = format!(
-                        "the old server no longer lists it, but has not deleted it: {reason}"
+                        "the old server no longer lists the folder, but has not deleted it: {reason}"
                     );
                     self.report.fail(folder_item(&source), reason);
                     continue;
@@ -348,7 +349,9 @@ fn difference(
     is_stable: bool,
 ) -> Option<String> {
     let (Some(folder), Some(status)) = (folder, status) else {
-        return Some("it cannot be verified: one side does not report its status".to_owned());
+        return Some(
+            "the folder cannot be verified: one side does not report its status".to_owned(),
+        );
     };
     if status.uid_validity != Some(folder.uid_validity) {
         return Some("its UIDVALIDITY differs between the two sides".to_owned());
@@ -356,7 +359,7 @@ fn difference(
     let (here, there) = (folder.messages, status.messages.map_or(0, u64::from));
     if is_stable && here != there && !planned.is_all_mail {
         return Some(format!(
-            "the old server counts {there} messages, but {here} are here"
+            "the old server counts {there} messages, but the local folder has {here}"
         ));
     }
     (is_stable && status.uid_next > Some(folder.uid_next))

@@ -1,4 +1,5 @@
-//! Mirroring of one folder: the difference of the UID sets says what to copy and what to remove.
+//! Mirrors a single folder. The difference between the UID sets determines which messages to copy
+//! and remove.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -142,7 +143,7 @@ impl Pass<'_> {
             self.mail.reset_folder(&opened.folder).await?;
         }
         Err(Fault::Item(
-            "the store does not accept its UIDVALIDITY".to_owned(),
+            "the store does not accept the folder's UIDVALIDITY".to_owned(),
         ))
     }
 

@@ -1,7 +1,7 @@
 //! State of one operation, and the claim with which it starts.
 //!
-//! The caller's token fences the checkpoint. The shard's fence needs tokens that rise over the
-//! account's whole life, so each one is reserved in the checkpoint first: a deposed worker cannot
+//! The caller's token fences the checkpoint. The shard's fence needs tokens that increase over the
+//! account's lifetime, so each one is reserved in the checkpoint first: a deposed worker cannot
 //! reserve another, and no two workers get the same.
 
 use mailrook_imap_client::FetchedMessage;
@@ -59,13 +59,15 @@ impl Claim {
             (Purpose::Release, stage) => stage,
             (Purpose::Mirror, Stage::Live) => {
                 return Err(SyncError::Refused(
-                    "the account has been cut over".to_owned(),
+                    "cannot sync from the old server: the account has been cut over".to_owned(),
                 ));
             }
             (Purpose::Mirror, _) => Stage::Mirror,
             (_, Stage::Mirror) => {
                 return Err(SyncError::Refused(
-                    "no cutover of the account is recorded".to_owned(),
+                    "this operation requires a cutover, but none is recorded for the \
+                     account"
+                        .to_owned(),
                 ));
             }
             _ => Stage::Live,
@@ -248,7 +250,7 @@ pub(crate) fn local_flags(flags: &[String], source: &[u8], report: &mut SyncRepo
 
 pub(crate) fn note_dropped(keywords: &[Keyword], source: &[u8], report: &mut SyncReport) {
     for keyword in keywords {
-        let reason = format!("the keyword {keyword} is left out: the folder has too many");
+        let reason = format!("the keyword {keyword} is left out: the folder has too many keywords");
         report.note(folder_item(source), reason);
     }
 }

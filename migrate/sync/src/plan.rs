@@ -174,13 +174,13 @@ impl Plan {
         let is_non_mail =
             |top: &&str| entry.name == top.as_bytes() || self.is_below(&entry.name, top.as_bytes());
         if !self.is_personal(&entry.name) {
-            Some("it belongs to another user or is public")
+            Some("the folder belongs to another user or is public")
         } else if self.is_gmail
             && (entry.has_attribute("\\Flagged") || entry.has_attribute("\\Important"))
         {
-            Some("it only shows messages of other folders")
+            Some("the folder is virtual, and only shows messages of other folders")
         } else if is_exchange && EXCHANGE_NON_MAIL.iter().any(is_non_mail) {
-            Some("it holds no mail")
+            Some("the folder holds no mail")
         } else {
             None
         }
@@ -242,7 +242,7 @@ impl Plan {
     }
 }
 
-/// Decodes a folder name of the old server for people, and for Sieve (RFC 5228 §4.1).
+/// Decodes a folder name of the old server for display, and for Sieve (RFC 5228 §4.1).
 pub(crate) fn readable(source: &[u8]) -> String {
     utf7::decode(source).unwrap_or_else(|| String::from_utf8_lossy(source).into_owned())
 }
@@ -251,8 +251,8 @@ pub(crate) fn folder_item(source: &[u8]) -> SyncItem {
     SyncItem::Folder(readable(source))
 }
 
-/// Removes the parents that Dovecot still lists as selectable after a DELETE, against RFC 9051
-/// §6.3.5. Any other error may hide mail, so such a folder stays and fails when it is opened.
+/// Removes the parents that Dovecot still lists as selectable after a DELETE, in violation of RFC
+/// 9051 §6.3.5. Any other error may hide mail, so such a folder stays and fails when it is opened.
 async fn drop_deleted_parents(
     remote: &mut Remote,
     entries: &mut Vec<ListEntry>,
@@ -276,7 +276,7 @@ async fn drop_deleted_parents(
         {
             report.note(
                 folder_item(name),
-                "it is listed, but only its subfolders exist",
+                "the folder is listed, but only its subfolders exist",
             );
             deleted.insert(name.to_vec());
         }

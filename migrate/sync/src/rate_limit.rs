@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// Unused time that may be made up for in a burst.
+/// Maximum idle time whose unused budget may be spent in a burst.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Limit in bytes per second. Clones share one budget. The default is unlimited.
@@ -20,7 +20,7 @@ struct Budget {
     bytes_per_second: Option<u64>,
     /// Time at which the bytes transferred so far are within the rate limit again.
     paid_at: Option<Instant>,
-    /// Signals a new limit to those who wait.
+    /// Notifies waiting tasks of a new limit.
     changes: watch::Sender<()>,
 }
 
@@ -32,7 +32,8 @@ impl RateLimit {
         limit
     }
 
-    /// Changes the limit for all clones. A different limit cancels the waits under the old one.
+    /// Changes the limit for all clones. A different limit wakes the tasks that are waiting under
+    /// the old limit.
     pub fn set(&self, bytes_per_second: Option<u64>) {
         let mut budget = self.0.lock();
         if budget.bytes_per_second != bytes_per_second {

@@ -10,7 +10,7 @@ use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
 
 use crate::{SyncError, error::Fault};
 
-/// Longest pause that an operation waits out. A longer one should not occupy a worker.
+/// Longest throttling pause that an operation waits for. A longer one should not occupy a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum pauses for one command.
@@ -310,5 +310,7 @@ impl Access {
 }
 
 pub(crate) fn validity_changed() -> Fault {
-    Fault::Item("its UIDVALIDITY changed on the old server meanwhile".to_owned())
+    Fault::Item(
+        "the folder's UIDVALIDITY changed on the old server during the operation".to_owned(),
+    )
 }

@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum failures, and notes, that a report names. Further failures are counted, and are named
-/// by a later pass once the first ones are resolved.
+/// Maximum number of failures, and of notes, that a report lists. Further failures are only
+/// counted; a later pass lists them once the first ones are resolved.
 pub const FINDINGS_MAX: usize = 100;
 
 /// Maximum length of a finding's text, which may quote the old server.
 const REASON_BYTES_MAX: usize = 400;
 
-/// Outcome of an operation that ran to its end.
+/// Outcome of an operation that ran to completion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncReport {
     /// Folders of the account.

@@ -1,6 +1,6 @@
 //! The reverse sync: applies the changes since the cutover to the old server.
 //!
-//! Both sides have given out UIDs from the cutover point on, under the same UIDVALIDITY, and
+//! Both sides have assigned UIDs since the cutover, under the same UIDVALIDITY, and
 //! clients have cached ours. So the old server must end up with no message in that range:
 //!
 //! 1. Its stragglers (mail delivered there after the cutover) are fetched, which completes the
@@ -239,7 +239,7 @@ impl Pass<'_> {
             }
         }
         Err(Fault::Item(
-            "the old server keeps receiving mail for it".to_owned(),
+            "the old server keeps receiving mail for this folder".to_owned(),
         ))
     }
 
@@ -334,7 +334,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Appends messages, and repeats those that were throttled. After an error, any may be stored.
+    /// Appends messages, and retries those that were throttled. After an error, any of them may
+    /// have been stored.
     pub async fn append(
         &mut self,
         source: &[u8],
@@ -386,7 +387,7 @@ impl Pass<'_> {
         if refused.is_empty() && kept.len() < here.len() {
             let (there, here) = (kept.len(), here.len());
             return Err(Fault::Item(format!(
-                "the old server has only {there} of its {here} messages"
+                "the old server has only {there} of the folder's {here} messages"
             )));
         }
         let mut rest = listing.uids.intersection(&link.accounted).difference(&kept);
@@ -421,7 +422,7 @@ impl Pass<'_> {
                 .len();
             if left > 0 {
                 return Err(Fault::Item(format!(
-                    "the old server does not expunge {left} messages"
+                    "the old server failed to expunge {left} messages"
                 )));
             }
         }

@@ -1,8 +1,9 @@
 //! Folders in a rollback: renaming, creating and deleting them on the old server.
 //!
 //! Names may have been swapped or reused, and RENAME takes the children along. So every folder that
-//! must move or go is first *parked* under a temporary name, children first. The others are then put
-//! in place, parents first. A parked folder also receives no mail, so deleting it loses none.
+//! must be renamed or deleted is first *parked* under a temporary name, children first. The others
+//! are then put in place, parents first. A parked folder also receives no mail, so deleting it loses
+//! none.
 
 use std::{cmp::Reverse, collections::HashSet};
 
@@ -21,7 +22,7 @@ use crate::{
 };
 
 impl Pass<'_> {
-    /// Gives every folder here a link to a folder with its name on the old server.
+    /// Links every local folder to a folder with the same name on the old server.
     pub async fn return_folders(&mut self, plan: &Plan) -> Result<(), SyncError> {
         self.drop_deleted_links(plan).await?;
         let folders = self.mail.folders().await?.folders;
@@ -31,8 +32,7 @@ impl Pass<'_> {
             let source = self.checkpoint.links[at].source.clone();
             if stuck.iter().any(|child| plan.is_below(child, &source)) {
                 let item = self.item(at);
-                self.report
-                    .fail(item, "a folder below it could not be renamed");
+                self.report.fail(item, "a subfolder could not be renamed");
                 stuck.push(source);
                 continue;
             }
@@ -74,7 +74,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns the links whose folder was renamed or deleted here, and their descendants.
+    /// Returns the links whose folder was renamed or deleted locally, and their descendants.
     fn links_to_park(&self, plan: &Plan, folders: &[Folder]) -> Vec<usize> {
         let links = &self.checkpoint.links;
         let is_in_place = |link: &Link| {
@@ -184,7 +184,7 @@ impl Pass<'_> {
         match self.finish_renaming().await? {
             true => Ok(()),
             false => result.and(Err(Fault::Item(
-                "the old server did not rename it".to_owned(),
+                "the old server did not rename the folder".to_owned(),
             ))),
         }
     }
@@ -208,15 +208,15 @@ impl Pass<'_> {
         Ok(status.is_some())
     }
 
-    /// Deletes a parked folder that has no counterpart here.
+    /// Deletes a parked folder that has no local counterpart.
     pub async fn delete_retired(&mut self, at: usize) -> Result<(), Fault> {
         let source = self.checkpoint.links[at].source.clone();
         let listing = self.remote.open(&source, Access::Read).await?;
         let link = &self.checkpoint.links[at];
         if listing.validity != link.validity || !listing.uids.difference(&link.accounted).is_empty()
         {
-            let reason =
-                "it was deleted here, but has messages on the old server that were never fetched";
+            let reason = "the folder was deleted locally, but has messages on the old server that were \
+                 never fetched";
             return Err(Fault::Item(reason.to_owned()));
         }
         self.remote.close().await?;
@@ -227,7 +227,7 @@ impl Pass<'_> {
     }
 }
 
-/// Voids the link's UIDs if RENAME has changed the UIDVALIDITY (RFC 9051 §6.3.6).
+/// Invalidates the link's UIDs if RENAME has changed the UIDVALIDITY (RFC 9051 §6.3.6).
 ///
 /// If every message was accounted for and none has arrived, the new UIDs are accounted for too, so
 /// messages deleted here do not return. Otherwise the next fetch matches them by content.

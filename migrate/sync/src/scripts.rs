@@ -18,7 +18,7 @@ use crate::{
     remote::Remote,
 };
 
-/// Note for a back end whose scripts are out of reach.
+/// Note for a back end whose scripts cannot be copied, because it has no ManageSieve endpoint.
 pub(crate) const NO_MANAGESIEVE: &str = "not copied: the back end has no ManageSieve endpoint";
 
 /// Scripts on the old server.

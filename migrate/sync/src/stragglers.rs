@@ -23,7 +23,7 @@ use crate::{
     uid_ranges::{WINDOW, below, take_first},
 };
 
-/// Details that are read from the store at once.
+/// Number of messages whose details are read from the store per request.
 const DETAILS_PAGE: u32 = 1_000;
 
 impl Pass<'_> {
@@ -56,7 +56,7 @@ impl Pass<'_> {
         for at in 0..self.checkpoint.links.len() {
             let source = self.checkpoint.links[at].source.clone();
             if !listed.contains(&source[..]) && self.exists(&source).await? {
-                let reason = "the old server no longer lists it, but has not deleted it";
+                let reason = "the old server no longer lists the folder, but has not deleted it";
                 self.report.fail(folder_item(&source), reason);
             }
         }

@@ -46,7 +46,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Returns the user's subscriptions to own folders on the old server, with their local names.
+    /// Returns the user's subscriptions to personal folders on the old server, with their local
+    /// names.
     async fn remote_subscriptions(
         &mut self,
         plan: &Plan,

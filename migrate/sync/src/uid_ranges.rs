@@ -1,4 +1,4 @@
-//! Arithmetic on UID sets, whose size depends on their gaps and not on their messages.
+//! Arithmetic on UID sets, whose size depends on the number of gaps rather than of messages.
 
 use mailrook_types::{Uid, UidSet};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub(crate) fn take_first(uids: &mut UidSet, count: u64) -> Option<UidSet> {
     Some(taken)
 }
 
-/// Returns the range from the first UID to the last, which is short to send.
+/// Returns the range from the first UID to the last, which keeps a command short.
 pub(crate) fn span(uids: &UidSet) -> UidSet {
     let ends = uids.first().zip(uids.last());
     ends.map_or_else(UidSet::new, |(first, last)| {

@@ -11,7 +11,7 @@ use mailrook_types::{Uid, UidSet, UidValidity};
 
 use crate::{SyncItem, error::Fault, pass::Pass};
 
-/// Headers that are requested, and UIDLs that are stored, at once.
+/// Batch size for requesting headers and for storing UIDLs.
 const BATCH: usize = 1_000;
 
 /// Header fields that Dovecot hides, or rewrites, for one of the protocols.
@@ -142,8 +142,8 @@ impl Pass<'_> {
         Ok(lacking.len())
     }
 
-    /// Matches messages by their header. Among those with the same header, the size decides, and
-    /// then the order.
+    /// Matches messages by their header. Messages with identical headers are matched by size, and
+    /// then by order.
     async fn match_headers(
         &mut self,
         client: &mut Pop3Client,
@@ -184,8 +184,8 @@ impl Pass<'_> {
     }
 }
 
-/// Returns the UID in a UIDL of Dovecot, of Cyrus, or of Mailrook. The UIDVALIDITY in it shows that
-/// it is this folder's.
+/// Returns the UID in a UIDL of Dovecot, of Cyrus, or of Mailrook. The UIDVALIDITY in it proves
+/// that the UID belongs to this folder.
 fn embedded_uid(uidl: &str, validity: UidValidity) -> Option<Uid> {
     let hex = format!("{:08x}", validity.get());
     let number = match uidl.strip_prefix(&format!("{}.", validity.get())) {

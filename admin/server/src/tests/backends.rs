@@ -82,12 +82,17 @@ async fn a_home_is_set_and_shown() {
     let import = AccountMail::connect(AdminClient::new(&socket), user.clone());
     server.ask(home(Some("old"))).await;
     let refused = import.folders().await.unwrap_err().to_string();
-    assert!(refused.contains("lives on a back end"), "{refused}");
+    assert!(
+        refused.contains("is hosted on an external back end"),
+        "{refused}"
+    );
     let copy = AccountMail::connect_to_local_copy(AdminClient::new(&socket), user.clone());
     let inbox = &copy.folders().await.unwrap().folders[0];
     let refused = copy.subscribe(&inbox.name, false).await.unwrap_err();
     assert!(
-        refused.to_string().contains("lives on a back end"),
+        refused
+            .to_string()
+            .contains("is hosted on an external back end"),
         "{refused}"
     );
     let id = server

@@ -72,7 +72,7 @@ const BUILT_IN_VALUES: [(&str, &str); 7] = [
 const ADVICE: &[(&str, &str)] = &[
     (
         "mail_location",
-        "bring the mail over with `mailrook migrate start` or `mailrook import`",
+        "copy the mail with `mailrook migrate start` or `mailrook import`",
     ),
     (
         "plugin/quota_rule*",
@@ -106,7 +106,8 @@ impl Settings {
         Some(self.0.remove(at))
     }
 
-    /// Takes the first setting of this name in any section. Returns it with its sections.
+    /// Removes the first setting with this name, in any section, and returns it with its section
+    /// path.
     fn take_anywhere(&mut self, name: &str) -> Option<(Setting, String)> {
         let at = self.0.iter().position(|setting| key(setting) == name)?;
         let setting = self.0.remove(at);
@@ -128,7 +129,10 @@ pub(crate) fn translate(dir: &ConfigDir, plan: &mut Plan) -> Result<(), String> 
         let key = key.as_ref().unwrap_or(&chain);
         match (chain.value.strip_prefix('<'), key.value.strip_prefix('<')) {
             (Some(file), Some(key)) => plan.add_certificate(&chain, file.trim(), key.trim()),
-            _ => plan.note(&chain, "put the certificate and its key into files"),
+            _ => plan.note(
+                &chain,
+                "inline values are not translated: save the certificate and its key as files",
+            ),
         }
     }
     if let Some(realm) = settings.take("auth_default_realm") {
@@ -217,7 +221,8 @@ fn special_use(setting: &Setting, plan: &mut Plan) {
         true => plan.not_needed(setting),
         false => plan.note(
             setting,
-            "`mailrook migrate start` keeps special uses; else see `mailrook mailbox special-use`",
+            "`mailrook migrate start` copies special-use attributes; to set them by hand, use \
+             `mailrook mailbox special-use`",
         ),
     }
 }

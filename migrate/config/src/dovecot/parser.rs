@@ -1,6 +1,6 @@
 //! Reads `dovecot.conf` and the files that it includes into a flat list of settings.
 //!
-//! A setting's name has its sections before it: `service imap-login/inet_listener imap/port`.
+//! A setting's name is prefixed with its section path: `service imap-login/inet_listener imap/port`.
 //! `passdb` and `userdb` sections may repeat without a name, so they are numbered: `passdb 1/driver`.
 
 use std::{
@@ -13,7 +13,7 @@ use crate::{
     plan::{Plan, matches_pattern},
 };
 
-/// Maximum number of files read, which ends a cycle of includes. Debian has about 25.
+/// Maximum number of files read, which stops an include loop. Debian has about 25.
 const FILES_MAX: usize = 200;
 
 /// Maximum length of a value into which `$name` is expanded.
@@ -109,7 +109,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Removes the quotes of a value, or else expands the words `$name`.
+    /// Strips the quotes from a quoted value, or expands `$name` references in an unquoted one.
     fn expand(&self, value: &str) -> String {
         if let Some(quoted) = value.strip_prefix('"').and_then(|v| v.strip_suffix('"')) {
             return quoted.to_owned();

@@ -123,7 +123,7 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
     }
 }
 
-/// Domain that completes addresses without one. Debian keeps it in a file.
+/// Returns `myorigin`, the domain appended to unqualified addresses. Debian keeps it in a file.
 fn origin(main: &MainCf<'_>) -> String {
     let origin = main.expand("$myorigin");
     match origin.starts_with('/') {
@@ -140,8 +140,8 @@ fn hosted_address(text: &str, plan: &Plan) -> Result<Address, String> {
     }
 }
 
-/// Parses the targets of an alias. One that cannot be translated leaves out the whole alias, which
-/// would otherwise lose mail unnoticed.
+/// Parses the targets of an alias. If any target cannot be translated, the whole alias is omitted,
+/// because a partial alias would silently lose mail.
 fn targets(entry: &Setting, origin: &str) -> Result<Vec<Address>, String> {
     let target = |item: &str| {
         if item.trim_start_matches('"').starts_with(['|', '/', ':']) {
@@ -181,7 +181,7 @@ fn catch_all(
     let domain = hosted_address(&format!("postmaster@{domain}"), plan)?.domain;
     match &targets(entry, origin)?[..] {
         [target] => Ok(Some([domain.to_string(), target.to_string()])),
-        _ => Err("a catch-all has one target: make that an alias for these".to_owned()),
+        _ => Err("a catch-all can have only one target: create an alias for these addresses, and use it as the target".to_owned()),
     }
 }
 
@@ -213,7 +213,7 @@ fn local_aliases(entries: &[Setting], domains: &[Domain], aliases: &mut Aliases,
     }
 }
 
-/// Adds the commands for the aliases, each after those of its targets.
+/// Adds the commands that create the aliases, ordered so that an alias's targets exist first.
 fn add_aliases(aliases: &Aliases, plan: &mut Plan) {
     let mut seen = HashSet::new();
     let mut stack: Vec<(&Address, bool)> = aliases.keys().rev().map(|key| (key, false)).collect();

@@ -93,7 +93,7 @@ impl<'a> MainCf<'a> {
         text
     }
 
-    /// Reads the entries of all tables in a list. Of several entries with one key, the first counts.
+    /// Reads the entries of all tables in a list. For duplicate keys, the first entry wins.
     pub(super) fn tables(&self, list: &Setting, plan: &mut Plan) -> Vec<Setting> {
         let mut entries = Vec::new();
         for table in table_items(list) {
@@ -132,7 +132,7 @@ impl<'a> MainCf<'a> {
         if !TEXT_TABLES.contains(&kind) || !path.starts_with('/') {
             let kind = kind.split(|c: char| !c.is_ascii_alphabetic()).next();
             let reason = format!(
-                "cannot read a table of type {}: export it to a text file, and name that as \
+                "cannot read a table of type {}: export it to a text file, and specify that file as \
                  hash:FILE",
                 kind.unwrap_or_default()
             );

@@ -8,7 +8,8 @@ use crate::{
     plan::{Plan, matches_pattern},
 };
 
-/// Overrides (`-o`) that only make a listener behave as Mailrook's listener on that port does.
+/// Overrides (`-o`) that need no translation, because Mailrook's listener on that port already
+/// behaves that way.
 const BUILT_IN_OVERRIDES: [&str; 9] = [
     "syslog_name",
     "smtpd_sasl_*",
@@ -90,7 +91,7 @@ fn note_overrides(service: &Setting, arguments: &[&str], plan: &mut Plan) {
     }
 }
 
-/// Hosts of the listen addresses, by `inet_interfaces` and `inet_protocols`.
+/// Returns the hosts to listen on, according to `inet_interfaces` and `inet_protocols`.
 fn interfaces(main: &mut MainCf<'_>, plan: &mut Plan) -> Vec<String> {
     let (mut any, mut loopback) = ("*", vec!["127.0.0.1", "[::1]"]);
     if let Some(protocols) = main.take("inet_protocols", plan) {

@@ -26,7 +26,7 @@ const NOT_NEEDED: &str = "
 const ADVICE: &[(&str, &str)] = &[
     (
         "home_mailbox mail_spool_directory virtual_mailbox_base",
-        "bring the mail over with `mailrook migrate start` or `mailrook import`",
+        "copy the mail with `mailrook migrate start` or `mailrook import`",
     ),
     (
         "content_filter *_header_checks header_checks body_checks",
@@ -42,7 +42,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     (
         "smtpd_sender_login_maps",
-        "users may send from their own address, and from aliases that lead only to them",
+        "users may send from their own address, and from aliases that have them as the only target",
     ),
     (
         "smtp_tls_policy_maps",
@@ -50,7 +50,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     (
         "relay_recipient_maps",
-        "not read: the back end is asked whether a recipient exists",
+        "not used: Mailrook verifies each recipient with the back end",
     ),
     (
         "*_bcc_maps always_bcc",

@@ -86,7 +86,10 @@ pub(super) fn translate(main: &mut MainCf<'_>, plan: &mut Plan) {
     }
     for (at, login) in routes.logins.iter().enumerate() {
         if !routes.used_logins.contains(&at) {
-            routes.plan.note(login, "no route has this next hop");
+            routes.plan.note(
+                login,
+                "these credentials are not translated: no route uses this next hop",
+            );
         }
     }
 }
@@ -195,7 +198,7 @@ impl Routes<'_> {
         let name = backend_name(&format!("{}-{port}", hop.host));
         if self.assign(&name, [option, &server], users) {
             let reason = format!(
-                "back ends need TLS with a valid certificate unless told otherwise: run \
+                "back ends need TLS with a valid certificate by default: run \
                  `mailrook backend check {name}`"
             );
             self.plan.note(from, reason);
@@ -219,7 +222,8 @@ impl Routes<'_> {
     }
 }
 
-/// Forms a back end's name from the end of `text`, which is the distinctive part of a long one.
+/// Derives a back end's name from `text`. A long text is cut at the start, because its end is more
+/// distinctive.
 fn backend_name(text: &str) -> String {
     let allowed = |c: char| match c.is_ascii_alphanumeric() || c == '.' {
         true => c.to_ascii_lowercase(),

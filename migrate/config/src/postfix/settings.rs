@@ -155,7 +155,8 @@ fn source_addresses(main: &mut MainCf<'_>, plan: &mut Plan) {
     }
 }
 
-/// `mynetworks` may send as anybody, so a `[[relay]]` needs a decision about its senders.
+/// Clients in `mynetworks` may use any sender address, but a `[[relay]]` must list the permitted
+/// senders, so this only adds a note.
 fn networks(main: &mut MainCf<'_>, plan: &mut Plan) {
     let Some(setting) = main.take("mynetworks", plan) else {
         return;
@@ -167,10 +168,10 @@ fn networks(main: &mut MainCf<'_>, plan: &mut Plan) {
     let others: Vec<&str> = setting.items().filter(|n| !is_loopback(n)).collect();
     let reason = match others.is_empty() {
         true => "local programs can use sendmail; for SMTP without a login, add a [[relay]] for \
-                 127.0.0.1/32 with their senders"
+                 127.0.0.1/32 with the sender addresses that they use"
             .to_owned(),
         false => format!(
-            "add a [[relay]] for {}, with the senders that they may use",
+            "add a [[relay]] for {}, with the sender addresses that these clients may use",
             others.join(", ")
         ),
     };

@@ -114,7 +114,7 @@ struct Uidls {
 }
 
 impl Uidls {
-    /// Returns a message's stored UIDL. Calls must ascend by UID.
+    /// Returns a message's stored UIDL. Must be called in ascending UID order.
     async fn find(
         &mut self,
         mail: &AccountMail,

@@ -51,8 +51,8 @@ struct Progress {
     /// Messages that the last attempt found at the destination or appended.
     arrived: u64,
     failures: BTreeMap<Uid, String>,
-    /// True after a lost connection: messages are then appended one at a time, to identify any
-    /// that breaks it.
+    /// True after a lost connection: messages are then appended one at a time, to identify a
+    /// message that makes the server disconnect.
     appends_singly: bool,
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn export(
             Ok(()) if mail.acl(folder).await.is_ok_and(|acl| !acl.is_empty()) => {
                 report.warn(Problem::new(
                     &folder.name,
-                    "the folder is shared; share it again at the destination",
+                    "the folder's ACL is not exported; share the folder again at the destination",
                 ));
             }
             Ok(()) => {}
@@ -167,7 +167,7 @@ impl Remote {
         {
             report.warn(Problem::new(
                 name,
-                format!("`{delimiter}` separates levels at the destination, and became `_`"),
+                format!("`{delimiter}` is the destination's hierarchy delimiter, and was replaced with `_`"),
             ));
         }
         foreign_name(name, prefix, *delimiter, NameEncoding::ModifiedUtf7)

@@ -25,7 +25,7 @@ use crate::{
      mailrook export alice@example.org --to mbox:alice\n  \
      mailrook export alice@example.org --to imaps://alice@example.net@imap.example.net\n\n\
      A directory must be new or empty. An IMAP server gets only the messages that it lacks.\n\
-     Exits with status 1 if any mail was not exported, and names it."
+     Exits with status 1 if any mail was not exported, and lists that mail."
 )]
 pub struct ExportArguments {
     /// Address of the account

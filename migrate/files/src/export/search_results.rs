@@ -47,7 +47,7 @@ struct AccountExport<'a> {
     failures: Vec<Problem>,
 }
 
-/// Found messages of one account.
+/// Search results of a single account.
 type AccountResults<'a> = Vec<(&'a MailboxLocation, UidSet)>;
 
 pub(crate) fn run(arguments: &ResultsExportArguments, context: &Context) -> Result<(), CliError> {

@@ -1,4 +1,4 @@
-//! Reads a folder on a thread of its own, so that reading overlaps with the server's work.
+//! Reads a folder on a separate thread, so that reading overlaps with the server's work.
 
 use std::mem;
 
@@ -30,7 +30,7 @@ pub(super) struct Pending {
     pub(super) message: Message,
 }
 
-/// Opens a folder, and returns its metadata and its batches. At most one batch waits.
+/// Opens a folder, and returns its metadata and its batches. At most one batch is buffered.
 pub(super) async fn read(folder: SourceFolder) -> Result<(Folder, mpsc::Receiver<Batch>), Problem> {
     let died = Problem::at(&folder.path, "internal error while opening the folder");
     let ((opened, metadata), (sender, batches)) = (oneshot::channel(), mpsc::channel(1));
@@ -90,7 +90,7 @@ fn send_batches(entries: impl Iterator<Item = Entry>, sender: &mpsc::Sender<Batc
 }
 
 /// Identifies messages by their content, which survives a compaction, a renumbering and a change of
-/// format. Identical messages are told apart by counting them.
+/// format. Identical messages are distinguished by an occurrence counter.
 #[derive(Default)]
 struct Origins(SpillMap<u32>);
 

@@ -23,7 +23,7 @@ pub(super) struct FolderImport<'a, 'b> {
     subscribes: bool,
     /// Folders that have been opened; `None` in a dry run, for one that does not exist.
     opened: HashMap<MailboxName, Option<OpenedFolder>>,
-    /// UIDLs so far. A client would skip a message that repeats one.
+    /// UIDLs seen so far. A POP3 client would skip a message with a duplicate UIDL.
     uidls: SpillMap<()>,
 }
 
@@ -186,7 +186,7 @@ impl FolderImport<'_, '_> {
             for (from, to) in flags.renamed {
                 self.import.report.warn(Problem::new(
                     name,
-                    format!("the keyword {from:?} became {to}"),
+                    format!("the keyword {from:?} was renamed to {to}"),
                 ));
             }
             messages.push(ForeignMessage {
@@ -206,7 +206,8 @@ impl FolderImport<'_, '_> {
             .add_messages(&opened.folder, messages)
             .await?;
         for keyword in added.dropped_keywords {
-            let reason = format!("the keyword {keyword} was left out: the folder has too many");
+            let reason =
+                format!("the keyword {keyword} was left out: the folder has too many keywords");
             self.import.report.warn(Problem::new(name, reason));
         }
         let (mut outcomes, mut uidls) = (added.outcomes.into_iter(), Vec::new());
@@ -231,8 +232,8 @@ impl FolderImport<'_, '_> {
         Ok(())
     }
 
-    /// Counts the messages that a real run would add. It assumes that a UID which both sides have
-    /// under one UIDVALIDITY names the same message.
+    /// Counts the messages that a real run would add. It assumes that the same UID and UIDVALIDITY
+    /// identify the same message on both sides.
     async fn predict(
         &mut self,
         name: &MailboxName,

@@ -26,7 +26,7 @@ use crate::{
      mailrook import alice@example.org --from mbox:/var/mail/alice\n  \
      mailrook import alice@example.org --from mbox:old.mbox.gz --into Archive/2015\n\n\
      Keeps UIDs, flags, keywords and dates, and changes no file. A second run adds only what is missing.\n\
-     Exits with status 1 if any mail was not imported, and names it."
+     Exits with status 1 if any mail was not imported, and lists that mail."
 )]
 pub struct ImportArguments {
     /// Address of the account
@@ -47,7 +47,7 @@ pub struct ImportArguments {
 struct Import<'a> {
     arguments: &'a ImportArguments,
     mail: AccountMail,
-    /// The account before the import.
+    /// The account's folders and subscriptions before the import.
     before: FolderList,
     names: Names,
     report: &'a mut Report,
@@ -117,8 +117,8 @@ async fn import(
 }
 
 impl Import<'_> {
-    /// Adds subscriptions. If `is_complete`, also removes those of unused folders, which a new account
-    /// has by default.
+    /// Adds subscriptions. If `is_complete`, also unsubscribes from the unused default folders that
+    /// are not in `names`.
     async fn subscribe(
         &mut self,
         names: &[MailboxName],

@@ -50,7 +50,8 @@ pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<Vec<Acl
             })
         {
             let reason = format!(
-                "{} has fewer rights than anyone, which is not supported, so the folder is not shared",
+                "{} has fewer rights than the `anyone` entry, which is not supported, so the \
+                 folder is not shared",
                 user.grantee
             );
             return Err(Problem::at(&path, reason));

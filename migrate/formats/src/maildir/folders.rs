@@ -10,8 +10,8 @@ use mailrook_types::MailboxName;
 
 use crate::{Format, Levels, Problem, Source, files};
 
-/// Escapes for characters that a level's directory cannot have: in hex by Dovecot's listescape
-/// plugin, and in octal by Courier 5.
+/// Escapes for characters that are not allowed in a folder's directory name: in hex by Dovecot's
+/// listescape plugin, and in octal by Courier 5.
 const ESCAPES: [(u8, &str, &str); 5] = [
     (b'\\', "\\5c", "\\134"),
     (b'.', "\\2e", "\\056"),
@@ -70,7 +70,8 @@ pub(crate) fn find_folders(root: &Path, source: &mut Source) -> Result<(), Probl
     if source.folders.is_empty() && source.problems.is_empty() {
         return Err(Problem::at(
             root,
-            "not a Maildir: neither it nor a directory in it has `cur` or `new`; for mbox files, use mbox:DIR",
+            "not a Maildir: neither this directory nor a subdirectory contains `cur` or `new`; \
+             for mbox files, use mbox:DIR",
         ));
     }
     match read_subscriptions(root, source) {

@@ -4,7 +4,8 @@ use std::{collections::HashMap, path::Path};
 
 use crate::{Problem, SpillMap, files};
 
-/// Dovecot's names of the letters `a` to `z`: a line `0 name` for each.
+/// File in which Dovecot maps the flag letters `a` to `z` to keywords, with a line `0 name` for
+/// each.
 pub(super) const DOVECOT_FILE: &str = "dovecot-keywords";
 
 /// Reads the keyword of each letter.

@@ -39,7 +39,7 @@ struct Reader {
     directory: PathBuf,
     /// UID and POP3 metadata, unique name and path of the unread messages, by [`reading_order`].
     pending: SpillMap<(Numbers, String, OsString)>,
-    /// Listing that was made when a file turned out to be renamed.
+    /// Second directory listing, taken after a file turned out to have been renamed.
     relisted: Option<Listing>,
     /// UIDVALIDITY, if Dovecot derives UIDLs from it.
     uidl_validity: Option<UidValidity>,

@@ -36,7 +36,8 @@ pub(super) struct Numbers {
 }
 
 impl UidList {
-    /// Reads a folder's lists. Dovecot's wins, because it reads Courier's only until it has its own.
+    /// Reads a folder's UID lists. Dovecot's takes precedence, because Dovecot reads Courier's only
+    /// until it has written its own.
     pub(super) fn read(folder: &Path, warnings: &mut Vec<Problem>) -> Result<UidList, Problem> {
         let mut list = UidList::default();
         for file in [DOVECOT_FILE, "courierimapuiddb"] {
@@ -58,7 +59,7 @@ impl UidList {
         Ok(list)
     }
 
-    /// Takes all lines that are valid, and describes the first that is not.
+    /// Loads all valid lines, and reports the first invalid one.
     fn parse(
         &mut self,
         lines: impl Iterator<Item = Result<String, Problem>>,

@@ -16,7 +16,7 @@ use crate::{
     Format, Levels, Problem, Source, files, maildir::parse_subscriptions, manifest::Manifest,
 };
 
-/// File name suffixes of indexes, settings and locks that mail programs keep beside mbox files.
+/// File name suffixes of indexes, settings and locks that mail clients keep beside mbox files.
 const METADATA_SUFFIXES: [&str; 10] = [
     ".msf",
     ".dat",

@@ -18,8 +18,8 @@ pub use writer::write_plain;
 
 use mailrook_types::SystemFlags;
 
-/// Field that ends an export's own fields. The message follows unchanged, even if it has fields
-/// such as `Status`. The value is the message's details as JSON.
+/// Last of the header fields that an export prepends. The message follows unchanged, even if it has
+/// fields such as `Status`. The value is the message's details as JSON.
 const EXPORT_FIELD: &[u8] = b"X-Mailrook-Export:";
 
 /// Letters of `X-Status`.

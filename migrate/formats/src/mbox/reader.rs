@@ -130,7 +130,8 @@ fn read_folder(first: &RawMessage) -> (Folder, bool) {
 struct Parser {
     folder: Folder,
     last_uid: Option<Uid>,
-    /// False from the first message without a valid UID on: the server has not seen the rest.
+    /// False once a message without a valid UID is found: the old server had not indexed the
+    /// messages from there on.
     is_numbered: bool,
 }
 

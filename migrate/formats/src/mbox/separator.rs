@@ -3,7 +3,7 @@
 use mailrook_mime::parse_date;
 use mailrook_types::Timestamp;
 
-/// Program that wrote a separator, as far as it matters.
+/// Program that wrote a separator line; only programs that need special handling are distinguished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// `From - date` or only `From `. The date is that of the download or of the last compaction.

@@ -30,7 +30,7 @@ pub struct Splitter<R> {
     /// Error that ended the input, reported with the message that it cut off.
     error: Option<io::Error>,
     message_bytes_max: usize,
-    /// True if the first separator has no date, so that the others need none.
+    /// True if the first separator has no date, in which case later separators need no date either.
     is_undated: bool,
 }
 
@@ -101,7 +101,7 @@ impl<R: Read> Splitter<R> {
         Ok(splitter)
     }
 
-    /// Returns `len` bytes from `at` on, or fewer at the end of the stream.
+    /// Returns `len` bytes starting at `at`, or fewer at the end of the stream.
     fn peek(&mut self, at: usize, len: usize) -> &[u8] {
         while self.buffer.len() - self.start < at + len && !self.is_at_end {
             // Waiting until half is consumed keeps the time for moving bytes linear.

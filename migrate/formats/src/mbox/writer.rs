@@ -20,7 +20,7 @@ use crate::{
 /// Writer of messages with their metadata, in the fields that Dovecot and mutt use.
 pub(crate) struct Writer {
     file: BufWriter<File>,
-    /// Value of `X-IMAPbase`, until the first message has it.
+    /// Value of `X-IMAPbase`, until it has been written to the first message.
     base: Option<String>,
 }
 

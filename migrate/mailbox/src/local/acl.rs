@@ -40,7 +40,7 @@ impl LocalAccount {
         let mut skipped = Vec::new();
         for (named, rights) in entries {
             let Some((grantee, audience)) = self.resolve(&named).await? else {
-                skipped.push((named, "there is no such account here".to_owned()));
+                skipped.push((named, "there is no such account in this cluster".to_owned()));
                 continue;
             };
             let before = stale.remove(&grantee).unwrap_or(Rights::NONE);
@@ -49,7 +49,9 @@ impl LocalAccount {
             }
             // Record the share first, so that anyone who has rights can find the folder.
             if !SharingOwners::record_owner(&*self.stores.tables, &audience, self.id).await? {
-                let why = format!("{SHARING_OWNERS_MAX} accounts already share folders with it");
+                let why = format!(
+                    "{SHARING_OWNERS_MAX} accounts already share folders with this grantee, which is the limit"
+                );
                 skipped.push((named, why));
                 continue;
             }

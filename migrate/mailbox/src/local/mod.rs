@@ -38,7 +38,8 @@ pub(crate) struct LocalAccount {
     stores: Stores,
     id: AccountId,
     token: Option<u64>,
-    /// Idle operation sequences. The shard caches a reply for each for a day, so they are reused.
+    /// Idle operation sequences. They are reused, because the shard caches each sequence's last
+    /// reply for a day.
     sequences: Mutex<Vec<OperationTracker>>,
 }
 

@@ -128,9 +128,9 @@ impl LocalAccount {
         let outcomes = adopted.outcomes.into_iter().map(|outcome| match outcome {
             AdoptionOutcome::Added(uid) => AddOutcome::Added(uid),
             AdoptionOutcome::Present(uid) => AddOutcome::Present(uid),
-            AdoptionOutcome::UidUnavailable => {
-                AddOutcome::Failed("its UID is no longer available in the folder here".to_owned())
-            }
+            AdoptionOutcome::UidUnavailable => AddOutcome::Failed(
+                "the message's UID is no longer available in the local folder".to_owned(),
+            ),
         });
         added.outcomes.extend(outcomes);
         Ok(())
@@ -197,9 +197,10 @@ fn prepare_in_background(
     receivers
 }
 
-/// Groups messages by their flags, and the groups into commands. The last entry for a UID counts.
+/// Groups messages by their flags, and the groups into commands. For duplicate UIDs, the last entry
+/// wins.
 fn flag_commands(flags: Vec<(Uid, Flags)>) -> Vec<Vec<(UidSet, Flags)>> {
-    /// Size of a UID in a command, at most.
+    /// Maximum encoded size of a UID in a command.
     const UID_BYTES: usize = 10;
     let size = |(_, flags): &(Uid, Flags)| {
         let keywords = flags

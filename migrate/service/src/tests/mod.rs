@@ -146,7 +146,10 @@ async fn start_after_an_incomplete_rollback_needs_force() {
     let info = world.change(forced).await;
     assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 1));
     let refusal = world.start().await.error.unwrap();
-    assert!(refusal.contains("may exist only here"), "{refusal}");
+    assert!(
+        refusal.contains("may exist only in this cluster"),
+        "{refusal}"
+    );
     assert_eq!(world.info().await.failures, ["UID 7 in \"INBOX\": no body"]);
     let start = world.request_start(&world.user, Some(PASSWORD), true);
     assert_eq!(start.await.error, None);
@@ -321,7 +324,7 @@ async fn account_that_was_given_another_home_is_not_overwritten() {
             .await
             .error
             .unwrap()
-            .contains("home was changed")
+            .contains("back end assignment was changed")
     );
     assert_eq!(world.mail.lock().steps, [Step::Sync]);
 }
