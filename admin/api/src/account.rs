@@ -37,7 +37,7 @@ pub struct DomainInfo {
     /// Old name of the domain, while its rename is incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renaming_from: Option<Domain>,
-    /// External back end of the unknown users.
+    /// External back end that hosts the domain's users who have no account in this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backend: Option<String>,
     /// Creation time (RFC 3339).
@@ -53,7 +53,7 @@ pub struct AccountInfo {
     pub enabled: bool,
     /// The account's own storage limit; `None` if it is unlimited or follows a default.
     pub quota_bytes: Option<u64>,
-    /// The account's own message limit, likewise.
+    /// The account's own message limit; `None` if it is unlimited or follows a default.
     pub quota_messages: Option<u64>,
     /// Limits in force, including defaults. Only in replies to `account-add`, `account-show`,
     /// `account-quota` and `quota` requests.
@@ -66,7 +66,7 @@ pub struct AccountInfo {
     /// External back end that holds the mail; `None` if this cluster does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<crate::AccountHomeInfo>,
-    /// Form of a password from another server that no login has upgraded yet: `SSHA hash`, or
+    /// Type of an imported password, until a login replaces it with a native hash: `SSHA hash`, or
     /// `at back end old`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_password: Option<String>,
@@ -120,7 +120,7 @@ pub struct AppPasswordUse {
 pub struct AliasInfo {
     pub alias: Address,
     pub targets: Vec<Address>,
-    /// Senders who may write to the alias; `None` for anyone.
+    /// Senders who may send mail to the alias; `None` for anyone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub senders: Option<Vec<String>>,
 }

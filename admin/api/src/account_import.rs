@@ -14,22 +14,23 @@ pub const IMPORTED_ACCOUNTS_MAX: usize = 50;
 #[serde(deny_unknown_fields)]
 pub struct ImportedAccount {
     pub address: Address,
-    /// Never replaces a password that was set, or has been used, here.
+    /// Password to import. It never replaces a password that was set or has been used in this
+    /// cluster.
     #[serde(default)]
     pub password: Option<ImportedSecret>,
-    /// 0 is unlimited; `None` keeps the present quota.
+    /// Storage quota; 0 is unlimited, and `None` keeps the current quota.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// 0 is unlimited; `None` keeps the present quota.
+    /// Message limit; 0 is unlimited, and `None` keeps the current limit.
     #[serde(default)]
     pub quota_messages: Option<u64>,
     /// True disables logins. An import never enables them.
     #[serde(default)]
     pub disabled: bool,
-    /// Back end at which a new account lives. An import never changes a home.
+    /// External back end that hosts a new account. An import never reassigns an existing account.
     #[serde(default)]
     pub backend: Option<String>,
-    /// Login name at the back end, if its login format does not give it.
+    /// Login name at the back end, if it does not follow the back end's login format.
     #[serde(default)]
     pub backend_login: Option<String>,
 }

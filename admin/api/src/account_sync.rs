@@ -18,7 +18,8 @@ pub enum AccountSyncRequest {
     Poll { id: String },
     /// Shows the last result.
     Status,
-    /// Follows a login name through LDAP and the directory, and binds if a password is given.
+    /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
+    /// is given.
     Explain {
         login: String,
         #[serde(default)]
@@ -103,7 +104,7 @@ pub struct AccountSyncReport {
     pub problems: Vec<AccountSyncProblem>,
 }
 
-/// End of a sync.
+/// Outcome of a sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AccountSyncOutcome {
@@ -142,7 +143,7 @@ pub struct AccountSyncStatus {
     pub running_on: Option<String>,
     /// End of the last completed sync (RFC 3339).
     pub last_success: Option<String>,
-    /// The same as Unix time.
+    /// `last_success` as a Unix timestamp.
     pub last_success_timestamp_seconds: Option<i64>,
     /// True if no sync has completed for three intervals.
     pub is_stale: bool,
@@ -151,7 +152,7 @@ pub struct AccountSyncStatus {
     pub last_run: Option<AccountSyncRun>,
 }
 
-/// Step of an explanation.
+/// Step of the login lookup that `explain` traces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncStep {
     pub action: String,

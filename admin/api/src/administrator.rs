@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{RoleGrant, Secret};
 
-/// Start of every API token, by which secret scanners recognize one.
+/// Prefix of every API token, which lets secret scanners recognize it.
 pub const ADMIN_TOKEN_PREFIX: &str = "mailrook_admin_";
 
 /// Request about administrators or API tokens.
@@ -81,7 +81,7 @@ pub struct NewSecondFactor {
     pub key: Secret,
     /// The key as an `otpauth:` URI, for a QR code.
     pub uri: Secret,
-    /// Codes that each replace a TOTP code once.
+    /// Single-use codes that can be entered instead of a TOTP code.
     pub recovery_codes: Vec<Secret>,
 }
 

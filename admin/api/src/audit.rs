@@ -123,8 +123,8 @@ impl AdminRequest {
 }
 
 impl AdminReply {
-    /// Describes for the audit log what the request could not name: the id of a new rule, the content
-    /// of removed ones, and the outcome of a sync.
+    /// Describes details for the audit log that only the reply contains: the id of a new rule, the
+    /// content of removed rules, and the outcome of a sync.
     pub fn audit_detail(&self) -> Option<String> {
         if let AdminReply::AccountSync { account_sync_reply } = self {
             return account_sync_reply.audit_detail();

@@ -127,9 +127,9 @@ pub struct BackendInfo {
     pub login_format: String,
     /// Description of the master or OAuth credentials.
     pub credentials: Option<String>,
-    /// Number of accounts that live there.
+    /// Number of accounts that the back end hosts.
     pub accounts: u64,
-    /// Number of domains whose unknown users live there.
+    /// Number of domains whose unknown users are routed to the back end.
     pub domains: u64,
 }
 
@@ -144,11 +144,11 @@ pub struct BackendProbe {
     pub error: Option<String>,
 }
 
-/// Home of an account that does not live in this cluster.
+/// External back end that hosts an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountHomeInfo {
     pub backend: String,
-    /// Login name there, if it does not follow the back end's format.
+    /// Login name at the back end, if it does not follow the back end's format.
     pub login: Option<String>,
     /// True during a cutover or rollback.
     pub switching: bool,

@@ -17,7 +17,7 @@ pub struct LocalClusterView {
     pub copies: Vec<LocalReplicaStatus>,
 }
 
-/// Another node, as this one sees it.
+/// Another node, as the reporting node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeerNodeStatus {
     pub id: u64,

@@ -14,7 +14,7 @@ pub struct ConsoleSession {
     /// Address of the administrator, or name of the token.
     pub name: String,
     pub grant: RoleGrant,
-    /// Ids of the operations that the grant may call.
+    /// Ids of the operations that the caller's role permits.
     pub operations: Vec<String>,
     /// Name of the node that answered.
     pub node: String,

@@ -14,7 +14,8 @@ pub enum DelegationRequest {
     SendAsAdd { grantee: Address, address: Address },
     /// Revokes a `send-as-add`.
     SendAsRemove { grantee: Address, address: Address },
-    /// Lists the grants to send from another address: all, or those to and of one address.
+    /// Lists the grants to send from another address: all, or those in which a given address is the
+    /// grantee or the sender address.
     SendAsList { address: Option<Address> },
     /// Gives the grantee access to all present and future mailboxes of an account.
     Share {
@@ -25,7 +26,8 @@ pub enum DelegationRequest {
     },
     /// Revokes a `share`.
     Unshare { owner: Address, grantee: Address },
-    /// Lists the shares of whole accounts: all, or those to and of one address.
+    /// Lists the shares of whole accounts: all, or those in which a given address is the owner or
+    /// the grantee.
     Shares { address: Option<Address> },
     /// Creates an account without login if there is none, shares it in full with the members, and
     /// lets them send as it.
@@ -55,7 +57,7 @@ impl DelegationRequest {
         }
     }
 
-    /// Parties and extent of the grant, for the log. It names every member of a team.
+    /// Owner, grantee and permission of the grant, for the log. It names every member of a team.
     pub fn subject(&self) -> Option<String> {
         match self {
             DelegationRequest::SendAsAdd { grantee, address }
@@ -119,7 +121,7 @@ pub struct Grant {
     pub permission: GrantPermission,
 }
 
-/// Extent of a [`Grant`].
+/// Permission that a [`Grant`] gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPermission {

@@ -26,7 +26,7 @@ pub struct DnsCheck {
     pub findings: Vec<Finding>,
 }
 
-/// A record to publish, with the records that are published in its place.
+/// A record to publish, with the records that are actually published for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckedDnsRecord {
     pub expected: DnsRecord,

@@ -58,7 +58,7 @@ pub enum Subsystem {
     Clock,
     /// Settings that must agree on all nodes.
     Configuration,
-    /// Free space, and damage that the scrub finds.
+    /// Free space, and corruption that the scrub finds.
     Disk,
     /// Milters and rspamd.
     Filter,

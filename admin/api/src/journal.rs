@@ -18,7 +18,7 @@ pub enum JournalRequest {
     List,
 }
 
-/// Journal of a domain, of an account or, with neither, of the site.
+/// Journal for a domain, for an account or, if neither is set, for the whole site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JournalInfo {
@@ -36,7 +36,7 @@ pub struct JournalReply {
     pub changed: bool,
     /// The journal that was added or removed, or all journals.
     pub journals: Vec<JournalInfo>,
-    /// Filled only in a list.
+    /// Undelivered reports; set only in the reply to `list`.
     pub undelivered: Vec<JournalBacklog>,
 }
 

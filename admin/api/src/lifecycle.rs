@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::SessionsEnded;
 
-/// Request that adds a name, changes one, or retires an account.
+/// Request that manages an alias domain, renames a domain or an account, or offboards a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LifecycleRequest {
@@ -26,12 +26,12 @@ pub enum LifecycleRequest {
         #[serde(default)]
         keep_old_address: bool,
     },
-    /// Locks a user out for good, and passes on their mail.
+    /// Locks a user out permanently, and forwards or hands over their mail.
     AccountOffboard(OffboardingRequest),
     /// Describes the settings that depend on these accounts and aliases.
     AddressSettings {
         addresses: Vec<Address>,
-        /// True to include forwardings, which takes a read of every account.
+        /// True to include forwardings, which requires reading every account.
         #[serde(default)]
         forwardings: bool,
     },
@@ -127,9 +127,10 @@ pub enum LifecycleReply {
 /// Descriptions of the settings that depend on an account, an alias or a domain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DependentSettings {
-    /// Grants and settings that are deleted with it, and follow it through a rename.
+    /// Grants and settings that are deleted or renamed together with the account, alias or domain.
     pub attached: Vec<String>,
-    /// Forwardings, rules and relay hosts that have its name as text, which stays as it is.
+    /// Forwardings, rules and relay hosts that refer to the name as plain text, and are not
+    /// updated.
     pub mentions: Vec<String>,
 }
 
@@ -144,7 +145,7 @@ pub struct DomainAliasChange {
     pub warnings: Vec<String>,
 }
 
-/// Numbers of the records that name a domain.
+/// Counts of the records that refer to a domain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRecordCounts {
     pub accounts: u64,
@@ -197,7 +198,7 @@ pub struct Offboarding {
     pub steps: Vec<OffboardingStep>,
     /// Connections and browser sessions that were closed.
     pub sessions: SessionsEnded,
-    /// Descriptions of the grants and settings that still name the account.
+    /// Descriptions of the grants and settings that still refer to the account.
     pub references: Vec<String>,
 }
 

@@ -31,7 +31,7 @@ pub enum MessageRequest {
     },
 }
 
-/// Search in a domain, in some accounts or, with neither, in all accounts.
+/// Search in a domain, in specific accounts or, if neither is set, in all accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MessageSearch {
@@ -57,7 +57,7 @@ pub struct MessageSearch {
 /// Progress of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageCursor {
-    /// Last account that is finished.
+    /// Last account that has been searched completely.
     pub account: Option<Address>,
     /// Last message that was searched in the following account.
     pub message: Option<(AccountId, MailboxId, Uid)>,
@@ -97,7 +97,7 @@ pub struct MessagePage {
     pub next: Option<MessageCursor>,
 }
 
-/// Mailbox with all that identifies it, so that a UID cannot come to mean another message.
+/// Full identity of a mailbox, which ensures that a UID still refers to the same message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct MailboxLocation {
     pub account: Address,
@@ -118,7 +118,7 @@ pub struct FoundMessage {
     /// First address in `From`.
     pub from: String,
     pub subject: String,
-    /// Without angle brackets.
+    /// `Message-ID`, without angle brackets.
     pub message_id: Option<String>,
     /// True if the message has the flag `\Seen`.
     pub read: bool,
@@ -128,7 +128,7 @@ pub struct FoundMessage {
 /// Mail that a search had to leave out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnsearchedMail {
-    /// Address of the account, or `@domain` for users who have no account here.
+    /// Address of the account, or `@domain` for users who have no account in this cluster.
     pub account: String,
     pub reason: String,
 }
@@ -178,7 +178,7 @@ impl MessageSearch {
         (all.into_iter()).filter_map(|(name, text)| Some((name, text.as_deref()?)))
     }
 
-    /// True unless every message of a mailbox matches.
+    /// True if the search has any criterion that restricts the messages of a mailbox.
     pub fn has_criterion(&self) -> bool {
         self.texts().next().is_some() || self.since.is_some() || self.before.is_some()
     }

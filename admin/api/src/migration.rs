@@ -17,7 +17,7 @@ pub const MIGRATION_PREVIEW_MAX: usize = 4;
 #[serde(deny_unknown_fields)]
 pub struct MigrationAccount {
     pub user: Address,
-    /// Login name at the back end, if it differs from the one that the back end's rule gives.
+    /// Login name at the back end, if it differs from the back end's login format.
     #[serde(default)]
     pub login: Option<String>,
     /// Password at the back end; without one, its master or OAuth credentials are used.
@@ -29,7 +29,7 @@ pub struct MigrationAccount {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationAction {
-    /// Makes this cluster the account's home.
+    /// Switches the account from its back end to this cluster.
     Cutover {
         /// Length of the rollback period.
         rollback_seconds: u64,
@@ -47,7 +47,7 @@ pub enum MigrationAction {
     Cancel,
     /// Ends the rollback period now.
     Finish {
-        /// True to finish even if the last check for stragglers fails.
+        /// True to finish even if the last check for new mail at the back end fails.
         #[serde(default)]
         force: bool,
     },
@@ -61,11 +61,11 @@ pub enum MigrationAction {
 pub enum MigrationState {
     /// The first copy is waiting or running.
     Copying,
-    /// The account has been copied, and changes are followed.
+    /// The account has been copied, and is being kept in sync.
     Following,
     /// A cutover is waiting or running.
     CuttingOver,
-    /// The account lives here, and can still be rolled back.
+    /// This cluster hosts the account, and can still be rolled back.
     CutOver,
     /// A rollback is waiting or running.
     RollingBack,
@@ -73,7 +73,7 @@ pub enum MigrationState {
     RolledBack,
     /// The migration was ended before the cutover.
     Cancelled,
-    /// The account lives here, and the rollback period has ended.
+    /// This cluster hosts the account, and the rollback period has ended.
     Finished,
 }
 
@@ -157,8 +157,8 @@ pub struct MigrationOutcome {
     pub user: Address,
     /// Reason why the request was refused for this account.
     pub error: Option<String>,
-    /// True if the request does not apply to the account, such as a cutover of an account that has
-    /// always lived here. `error` says why.
+    /// True if the request does not apply to the account, such as a cutover of an account that this
+    /// cluster has always hosted. `error` says why.
     #[serde(default)]
     pub skipped: bool,
     /// Contents of the account at the back end; only in a dry run of `migration-start`.
@@ -190,6 +190,6 @@ pub struct MigrationSummary {
     pub states: std::collections::BTreeMap<MigrationState, u64>,
     /// Number of migrations that need an administrator.
     pub failing: u64,
-    /// Problem of one of them, beginning with its address.
+    /// Problem of one failing migration, prefixed with the account's address.
     pub example: Option<String>,
 }

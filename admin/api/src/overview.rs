@@ -8,7 +8,7 @@ use crate::{Finding, ServerStatus, Severity};
 /// Health of the site, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Overview {
-    /// One sentence on whether mail flows and is safe.
+    /// One-sentence summary of whether mail is being delivered and is protected against loss.
     pub verdict: String,
     /// `broken` if some mail has stopped, `warning` if there are other problems, `advice` if only
     /// redundancy or backups are missing, `unknown` while the state is being checked, or `good`.

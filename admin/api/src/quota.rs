@@ -18,8 +18,8 @@ pub const QUOTA_UNLIMITED: u64 = u64::MAX;
 pub enum QuotaRequest {
     /// Lists the default quotas of the site and of all domains, or of the site and one domain.
     DefaultList { domain: Option<Domain> },
-    /// Changes the default quota of a domain, or of the site. It reaches the accounts with `apply`,
-    /// or else in the background.
+    /// Changes the default quota of a domain, or of the site. It takes effect for the accounts on
+    /// `apply`, or otherwise in the background.
     DefaultSet {
         domain: Option<Domain>,
         bytes: Option<LimitSetting>,
@@ -29,7 +29,7 @@ pub enum QuotaRequest {
     Usage {
         domain: Option<Domain>,
         after: Option<Address>,
-        /// Start of the address, in any case.
+        /// Address prefix, matched case-insensitively.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
@@ -199,9 +199,9 @@ pub struct EffectiveQuota {
 /// Limit that applies to an account, with its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EffectiveLimit {
-    /// `None` is unlimited.
+    /// The limit; `None` is unlimited.
     pub limit: Option<u64>,
-    /// `None` if the limit is set nowhere.
+    /// Level at which the limit is set; `None` if it is not set at any level.
     pub source: Option<QuotaSource>,
 }
 
@@ -222,9 +222,10 @@ pub enum QuotaSource {
 pub struct AccountWithUsage {
     #[serde(flatten)]
     pub account: AccountInfo,
-    /// `None` if the account lives at a back end, or after an error.
+    /// Current usage; `None` if an external back end hosts the account, or after an error.
     pub usage: Option<AccountUsage>,
-    /// Used part of the storage or message limit, whichever is higher, rounded down.
+    /// Percentage used of the storage limit or the message limit, whichever is higher, rounded
+    /// down.
     pub used_percent: Option<u64>,
     /// Reason why the account's shard did not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]

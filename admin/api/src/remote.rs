@@ -13,7 +13,7 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::Secret;
 
-/// Timeout of the TCP connection and of the TLS handshake, each. Covers three lost packets.
+/// Timeout for the TCP connection, and separately for the TLS handshake. Covers three lost packets.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Advice for a URL that leads to another service, or to none.
@@ -24,7 +24,7 @@ pub(crate) const PORT_ADVICE: &str = "use https and the port of admin.listen_tls
 pub struct AdminUrl(HttpUrl);
 
 impl AdminUrl {
-    /// Parses a URL, also without its scheme or as copied from the console's address bar.
+    /// Parses a URL, which may lack its scheme or be copied from the console's address bar.
     ///
     /// # Errors
     /// Describes the expected form. The text is not repeated, because it may contain a secret.
@@ -115,10 +115,12 @@ fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => "its certificate is not from a trusted CA; specify the CA with --admin-ca-file"
-            .to_owned(),
+        )) => {
+            "the server's certificate is not from a trusted CA; specify the CA with --admin-ca-file"
+                .to_owned()
+        }
         Some(rustls::Error::InvalidCertificate(cause)) => {
-            format!("its certificate is invalid: {cause}")
+            format!("the server's certificate is invalid: {cause}")
         }
         Some(cause) => format!("the TLS handshake failed ({cause}); {PORT_ADVICE}"),
         None if error.kind() == io::ErrorKind::ConnectionRefused => {

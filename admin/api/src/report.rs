@@ -15,9 +15,9 @@ pub const REPORT_ROWS_MAX: u32 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ReportRequest {
-    /// Reads new mail of the report mailboxes for some seconds.
+    /// Processes new mail in the report mailboxes, for a few seconds at most.
     CatchUp {
-        /// `next` of the previous reply.
+        /// Cursor: `next` from the previous reply.
         #[serde(default)]
         from: Option<u64>,
     },
@@ -47,7 +47,7 @@ pub struct ReportSelection {
     /// Local domain; `None` for all.
     #[serde(default)]
     pub domain: Option<Domain>,
-    /// Unix time in the first UTC day to include.
+    /// Unix timestamp within the first UTC day to include.
     pub since: i64,
     /// Maximum number of rows in each list.
     pub limit: u32,
@@ -112,7 +112,7 @@ pub enum ReportReply {
     MailboxesChanged(Vec<Address>),
 }
 
-/// Extent of a summary.
+/// Period and reports that a summary covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportCoverage {
     /// Start of the first day (RFC 3339).
@@ -205,11 +205,11 @@ pub struct TlsFailure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum ImportedReport {
-    /// The report now counts.
+    /// The report was added to the statistics.
     Added(ReportDescription),
-    /// The report was counted before.
+    /// The report had already been added.
     Duplicate(ReportDescription),
-    /// The report is unreadable, or does not count.
+    /// The report is unreadable, or was rejected.
     Rejected { cause: String },
 }
 

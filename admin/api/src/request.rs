@@ -39,7 +39,7 @@ pub enum AdminRequest {
         domain: Domain,
         target: Option<Address>,
     },
-    /// Sets the external back end of a domain's unknown users.
+    /// Sets the external back end to which a domain's unknown users are routed.
     DomainBackend {
         domain: Domain,
         backend: Option<String>,
@@ -65,17 +65,18 @@ pub enum AdminRequest {
         #[serde(default)]
         user: Option<Address>,
     },
-    /// Removes an external back end that no account or domain names.
+    /// Removes an external back end to which no account or domain is assigned.
     BackendRemove { name: String },
-    /// Sets an account's home, without copying mail. With a back end, adds a missing account.
+    /// Assigns an account to an external back end or to this cluster, without copying mail. When assigning to a
+    /// back end, creates the account if it is missing.
     AccountHome {
         address: Address,
         /// Name of the back end; `None` for this cluster.
         backend: Option<String>,
-        /// Login name there, if it does not follow the back end's format.
+        /// Login name at the back end, if it does not follow the back end's format.
         #[serde(default)]
         login: Option<String>,
-        /// True to proceed even if the account has mail here, or is switching.
+        /// True to proceed even if the account has mail in this cluster, or is in a cutover or rollback.
         #[serde(default)]
         force: bool,
     },
@@ -126,7 +127,7 @@ pub enum AdminRequest {
         domain: Option<Domain>,
         #[serde(default)]
         after: Option<Address>,
-        /// Start of the address, in any case.
+        /// Address prefix, matched case-insensitively.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
@@ -193,7 +194,7 @@ pub enum AdminRequest {
         domain: Option<Domain>,
         #[serde(default)]
         after: Option<Address>,
-        /// Start of the address, in any case.
+        /// Address prefix, matched case-insensitively.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
@@ -278,10 +279,10 @@ pub enum AdminRequest {
     /// Starts to migrate accounts from their back ends, or retries their migrations.
     MigrationStart {
         accounts: Vec<crate::MigrationAccount>,
-        /// Only logs in and counts.
+        /// Only logs in to the back end and counts the mail, without copying it.
         #[serde(default)]
         dry_run: bool,
-        /// True to start even if that deletes what a forced rollback left here.
+        /// True to start even if that deletes mail that a forced rollback left in this cluster.
         #[serde(default)]
         force: bool,
     },
@@ -473,7 +474,8 @@ pub enum AdminRequest {
     /// Reports whether the server can accept clients, from local state only. Health checks send
     /// this every second.
     Health,
-    /// Sums up whether mail flows and is safe, from a cached status. Suited to frequent polling.
+    /// Summarizes whether mail is being delivered and is protected against loss, from a cached status. Suited to
+    /// frequent polling.
     Overview,
     /// Returns the traffic, latency, spam, queue size and free disk space of the cluster over time.
     MetricHistory {

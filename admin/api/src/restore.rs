@@ -10,7 +10,7 @@ use crate::{ForwardingInfo, PasswordScope, Secret};
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
-/// Start of the temporary address under which a removed account is restored.
+/// Prefix of the temporary address under which a removed account is restored.
 pub const RESTORE_STAGING_PREFIX: &str = "restoring-";
 
 /// Step of a restore.
@@ -96,7 +96,7 @@ pub struct RestoredPolicy {
     pub value: Secret,
 }
 
-/// Owner or target of a policy record, by its present name.
+/// Owner or target of a policy record, by its current name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoredSubject {

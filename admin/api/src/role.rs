@@ -48,7 +48,7 @@ pub struct RoleGrant {
 pub enum InvalidRoleGrant {
     #[error("the site role covers all domains: omit the domains, or use the domain role")]
     SiteWithDomains,
-    #[error("the grant covers no domain: name at least one")]
+    #[error("the grant covers no domain: specify at least one")]
     NoDomains,
 }
 

@@ -1,4 +1,4 @@
-//! Access rules, and the senders who may write to an alias.
+//! Access rules, and the senders who may send mail to an alias.
 
 use std::net::IpAddr;
 
@@ -21,9 +21,10 @@ pub enum RuleRequest {
     },
     /// Removes all of these rules, or none if an id is unknown.
     Remove { ids: Vec<String> },
-    /// Reports which rules would decide on a message.
+    /// Reports which rules would apply to a message.
     Test { message: Box<RuleTestMessage> },
-    /// Replaces the senders who may write to an alias; without any, only reports them.
+    /// Replaces the senders who may send mail to an alias; if the list is empty, only returns the
+    /// current ones.
     AliasSenders {
         alias: Address,
         #[serde(default)]
@@ -49,7 +50,7 @@ pub struct RuleConditions {
     pub origin: RuleOrigin,
 }
 
-/// Way in which mail arrives.
+/// Source of the mail that a rule applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
@@ -94,7 +95,7 @@ pub struct NewRule {
     pub message: Option<String>,
 }
 
-/// Message to try the rules on.
+/// Message to test the rules against.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RuleTestMessage {
@@ -105,7 +106,7 @@ pub struct RuleTestMessage {
     /// Header fields. Without a `From`, the sender is the author.
     #[serde(default)]
     pub headers: Vec<String>,
-    /// True if SPF or DKIM proves the sender and the author.
+    /// True if SPF or DKIM authenticates the envelope sender and the `From` address.
     #[serde(default)]
     pub proven: bool,
     /// Account that submits the message; `None` for inbound mail.
@@ -136,7 +137,7 @@ pub enum RuleReply {
         /// Number of further destinations, which are not listed.
         omitted: usize,
     },
-    /// Senders who may write to an alias.
+    /// Senders who may send mail to an alias.
     AliasSenders {
         alias: Address,
         senders: Vec<String>,
@@ -167,7 +168,8 @@ pub struct RuleInfo {
     pub comment: Option<String>,
     pub message: Option<String>,
     pub created: String,
-    /// Number of decisions; `None` except in a list, or if the counts cannot be read.
+    /// Number of times that the rule was applied; `None` except in a list, or if the counts cannot
+    /// be read.
     pub hits: Option<u64>,
     pub last_hit: Option<String>,
 }
@@ -178,7 +180,7 @@ pub struct RuleTestDestination {
     pub address: Address,
     /// Action of the deciding rule; `None` if no rule applies.
     pub action: Option<RuleAction>,
-    /// Matching rules, the strongest first.
+    /// Matching rules, in order of precedence.
     pub matches: Vec<RuleTestMatch>,
 }
 
@@ -187,7 +189,7 @@ pub struct RuleTestDestination {
 pub struct RuleTestMatch {
     pub rule: RuleInfo,
     pub decides: bool,
-    /// Reason why the rule decides, or does not.
+    /// Reason why the rule takes effect, or why it does not.
     pub reason: String,
 }
 

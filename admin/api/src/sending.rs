@@ -18,7 +18,7 @@ pub enum SendingRequest {
         #[serde(default)]
         changes: PerLimit<Option<LimitChange>>,
     },
-    /// Lists the owners that set limits.
+    /// Lists the accounts and domains, and the site, that have limits of their own.
     LimitList,
     /// Places a hold. Queued jobs are held when they are due; `queue-change` holds them at once.
     Hold {
@@ -77,7 +77,7 @@ pub enum SendingReply {
     Relay {
         relay: RelayInfo,
         changed: bool,
-        /// Reason to doubt that the sender is spelled correctly.
+        /// Warning that the sender may be misspelled.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         warning: Option<String>,
     },
@@ -93,9 +93,9 @@ pub enum SendingReply {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "PerLimit_{T}")]
 pub struct PerLimit<T> {
-    /// Messages above which submission is deferred.
+    /// Messages per hour above which submission is deferred.
     pub messages: T,
-    /// Recipients above which submission is deferred.
+    /// Recipients per hour above which submission is deferred.
     pub recipients: T,
     /// Remote recipients above which outbound mail is held.
     pub hold_recipients: T,
@@ -124,7 +124,8 @@ pub struct LimitInfo {
     pub count: Option<u64>,
 }
 
-/// Limits that one owner sets. `None` inherits a limit, and zero is unlimited.
+/// Limits that are set for an account, a domain or the site. `None` inherits a limit, and zero is
+/// unlimited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerLimits {
     pub owner: ScriptOwner,

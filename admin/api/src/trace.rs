@@ -13,7 +13,7 @@ pub const TRACED_MESSAGES_MAX: u32 = 500;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TraceRequest {
-    /// Shows the paths of the latest messages that match.
+    /// Shows the traces of the latest matching messages.
     Search {
         /// Address, domain, `Message-ID`, log ID, queue ID or IP address.
         query: String,
@@ -79,7 +79,7 @@ impl TraceRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TraceReply {
-    /// Paths of messages.
+    /// Message traces.
     Trace(TraceResult),
     /// Retention of trace events.
     Retention(TraceRetention),
@@ -110,7 +110,7 @@ pub struct TraceResult {
     pub retention_days: u32,
 }
 
-/// Path of one message, with its bounces and automatic replies.
+/// Trace of a single message, with its bounces and automatic replies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageTrace {
     pub log_id: String,
@@ -205,9 +205,9 @@ pub struct AuditEntryInfo {
     pub node: String,
     /// Unix user, or `token from ADDRESS`.
     pub actor: String,
-    /// User who logged in and became the actor, for example with sudo.
+    /// Original login user, if the actor was reached through sudo or su.
     pub login_user: Option<String>,
-    /// True if the kernel named `login_user`, false if only the client did.
+    /// True if the kernel reported `login_user`, false if only the client claimed it.
     pub login_user_verified: bool,
     pub command: String,
     pub subject: Option<String>,

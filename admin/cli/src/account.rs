@@ -426,7 +426,7 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Accou
     })
 }
 
-/// Number of passwords, with the form of one that is in LDAP, or that no login has upgraded yet.
+/// Formats the number of passwords, and notes one that is in LDAP or is still in its imported form.
 pub(super) fn passwords(account: &AccountInfo) -> String {
     match &account.imported_password {
         Some(form) => format!("{} ({form})", account.passwords),

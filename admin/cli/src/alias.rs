@@ -43,7 +43,7 @@ pub enum Command {
     #[command(
         after_help = "Examples:\n  mailrook alias senders all@example.org local\n  mailrook alias senders \
          board@example.org members auditor@firm.example\n  mailrook alias senders all@example.org \
-         anyone\n\nLocal users must log in. SPF or DKIM must prove all other senders."
+         anyone\n\nLocal users must log in. SPF or DKIM must authenticate all other senders."
     )]
     Senders {
         /// Alias address

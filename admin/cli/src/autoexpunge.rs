@@ -20,8 +20,8 @@ pub enum Command {
     #[command(
         after_help = "Examples:\n  mailrook autoexpunge set --trash 30d --junk 2w\n  mailrook autoexpunge set \
          --domain example.org --trash 90d --yes\n  mailrook autoexpunge set --account \
-         alice@example.org --trash never\n\nThe age counts from the time at which a message came \
-         into the mailbox."
+         alice@example.org --trash never\n\nThe age counts from the time at which a message was \
+         placed in the mailbox."
     )]
     Set(SetArguments),
     /// List the configured autoexpunge ages

@@ -182,10 +182,11 @@ pub fn settings_removal(settings: &DependentSettings) -> String {
         false => format!("\n{label}:\n  {}", items.join("\n  ")),
     };
     block("Grants and settings also removed", &settings.attached)
-        + &block("Settings that keep naming it", &settings.mentions)
+        + &block("Settings that still refer to it", &settings.mentions)
 }
 
-/// Moves all targets from alias domains to their primary domains, and returns `address` likewise.
+/// Rewrites all targets in alias domains to their primary domains, and returns `address` rewritten
+/// in the same way.
 fn without_alias_domains(
     address: &Address,
     aliases: &mut [AliasInfo],

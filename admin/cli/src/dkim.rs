@@ -72,7 +72,7 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Replace a domain's keys automatically, once DNS shows the new ones
+    /// Replace a domain's keys automatically, activating each new key once it is visible in DNS
     #[command(
         after_help = "Examples:\n  mailrook dkim rotate example.org --every 180d\n  mailrook dkim rotate \
          example.org --now\n  mailrook dkim rotate example.org --off\n\nA new key starts signing a day \

@@ -87,7 +87,7 @@ pub(super) fn ask(
     }
 }
 
-/// Returns the error for a reply to another request.
+/// Returns the error for a reply of the wrong type.
 pub(super) fn unexpected(reply: LifecycleReply) -> CliError {
     let lifecycle_reply = Box::new(reply);
     unexpected_reply(&AdminReply::Lifecycle { lifecycle_reply })

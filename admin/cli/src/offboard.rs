@@ -144,7 +144,7 @@ pub fn rename(
     });
     if is_other_address && !settings.mentions.is_empty() {
         context.output.warn(&format!(
-            "these name {from}, and do not follow the rename:\n  {}",
+            "these settings still refer to {from}, and were not updated by the rename:\n  {}",
             settings.mentions.join("\n  ")
         ));
     }

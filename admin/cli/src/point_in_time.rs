@@ -59,7 +59,8 @@ pub fn parse_time<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<Timestam
                 }
                 LocalResult::None => {
                     return Err(format!(
-                        "the local time {local} does not exist: the clocks were put forward past it"
+                        "the local time {local} does not exist: it was skipped by a clock change, \
+                         such as daylight saving time"
                     ));
                 }
             }

@@ -88,7 +88,8 @@ fn apply(context: &Context, default: &DefaultQuotaInfo, changed: bool) -> Result
     });
     applied.map_err(|error| {
         CliError::Unreachable(format!(
-            "the default is set, but reaches the remaining accounts only in the background: {error}"
+            "the default is set, but is applied to the remaining accounts only in the background: \
+             {error}"
         ))
     })?;
     if unreached > 0 {

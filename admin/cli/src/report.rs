@@ -114,7 +114,7 @@ pub(super) fn ask(context: &Context, request: ReportRequest) -> Result<ReportRep
     }
 }
 
-/// Returns the error for a reply to another request.
+/// Returns the error for a reply of the wrong type.
 pub(super) fn unexpected(reply: ReportReply) -> CliError {
     unexpected_reply(&AdminReply::Report {
         report_reply: Box::new(reply),

@@ -26,8 +26,8 @@ pub enum Command {
          mailrook rule add --sender @partner.example --action allow --domain example.org\n  \
          mailrook rule add --client 192.0.2.0/24 --action reject --expires 2w\n  \
          mailrook rule add --header 'Subject: overdue invoice' --action hold\n\n\
-         All given conditions must hold. An allow rule for a sender holds only if SPF or DKIM \
-         proves that sender."
+         All given conditions must match. An allow rule for a sender applies only if SPF or DKIM \
+         authenticates that sender."
     )]
     Add(Box<AddArguments>),
     /// List the rules with their hit counts
@@ -141,7 +141,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     ask_and_print(request, context)
 }
 
-/// Sets the senders who may write to an alias, or shows them if `senders` is empty.
+/// Sets the senders who may send mail to an alias, or shows them if `senders` is empty.
 pub(super) fn alias_senders(
     alias: Address,
     senders: Vec<String>,
@@ -321,7 +321,7 @@ fn test_text(is_at_rcpt: bool, destinations: &[RuleTestDestination], omitted: us
     if is_at_rcpt {
         lines.push("The recipient is rejected at RCPT, before the header is known.".to_owned());
     } else if actions().any(|one| one == Some(RuleAction::Reject)) && !actions().all(is_dropped) {
-        let text = "Others accept the message, so each rejected copy goes to Junk, or is held if \
+        let text = "Other recipients accept the message, so each rejected copy goes to Junk, or is held if \
                     it has no mailbox here.";
         lines.push(text.to_owned());
     }

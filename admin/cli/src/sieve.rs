@@ -199,7 +199,7 @@ fn only_active_script(owner: &ScriptOwner, context: &Context) -> Result<String, 
         _ => "several active scripts",
     };
     Err(CliError::Refused(format!(
-        "{owner} has {problem}; name one from `mailrook sieve list {owner}`"
+        "{owner} has {problem}; specify a script from `mailrook sieve list {owner}`"
     )))
 }
 
@@ -274,7 +274,7 @@ fn read_script(file: &Path) -> Result<Vec<u8>, CliError> {
     match read {
         Err(error) => Err(format!("cannot read {source}: {error}")),
         // Usually a failed command in a pipe, which must not wipe the stored script.
-        Ok(0) if is_stdin => Err("standard input is empty; name the script's file".to_owned()),
+        Ok(0) if is_stdin => Err("standard input is empty; specify the script's file".to_owned()),
         Ok(len) if len as u64 > SCRIPT_BYTES_MAX => {
             Err(format!("{source} is larger than {SCRIPT_BYTES_MAX} bytes"))
         }

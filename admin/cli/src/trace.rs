@@ -128,7 +128,8 @@ pub(super) fn unexpected(reply: TraceReply) -> CliError {
     unexpected_reply(&AdminReply::Trace { trace_reply })
 }
 
-/// Last millisecond of a time's second. Times are shown in seconds, and `--until` includes the one that it names.
+/// Rounds a time up to the last millisecond of its second, because times are shown in seconds and `--until` is
+/// inclusive.
 pub(crate) fn end_of_second(time: Timestamp) -> i64 {
     time.0.saturating_add(999 - time.0.rem_euclid(1_000))
 }

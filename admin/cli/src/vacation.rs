@@ -78,7 +78,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             if text.trim().is_empty() {
                 return Err(CliError::Usage(format!(
-                    "--text is empty; give the text of the reply, or turn it off with `mailrook \
+                    "--text is empty; specify the text of the reply, or turn it off with `mailrook \
                      account vacation off {address}`"
                 )));
             }
@@ -173,7 +173,7 @@ fn parse_period<Z: TimeZone>(
 }
 
 /// Parses a date with an optional time. A date alone means its start, or with `is_end` its end. A
-/// weekday is the first from `weekdays_from` on.
+/// weekday means its first occurrence on or after `weekdays_from`.
 pub(crate) fn parse_time<Z: TimeZone>(
     text: &str,
     is_end: bool,

@@ -31,7 +31,7 @@ pub enum FaultsRequest {
 pub struct NodeFaults {
     /// Running nodes to which this node has no direct connection.
     broken_links: Vec<NodeId>,
-    /// Nodes that this node cannot connect to, and takes to be down.
+    /// Nodes that this node cannot connect to, and considers down.
     #[serde(default)]
     unreached: Vec<NodeId>,
     /// Shards whose replica has unrepaired damage.
@@ -66,7 +66,7 @@ impl NodeFaults {
     }
 
     /// Running nodes to which the reporting node has no direct connection. The `requester` is
-    /// running, even if the reporting node takes it to be down.
+    /// running, even if the reporting node considers it down.
     fn disconnected_peers(&self, requester: NodeId) -> impl Iterator<Item = NodeId> {
         let requester = self.unreached.contains(&requester).then_some(requester);
         self.broken_links.iter().copied().chain(requester)

@@ -54,7 +54,7 @@ pub use published_records::check_records;
 pub use site::SiteFacts;
 pub use verdict::overview;
 
-/// Facts about the host that only a running server can provide.
+/// Information about the host that only a running server can provide.
 pub struct RunningServerFacts<'a> {
     /// Server status.
     pub status: &'a ServerStatus,
@@ -67,7 +67,7 @@ pub struct RunningServerFacts<'a> {
     pub reporter: Option<DomainDkimKeys>,
 }
 
-/// Facts about a domain that only a running server can provide.
+/// Information about a domain that only a running server can provide.
 pub struct ServerDomainFacts {
     /// True if the server accepts mail for the domain.
     pub is_ours: bool,

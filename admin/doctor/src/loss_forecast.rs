@@ -49,7 +49,8 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         ),
         false => (
             Severity::Advice,
-            "It takes three nodes and three replicas to survive a failure; the third may be a witness: see docs/two-sites.md.",
+            "Surviving a failure requires three nodes and three replicas; the third node may be a \
+             witness: see docs/two-sites.md.",
         ),
     };
     let mut nodes_by_mail: Vec<(String, Vec<&str>)> = Vec::new();

@@ -10,7 +10,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, summary: &MigrationSummary) {
         notes.add(
             Severity::Warning,
             "No node is running the migrations.",
-            "They need a node with mail ports. Start one, and read its log.",
+            "Migrations run on a node that serves mail clients. Start one, and check its log.",
         );
     }
     if let Some(example) = &summary.example {

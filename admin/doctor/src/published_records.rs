@@ -133,7 +133,7 @@ fn is_same(expected: &DnsRecord, published: &str) -> bool {
     }
 }
 
-/// Judges a record, given the worst finding of its check.
+/// Evaluates a record, given the worst finding of its check.
 fn judge(
     expected: &DnsRecord,
     published: &[String],

@@ -1,4 +1,4 @@
-//! Facts about this host that the checks use as input.
+//! Information about this host that the checks use as input.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,5 @@
-//! Sums up a server's status in one sentence: whether mail flows, and whether it is safe.
+//! Summarizes a server's status in one sentence: whether mail is being delivered, and is protected
+//! against loss.
 
 use mailrook_admin_api::{ClusterStatus, Finding, Overview, ServerStatus, Severity, Subsystem};
 

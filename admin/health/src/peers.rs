@@ -35,7 +35,8 @@ pub struct HealthReport {
     /// Replicas of that node that are catching up.
     #[serde(default)]
     pub catch_ups: Vec<ReplicaCatchUp>,
-    /// Names of the nodes that it cannot connect to and takes to be down, with the address tried.
+    /// Names of the nodes that the reporting node cannot connect to and considers down, with the
+    /// address tried.
     #[serde(default)]
     unreached: BTreeMap<String, String>,
 }
@@ -109,7 +110,7 @@ fn read_report(
         Err(PeerCallError::Unreachable(cause)) if link == LinkState::Up => {
             let found = format!("The health report is missing: {cause}.");
             let problem = Finding::new(Severity::Warning, "node", &name, found)
-                .with_advice("Run `mailrook status` there. The node may be overloaded, or the link may drop large packets: check its MTU.");
+                .with_advice("Run `mailrook status` on that node. The node may be overloaded, or the link may drop large packets: check its MTU.");
             Some(HealthReport {
                 problems: vec![problem.in_subsystem(Subsystem::Replica)],
                 ..HealthReport::default()

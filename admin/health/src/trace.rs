@@ -32,7 +32,7 @@ pub fn add_trace_metrics(page: &mut MetricsPage, tracer: &Tracer, audit: &AuditL
     );
 }
 
-/// Reports audit entries that the store has not taken for some time.
+/// Reports audit entries that the store has not accepted for some time.
 pub fn unwritten_audit_entries(host: &Domain, audit: &AuditLog) -> Option<Finding> {
     audit.is_overdue().then(|| {
         let count = audit.unwritten();

@@ -17,8 +17,8 @@ use mailrook_store_api::meta::{
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
 
-/// Number of accounts in progress. Their commands share log writes, and logins still find room in
-/// the hashing pool.
+/// Number of accounts imported concurrently: enough to batch their Raft log writes, while leaving
+/// room for logins in the hashing pool.
 const CONCURRENCY: usize = 8;
 
 /// Commands for one account, and their description.
@@ -34,7 +34,7 @@ impl RequestHandler {
         dry_run: bool,
     ) -> AdminResult {
         if accounts.len() > IMPORTED_ACCOUNTS_MAX {
-            let text = format!("one request imports at most {IMPORTED_ACCOUNTS_MAX} accounts");
+            let text = format!("a request can import at most {IMPORTED_ACCOUNTS_MAX} accounts");
             return Err(AdminError::Invalid(text));
         }
         match self.directory.query(MetaQuery::ClusterSettings).await? {
@@ -125,7 +125,7 @@ impl RequestHandler {
             && let LoginTarget::Backend { backend, .. } = self.directory.login_target(&name).await?
         {
             outcome.notes.push(format!(
-                "lives here, and no longer sees any mail at back end {backend}"
+                "is hosted in this cluster, and no longer sees any mail at back end {backend}"
             ));
         }
         Ok(ImportPlan { commands, outcome })
@@ -172,8 +172,8 @@ impl RequestHandler {
         let backend = record.home.external().map(|home| &home.backend);
         if account.backend.is_some() && account.backend.as_ref() != backend {
             plan.note(match backend {
-                Some(_) => "keeps its present back end",
-                None => "stays here: unless it has been migrated, run `mailrook backend assign`",
+                Some(_) => "keeps its current back end",
+                None => "stays in this cluster: unless it has been migrated, run `mailrook backend assign`",
             });
         }
         Ok(plan)
@@ -191,7 +191,7 @@ impl RequestHandler {
         }
         let foreign = (record.credentials.iter()).find(|known| known.foreign().is_some());
         if foreign.is_none() && !record.credentials.is_empty() {
-            plan.note("keeps its present password");
+            plan.note("keeps its current password");
             return Ok(());
         }
         let credential = self.imported_credential(Some(record), password).await?;

@@ -57,7 +57,7 @@ impl RequestHandler {
             AdminRequest::AccountRename { from, .. }
             | AdminRequest::Lifecycle(LifecycleRequest::AccountRename { from, .. }) => {
                 let is_synced = self.synced_account(from).await?.is_some();
-                (from, is_synced, "change its address there")
+                (from, is_synced, "change its address in LDAP")
             }
             AdminRequest::PasswordRemove { address, name } if name == FIRST_PASSWORD => {
                 let synced = self.synced_account(address).await?;
@@ -70,7 +70,7 @@ impl RequestHandler {
                 enabled: true,
             } => {
                 let link = self.synced_account(address).await?.and_then(|of| of.1);
-                let remedy = "its entry is disabled or gone, so enable it there";
+                let remedy = "its entry is disabled or deleted, so enable it in LDAP";
                 (address, link.is_some_and(|link| link.disabled), remedy)
             }
             AdminRequest::AccountQuota {
@@ -83,11 +83,11 @@ impl RequestHandler {
                         && record.quota_storage_bytes != *quota_bytes
                 };
                 let differs = self.synced_account(address).await?.is_some_and(differs);
-                (address, differs, "change its storage quota there")
+                (address, differs, "change its storage quota in LDAP")
             }
             AdminRequest::AliasRemove { address, .. } => {
                 let link = self.ldap_link(PolicySubject::Alias(address.clone()));
-                (address, link.await?.is_some(), "change it there")
+                (address, link.await?.is_some(), "change it in LDAP")
             }
             _ => return Ok(()),
         };
@@ -100,7 +100,8 @@ impl RequestHandler {
         }
     }
 
-    /// Adds targets to an alias. A synced alias takes them with a note, as a restore needs it to.
+    /// Adds targets to an alias. A synced alias accepts them with a warning, because restores
+    /// depend on that.
     pub(super) async fn add_alias(&self, address: Address, targets: Vec<Address>) -> AdminResult {
         let link = self
             .ldap_link(PolicySubject::Alias(address.clone()))
@@ -114,7 +115,8 @@ impl RequestHandler {
         Ok(link.map_or(reply, |_| AdminReply::Noted { done: true, note }))
     }
 
-    /// Enables or disables logins. The sync does not enable an account that was disabled here.
+    /// Enables or disables logins. The sync does not enable an account that was disabled by this
+    /// command.
     pub(super) async fn set_enabled(&self, address: &Address, enabled: bool) -> AdminResult {
         if !enabled && let Some((record, _)) = self.synced_account(address).await? {
             // First, so that no sync enables the account in between.
@@ -137,7 +139,8 @@ impl RequestHandler {
         Ok(stored.await?.map(|stored| stored.value))
     }
 
-    /// Looks up an account that the sync manages. One that a restore is still filling is not.
+    /// Looks up an account that the sync manages. An account that is still being restored is not
+    /// managed.
     async fn synced_account(
         &self,
         address: &Address,

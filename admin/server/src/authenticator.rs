@@ -31,7 +31,8 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a verification that has an earlier result to fall back on; less than the console's
 /// polling interval.
 pub(crate) const FALLBACK_AFTER: Duration = Duration::from_secs(1);
-/// Time after its last verification during which a credential may monitor an outage.
+/// Time after its last verification during which a credential stays valid for monitoring while the
+/// store is unavailable.
 pub(crate) const OUTAGE_GRACE: Duration = Duration::from_secs(3600);
 /// Maximum number of credentials whose last verification is kept.
 const RECENT_MAX: usize = 1_000;

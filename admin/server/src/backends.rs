@@ -1,4 +1,4 @@
-//! Requests about external back ends, and about the accounts and domains that live at them.
+//! Requests about external back ends, and about the accounts and domains assigned to them.
 
 use std::net::IpAddr;
 
@@ -78,7 +78,8 @@ impl RequestHandler {
         Ok(AdminReply::BackendProbes { backend_probes })
     }
 
-    /// Sets an account's home without copying mail. A back end's user gets an account if necessary.
+    /// Assigns an account to a back end or to this cluster, without copying mail. Creates the
+    /// account of a back end's user if necessary.
     pub(super) async fn set_account_home(
         &self,
         address: Address,
@@ -115,7 +116,7 @@ impl RequestHandler {
             if is_leaving {
                 self.fence_empty_account(record.id).await?;
             }
-            let note = "That was already so; nothing was changed.".to_owned();
+            let note = "The account already had this assignment; nothing was changed.".to_owned();
             return Ok(AdminReply::Noted { done: true, note });
         }
         if !force && matches!(record.home, AccountHome::Switching(_)) {

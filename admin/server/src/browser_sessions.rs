@@ -81,7 +81,7 @@ impl RequestHandler {
             .find(|(_, session)| browser_id(session) == id)
         else {
             return Err(AdminError::Refused(
-                "there is no such session (any more)".to_owned(),
+                "there is no such session; it may have ended".to_owned(),
             ));
         };
         with_timeout(end_browser_session(

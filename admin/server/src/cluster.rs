@@ -249,7 +249,7 @@ fn preferred_zone_command(now: &ClusterStatus, zone: String) -> Result<MetaComma
             true => "set cluster.zone on the nodes first".to_owned(),
             false => format!("choose one of {}, or none", zones.join(", ")),
         };
-        let text = format!("no node in zone {zone:?} can lead: {choice}");
+        let text = format!("no node in zone {zone:?} can become a leader: {choice}");
         return Err(AdminError::Refused(text));
     }
     let value = Some(zone.into_bytes());

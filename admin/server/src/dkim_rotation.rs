@@ -23,7 +23,8 @@ use super::{
 
 /// Interval between two steps of all rotations.
 pub const DKIM_ROTATION_TICK: Duration = Duration::from_secs(10 * 60);
-/// Permitted intervals of a schedule. A shorter one would overtake the grace period of retired keys.
+/// Permitted intervals of a schedule. The minimum must not be less than the grace period of
+/// retired keys.
 const EVERY_DAYS: RangeInclusive<u64> = 7..=3650;
 
 impl RequestHandler {

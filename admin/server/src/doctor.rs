@@ -13,7 +13,7 @@ use mailrook_types::{Address, Domain};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
 
-/// Externally visible facts about the server, used as input to the checks.
+/// Externally visible properties of the server, used as input to the checks.
 pub struct ExaminationInput {
     /// The server's names, addresses and certificate.
     pub site: SiteFacts,

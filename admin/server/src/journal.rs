@@ -113,7 +113,7 @@ impl RequestHandler {
             (Some(domain), None) => PolicySubject::Domain(domain.clone()),
             (None, Some(account)) => PolicySubject::Account(self.known_account(account).await?.id),
             (Some(_), Some(_)) => {
-                let text = "a journal is for a domain or for an account, not for both";
+                let text = "specify either a domain or an account for the journal, not both";
                 return Err(AdminError::Invalid(text.to_owned()));
             }
         })

@@ -112,7 +112,8 @@ impl RequestHandler {
         Ok(renamed)
     }
 
-    /// Returns the address in its own domain, and in the primary and alias domains of that one.
+    /// Returns the address in each name of its domain: the primary domain and all its alias
+    /// domains.
     pub(crate) async fn address_in_all_domains(
         &self,
         address: &Address,

@@ -24,13 +24,14 @@ impl RequestHandler {
         migrations.handle(request).await
     }
 
-    /// Makes the shard of an account that now lives elsewhere defer deliveries that were already
-    /// under way. An account with mail stays open: a migration takes whatever is behind an exclusive
-    /// fence for copies.
+    /// Fences an empty account that was assigned to an external back end, so that its shard defers
+    /// deliveries already in flight. An account with mail is not fenced, because a migration treats
+    /// everything behind an exclusive fence as a replaceable copy.
     pub(super) async fn fence_empty_account(&self, account: AccountId) -> Result<(), AdminError> {
         let failed = |error: MailError| {
             AdminError::Unavailable(format!(
-                "the home was changed, but the mailboxes here are not closed yet; repeat the command: {error}"
+                "the account was assigned to the back end, but its local mailboxes may still \
+                 accept deliveries; repeat the command: {error}"
             ))
         };
         let mail = AccountMail::open(self.stores(), account);
@@ -54,8 +55,8 @@ impl RequestHandler {
         }
     }
 
-    /// Opens the shard of an account that is to live here without a cutover. After a cancelled or
-    /// rolled-back migration, it still defers deliveries.
+    /// Lifts the migration fence of an account that is assigned to this cluster without a cutover.
+    /// After a cancelled or rolled-back migration, its shard still defers deliveries.
     pub(super) async fn lift_migration_fence(&self, account: AccountId) -> Result<(), AdminError> {
         let lift = async {
             let fence = AccountMail::open(self.stores(), account).fence().await?;

@@ -79,7 +79,8 @@ impl RequestHandler {
                 ),
                 AccountMoveTarget::Node(name) => {
                     format!(
-                        "{name} leads no shard (a witness never does): name a shard, such as `--to shard:3`"
+                        "{name} leads no shard (a witness never does): specify a shard, such as \
+                         `--to shard:3`"
                     )
                 }
             };

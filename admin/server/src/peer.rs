@@ -16,7 +16,7 @@ const NAME_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) enum Peer {
     /// A process on the Unix socket.
     Unix {
-        /// `None` if the kernel does not tell.
+        /// UID of the process; `None` if the kernel does not report it.
         uid: Option<u32>,
         login_uid: Option<u32>,
         is_login_verified: bool,

@@ -98,7 +98,8 @@ impl RequestHandler {
         }
     }
 
-    /// Reads the accounts from the ID `from` on. Returns the ID to continue with, and the errors.
+    /// Reads the accounts starting at the ID `from`. Returns the ID to continue with, and the
+    /// errors.
     async fn read_report_mailboxes(
         &self,
         from: u64,

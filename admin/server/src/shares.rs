@@ -129,7 +129,7 @@ impl RequestHandler {
         }
         Err(AdminError::Refused(format!(
             "nothing changed: {} is an alias, and has no rights of its own to this mailbox; \
-             `mailrook mailbox shares` shows who has",
+             `mailrook mailbox shares` shows who has rights",
             party.address
         )))
     }

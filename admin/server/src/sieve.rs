@@ -92,8 +92,8 @@ impl RequestHandler {
         }
     }
 
-    /// Stops everything by which an account sends mail on its own. Adds a description of each
-    /// stopped part to `stopped`.
+    /// Turns off an account's forwarding, Sieve script and vacation reply. Adds a description of
+    /// each stopped part to `stopped`.
     pub(super) async fn stop_sieve(
         &self,
         account: AccountId,

@@ -109,8 +109,8 @@ impl RequestHandler {
         Ok(terms)
     }
 
-    /// Spells an address in each name of its domain, such as the one from before a rename. Returns
-    /// nothing for other text.
+    /// Returns an address in each name of its domain, including a name from before a rename.
+    /// Returns nothing for other text.
     async fn in_all_domains(&self, text: &str) -> Vec<String> {
         let Ok(address) = Address::parse(text) else {
             return Vec::new();
@@ -195,7 +195,7 @@ impl RequestHandler {
     }
 }
 
-/// Returns the query without its decoration, followed by its canonical form if it has one.
+/// Returns the query without surrounding punctuation, followed by its canonical form if it has one.
 fn spellings(query: &str) -> Result<Vec<String>, AdminError> {
     let query = query.trim_start_matches('\u{feff}').trim();
     let inner = query

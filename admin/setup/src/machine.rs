@@ -22,7 +22,7 @@ use super::ports::{self, ClosedPort};
 /// Disk space required beyond the configured reserve, for an empty store and some mail.
 const ROOM_BYTES: u64 = 64 << 20;
 
-/// Facts about this machine.
+/// State of this machine that the setup depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MachineFacts {
     /// True if this process is root.

@@ -69,7 +69,10 @@ fn old_names_keep_working_and_a_leavers_mail_is_passed_on() {
     assert!(said.starts_with("2 accounts and 0 aliases would"), "{said}");
     done(node, "rule add --recipient old@a.test --action reject");
     let (code, _, said) = node.run(&["domain", "rename", "a.test", "c.test"]);
-    assert!(code == 2 && said.contains("rules name a.test"), "{said}");
+    assert!(
+        code == 2 && said.contains("rules refer to a.test"),
+        "{said}"
+    );
     let said = done(node, "domain rename a.test c.test --yes");
     assert!(said.contains("._domainkey.c.test"), "{said}");
     assert!(done(node, "domain rename a.test c.test").starts_with("Nothing changed"));

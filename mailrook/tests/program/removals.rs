@@ -68,7 +68,7 @@ fn removals_name_what_goes_with_them() {
     let settings = [
         "1 rule of bob@b.test",
         "alice@example.test may send as boss@b.test",
-        "bob@b.test may write to sales@b.test, and nobody else may",
+        "bob@b.test may send mail to sales@b.test, as its only permitted sender",
         "alice@example.test forwards to boss@b.test",
     ];
     check(node, "account remove bob@b.test", 2, &settings).unwrap();

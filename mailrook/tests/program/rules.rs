@@ -66,7 +66,10 @@ fn a_rule_decides_until_it_is_removed() {
     let test = format!("rule test --sender boss@spam.example --recipient {user}");
     let said = done(&dev, &test);
     assert!(said.starts_with(&format!("{user}: reject")), "{said}");
-    assert!(said.contains("neither SPF nor DKIM proves"), "{said}");
+    assert!(
+        said.contains("neither SPF nor DKIM authenticates"),
+        "{said}"
+    );
     let said = done(&dev, &format!("{test} --proven"));
     assert!(said.starts_with(&format!("{user}: allow")), "{said}");
 

@@ -13,7 +13,7 @@ use mailrook_types::{Address, Domain};
 use super::{Entry, Row, failed, report};
 use crate::{CliError, Context, account, domain, unexpected_reply};
 
-/// Number of requests in progress, which share log writes.
+/// Number of concurrent requests, so that their Raft log writes are batched.
 const CONCURRENCY: usize = 16;
 
 /// Content of the directory, with addresses in lower case.
@@ -26,7 +26,7 @@ struct Directory {
     dry_run: bool,
 }
 
-/// Gives an outcome to each row that has none. `aliases` are the existing ones.
+/// Imports each row that has no outcome yet. `aliases` are the existing aliases.
 pub(super) fn import(
     rows: &mut [Row],
     aliases: Vec<AliasInfo>,
@@ -112,7 +112,7 @@ impl Directory {
                         .await
                 }
                 (true, true) => self.import_forwarding(address, targets, client).await,
-                (true, false) => Ok(failed("an account has this address")),
+                (true, false) => Ok(failed("an account with this address already exists")),
             },
             Entry::CatchAll { domain, target } => {
                 self.import_catch_all(domain, target, client).await
@@ -172,7 +172,7 @@ impl Directory {
                 ImportOutcome::new(Unchanged)
             }
             Some(present) => {
-                ImportOutcome::noted(Skipped, format!("keeps its catch-all {present}"))
+                ImportOutcome::noted(Skipped, format!("keeps its existing catch-all {present}"))
             }
             None => {
                 let request = AdminRequest::DomainCatchAll {
@@ -197,7 +197,10 @@ impl Directory {
         let (own, targets): (Vec<Address>, Vec<Address>) =
             targets.iter().cloned().partition(is_own);
         if targets.is_empty() {
-            return Ok(ImportOutcome::noted(Unchanged, "is the account itself"));
+            return Ok(ImportOutcome::noted(
+                Unchanged,
+                "the only target is the account itself",
+            ));
         }
         let (address, keep_copy) = (address.clone(), !own.is_empty());
         let show = AdminRequest::SieveShow {
@@ -213,7 +216,7 @@ impl Directory {
             return Ok(ImportOutcome::new(Unchanged));
         }
         if !present.targets.is_empty() {
-            let note = format!("keeps its forwarding {present}");
+            let note = format!("keeps its existing forwarding {present}");
             return Ok(ImportOutcome::noted(Skipped, note));
         }
         let request = AdminRequest::ForwardSet {

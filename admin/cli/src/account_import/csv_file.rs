@@ -1,5 +1,5 @@
 //! Tables with a header row: spreadsheets, and database exports such as PostfixAdmin's `mailbox`
-//! and `alias`. The header tells the separator and the meaning of each column.
+//! and `alias`. The header determines the separator and the meaning of each column.
 
 use csv::{ReaderBuilder, StringRecord};
 use mailrook_admin_api::ImportedAccount;
@@ -48,7 +48,7 @@ enum Column {
     Active,
     Disabled,
     Aliases,
-    /// Makes the table one of aliases.
+    /// Alias targets. A table with this column lists aliases rather than accounts.
     Targets,
     Backend,
     BackendLogin,
@@ -214,7 +214,7 @@ fn name_and_unit(title: &str) -> (String, Option<String>) {
 }
 
 impl Cells<'_> {
-    /// True for empty rows, comments, rules, and repetitions of the header.
+    /// True for empty rows, comments, separator lines, and repetitions of the header.
     fn is_filler(&self) -> bool {
         let cells = || self.record.iter().map(str::trim);
         cells().all(|cell| cell.chars().all(|c| matches!(c, '-' | '+')))
@@ -312,7 +312,9 @@ impl Cells<'_> {
         account.backend_login = self.get(Column::BackendLogin).map(str::to_owned);
         if account.backend.is_none() && account.backend_login.is_some() {
             return Err(
-                "a login at a back end needs the back end; give it with --backend".to_owned(),
+                "the row has a back end login, but no back end is set; specify one with \
+                 --backend"
+                    .to_owned(),
             );
         }
         let owner = account.address.clone();
@@ -351,7 +353,11 @@ impl Cells<'_> {
         for target in self.list(Column::Targets) {
             // PostfixAdmin's vacation service: `user#domain@autoreply.domain`.
             if target.contains(&format!("#{domain}@")) {
-                file.skip(self.line, name, "has a vacation reply; set it again here");
+                file.skip(
+                    self.line,
+                    name,
+                    "has a vacation reply; it is not imported, so set it again in Mailrook",
+                );
                 continue;
             }
             let target = values::address(target, Some(&domain))
@@ -366,7 +372,8 @@ impl Cells<'_> {
             }
             (Some(_), _) => {
                 return Err(format!(
-                    "the catch-all of {domain} takes one target; add an alias for these, and name that"
+                    "the catch-all of {domain} can have only one target; add an alias for these \
+                     addresses, and use it as the target"
                 ));
             }
             (None, _) => Entry::Alias {

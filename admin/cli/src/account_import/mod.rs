@@ -1,6 +1,6 @@
 //! `mailrook account import`
 //!
-//! The file is read here, and only what was understood is sent to the server. No message quotes a
+//! The client parses the file, and sends only the parsed values to the server. No message quotes a
 //! cell that may hold a password: in a damaged row, that includes the address.
 
 mod aliases;
@@ -63,7 +63,7 @@ struct Defaults {
 #[derive(Debug, Default)]
 struct AccountFile {
     rows: Vec<Row>,
-    /// Names of the columns and fields that have no meaning here.
+    /// Names of the columns and fields that the import ignores.
     ignored: BTreeSet<String>,
 }
 
@@ -72,7 +72,7 @@ struct AccountFile {
 struct Row {
     line: usize,
     entry: Entry,
-    /// Known from the start if the row is not to be imported.
+    /// Result of the row; set during parsing if the row is not to be imported.
     outcome: Option<ImportOutcome>,
 }
 
@@ -82,7 +82,7 @@ enum Entry {
     Alias {
         address: Address,
         targets: Vec<Address>,
-        /// True if the row means forwarding in case an account has the address.
+        /// True if the row sets up forwarding when its address belongs to an account.
         may_forward: bool,
     },
     CatchAll {
@@ -175,7 +175,9 @@ fn mark_duplicates(rows: &mut [Row]) {
         };
         row.outcome = Some(match known == account {
             true => ImportOutcome::noted(ImportResult::Skipped, format!("repeats line {line}")),
-            false => failed(format!("line {line} has this address with other values")),
+            false => failed(format!(
+                "line {line} has the same address with different values"
+            )),
         });
     }
 }
@@ -209,7 +211,8 @@ fn merge_targets(rows: &mut [Row]) {
                 let (line, known) = first.or_insert((row.line, target.to_lowercase()));
                 if *known != target.to_lowercase() {
                     row.outcome = Some(failed(format!(
-                        "a catch-all takes one target, and line {line} has another; add an alias for these, and name that"
+                        "a catch-all can have only one target, and line {line} has another; add \
+                         an alias for these addresses, and use it as the target"
                     )));
                 }
             }
@@ -218,7 +221,7 @@ fn merge_targets(rows: &mut [Row]) {
     }
 }
 
-/// Gives each row its outcome, unless the server becomes unavailable.
+/// Imports each row and records its outcome. Stops if the server becomes unavailable.
 fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliError> {
     let aliases = alias::all(None, context)?;
     let taken: HashSet<Address> = aliases
@@ -229,7 +232,7 @@ fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliE
     for row in rows.iter_mut().filter(|row| row.outcome.is_none()) {
         match &row.entry {
             Entry::Account(account) if taken.contains(&account.address.to_lowercase()) => {
-                row.outcome = Some(failed("an alias has this address"));
+                row.outcome = Some(failed("an alias with this address already exists"));
             }
             Entry::Account(account) => pending.push((account.clone(), &mut row.outcome)),
             _ => {}

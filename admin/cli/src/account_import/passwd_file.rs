@@ -134,7 +134,7 @@ fn read_quota_rule(rule: &str, account: &mut ImportedAccount) -> Result<(), Stri
     Ok(())
 }
 
-/// Parses a size of Dovecot, to which `GB` is as binary as `G`.
+/// Parses a size in Dovecot's syntax, in which both `G` and `GB` are binary units.
 fn dovecot_size(text: &str, default_unit: &str) -> Result<u64, String> {
     let upper = text.to_ascii_uppercase();
     let short = (upper.strip_suffix('B')).filter(|size| size.ends_with(['K', 'M', 'G', 'T']));

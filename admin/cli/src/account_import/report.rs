@@ -1,4 +1,4 @@
-//! The report of an import: what each row was understood to say, and what became of it.
+//! Report of an import: the parsed values and the outcome of each row.
 
 use mailrook_admin_api::{
     ImportResult::{self, Added, Failed, Skipped, Unchanged, Updated},
@@ -45,14 +45,14 @@ pub(super) fn print(file: &AccountFile, dry_run: bool, context: &Context) {
     });
 }
 
-/// Result of a row. One that the import did not reach has failed.
+/// Result of a row. A row that the import did not reach counts as failed.
 pub(super) fn result(row: &Row) -> ImportResult {
     row.outcome
         .as_ref()
         .map_or(Failed, |outcome| outcome.result)
 }
 
-/// Describes what a row was understood to say.
+/// Describes the parsed values of a row.
 pub(super) fn describe(entry: &Entry) -> Vec<String> {
     let account = match entry {
         Entry::Account(account) => account,
@@ -99,7 +99,7 @@ pub(super) fn name(entry: &Entry) -> Option<String> {
 fn notes(row: &Row) -> Vec<String> {
     match &row.outcome {
         Some(outcome) => outcome.notes.clone(),
-        None => vec!["the import stopped before it had a result".to_owned()],
+        None => vec!["the import stopped before this row had a result".to_owned()],
     }
 }
 

@@ -52,7 +52,7 @@ fn a_passwd_file_gives_hashes_quotas_and_states() {
          scheme, such as --scheme PLAIN for plaintext",
         "7 e@a.test no password",
         "8 e@a.test Skipped: repeats line 7",
-        "9 E@a.test Failed: line 7 has this address with other values",
+        "9 E@a.test Failed: line 7 has the same address with different values",
         "10 - Failed: the address is not valid",
     ];
     assert_eq!(lines(&text, &Defaults::default()), expected);
@@ -87,7 +87,7 @@ fn shadow_leaves_out_system_accounts_and_keeps_locks() {
         "6 eve@a.test password MD5-CRYPT; disabled; back end old; login eve",
     ];
     assert_eq!(found[3..], expected);
-    assert!(lines(&text, &Defaults::default())[3].ends_with("give one with --domain"));
+    assert!(lines(&text, &Defaults::default())[3].ends_with("specify one with --domain"));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn postfixadmin_exports_give_accounts_and_aliases() {
         "2 all@a.test to a@a.test, x@b.test",
         "3 @a.test to a@a.test",
         "4 old@a.test Skipped: not active",
-        "5 a@a.test Skipped: has a vacation reply; set it again here",
+        "5 a@a.test Skipped: has a vacation reply; it is not imported, so set it again in Mailrook",
         "5 a@a.test to a@a.test",
     ];
     assert_eq!(lines(alias, &Defaults::default()), expected);
@@ -220,7 +220,7 @@ fn rows_of_one_address_are_merged() {
         "4 A@a.test Skipped: merged into line 2",
     ];
     assert_eq!(lines[..3], expected);
-    assert!(lines[3].contains("Failed: a catch-all takes one target"));
+    assert!(lines[3].contains("Failed: a catch-all can have only one target"));
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, St
         _ if text.is_empty() => return Err("the address is missing".to_owned()),
         _ if text.contains('@') => text.to_owned(),
         Some(domain) => format!("{text}@{domain}"),
-        None => return Err("the user name has no domain; give one with --domain".to_owned()),
+        None => return Err("the user name has no domain; specify one with --domain".to_owned()),
     };
     match new_address::parse(&complete) {
         Ok(address) if address.is_strictly_valid() => Ok(address),
@@ -85,7 +85,7 @@ pub(super) fn password(
         Ok(ImportedPassword::Plaintext(text)) if text.is_empty() => Ok(None),
         Ok(ImportedPassword::Plaintext(text)) => Ok(Some(ImportedSecret::Plaintext(secret(&text)))),
         Err(error @ ForeignHashError::NoScheme) => Err(format!(
-            "{error}; name its scheme, such as --scheme PLAIN for plaintext"
+            "{error}; specify the password scheme, such as --scheme PLAIN for plaintext"
         )),
         Err(error) => Err(error.to_string()),
     }
@@ -111,7 +111,7 @@ pub(super) fn quota(text: &str, default_unit: Option<&str>) -> Result<u64, Strin
         ("", None) if number.chars().all(|c| matches!(c, '0' | '.' | ',')) => return Ok(0),
         ("", None) => {
             return Err(format!(
-                "the quota {text:?} has no unit; give one with --quota-unit, such as B or MB"
+                "the quota {text:?} has no unit; specify one with --quota-unit, such as B or MB"
             ));
         }
         (given, _) => unit(given).map_err(|_| invalid())?,
@@ -158,7 +158,7 @@ fn plain_number(text: &str, is_whole: bool) -> Option<String> {
 pub(super) fn is_disabled(text: &str, yes_disables: bool) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
         // In a column of marks, an empty cell may mean either.
-        "" if !yes_disables => Err("the state is empty; write yes or no".to_owned()),
+        "" if !yes_disables => Err("the state is empty; specify yes or no".to_owned()),
         "" => Ok(false),
         word if YES.contains(&word) => Ok(yes_disables),
         word if NO.contains(&word) => Ok(!yes_disables),

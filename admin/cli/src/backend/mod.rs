@@ -104,7 +104,7 @@ pub enum Command {
     },
 }
 
-/// Users whose home is set.
+/// Users that are assigned to a back end.
 #[derive(Clone, Debug)]
 pub enum Users {
     /// One account.
@@ -142,7 +142,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 ..settings.into_change()?
             });
             if *settings == BackendChange::default() {
-                let text = "name a setting to change: see `mailrook backend set --help`";
+                let text = "specify a setting to change: see `mailrook backend set --help`";
                 return Err(CliError::Usage(text.to_owned()));
             }
             show(&AdminRequest::BackendSet { name, settings }, "", context)
@@ -174,12 +174,12 @@ fn assign(
     context: &Context,
 ) -> Result<(), CliError> {
     let said = match (&users, &backend) {
-        (Users::Account(address), Some(name)) => format!("{address} lives at back end {name}."),
+        (Users::Account(address), Some(name)) => format!("{address} is hosted on back end {name}."),
         (Users::Account(address), None) => {
-            format!("{address} lives here. No mail was copied from a back end.")
+            format!("{address} is hosted in this cluster. No mail was copied from a back end.")
         }
         (Users::Domain(domain), Some(name)) => {
-            format!("Users of {domain} without an account live at back end {name}.")
+            format!("Users of {domain} without an account are routed to back end {name}.")
         }
         (Users::Domain(domain), None) => format!(
             "{domain} has no back end for unknown users. Anyone who has no account here can no longer \

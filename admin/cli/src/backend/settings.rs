@@ -30,10 +30,10 @@ pub struct Settings {
     /// ManageSieve server; port 4190 by default
     #[arg(long, value_name = "SERVER", value_parser = |text: &str| SIEVE.parse(text))]
     managesieve: Option<BackendServer>,
-    /// LMTP server that takes the users' mail; port 24 by default
+    /// LMTP server that accepts the users' mail; port 24 by default
     #[arg(long, group = "delivery", value_name = "SERVER", value_parser = |text: &str| LMTP.parse(text))]
     lmtp: Option<BackendServer>,
-    /// SMTP server that takes the users' mail; port 25 by default
+    /// SMTP server that accepts the users' mail; port 25 by default
     #[arg(long, group = "delivery", value_name = "SERVER", value_parser = |text: &str| SMTP.parse(text))]
     smtp: Option<BackendServer>,
     /// Act as backup MX: relay mail to this domain's higher-priority MX hosts

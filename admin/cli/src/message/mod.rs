@@ -176,7 +176,7 @@ fn ask(request: MessageRequest, context: &Context) -> Result<MessageReply, CliEr
 }
 
 fn wrong_reply() -> CliError {
-    CliError::Refused("the server's response is for another request".to_owned())
+    CliError::Refused("unexpected response from the server".to_owned())
 }
 
 fn results_text(found: &MessagePage) -> String {

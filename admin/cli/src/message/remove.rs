@@ -42,12 +42,12 @@ struct Removal<'a> {
 pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), CliError> {
     let (search, output) = (arguments.search.to_search(), &context.output);
     if !search.has_criterion() {
-        let text = "name the messages with --from, --to, --subject, --message-id, --text, --since \
+        let text = "select the messages with --from, --to, --subject, --message-id, --text, --since \
                     or --before";
         return Err(CliError::Usage(text.to_owned()));
     }
     if output.is_json() && !arguments.yes && !arguments.dry_run {
-        let text = "--json cannot show the messages before it asks: pass --dry-run or --yes";
+        let text = "--json cannot be combined with a confirmation prompt: pass --dry-run or --yes";
         return Err(CliError::Usage(text.to_owned()));
     }
     let names_accounts = !search.accounts.is_empty();
@@ -100,7 +100,7 @@ fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliE
         let spared = (before - found.messages.len()) as u64;
         if spared > 0 {
             context.output.warn(&format!(
-                "left out {} in {to}, which receives a journal; name it with --account to remove \
+                "left out {} in {to}, which receives a journal; specify it with --account to remove \
                  mail there",
                 counted(spared, "message", "messages")
             ));
@@ -109,7 +109,7 @@ fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliE
     Ok(())
 }
 
-/// Removes the messages of each mailbox, whatever fails in the others.
+/// Removes the messages of each mailbox, even if removal fails in other mailboxes.
 fn remove_all(removal: &mut Removal<'_>, context: &Context) {
     let found = removal.found;
     let mut left = by_mailbox(found);

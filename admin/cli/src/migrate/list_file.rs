@@ -16,7 +16,7 @@ use crate::{
 
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
-/// Number of bad lines that an error names.
+/// Maximum number of invalid lines that an error lists.
 const ERRORS_MAX: usize = 20;
 
 /// Titles of each column without case and punctuation, the preferred one first.

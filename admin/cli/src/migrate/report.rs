@@ -104,7 +104,8 @@ impl Report {
         self.outcomes.iter().filter(has_failed).count()
     }
 
-    /// Judges by the state that the migration has reached, not by the request having been accepted.
+    /// Evaluates success by the state that the migration has reached, not by whether the request
+    /// was accepted.
     fn succeeded(&self, migration: &MigrationInfo) -> bool {
         use MigrationState::{Cancelled, CutOver, Finished, RolledBack};
         let state = migration.state;

@@ -50,7 +50,8 @@ impl Selection {
             (Some(domain), None) => match accounts_of(client, domain).await? {
                 none if none.is_empty() => {
                     return Err(CliError::Refused(format!(
-                        "{domain} has no accounts here; create them with `mailrook account import`"
+                        "{domain} has no accounts in this cluster; create them with `mailrook \
+                         account import`"
                     )));
                 }
                 users => users,

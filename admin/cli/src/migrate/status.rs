@@ -136,7 +136,7 @@ fn details(migration: &MigrationInfo) -> String {
         lines.push(format!("not copied: {unnamed} more"));
     }
     if migration.state == MigrationState::RolledBack && migration.failed > 0 {
-        let text = "these items may exist only here, hidden from the user; save mail with \
+        let text = "these items may exist only in this cluster, hidden from the user; save mail with \
                     `mailrook export --local-copy`, and scripts with `mailrook sieve get`";
         lines.push(text.to_owned());
     }

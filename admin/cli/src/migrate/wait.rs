@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{CliError, Context};
 
-/// First pause between two polls. It grows with the wait, to which it adds at most a twentieth.
+/// Initial polling interval. It grows to at most a twentieth of the elapsed time.
 const POLL_INTERVAL_FIRST: Duration = Duration::from_millis(10);
 
 /// Pause between two polls in a long wait.

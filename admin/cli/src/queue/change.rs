@@ -18,7 +18,8 @@ use serde::Serialize;
 use super::{SelectionArguments, find, jobs, list::each_page, missing};
 use crate::{CliError, Context, confirm::confirm, output::counted, unexpected_reply};
 
-/// Queue lifetime from which a job is a journal report. No other mail is kept for a hundred years.
+/// Minimum queue lifetime that identifies a job as a journal report. No other mail is kept for a
+/// hundred years.
 const REPORT_LIFETIME_DAYS_MIN: i64 = 50 * 365;
 
 /// Jobs selected for a change.
@@ -111,7 +112,7 @@ impl SelectedJobs {
         }
         if !self.reports.is_empty() {
             context.output.warn(&format!(
-                "left out {}; to delete reports, name their IDs, or their address with --to",
+                "left out {}; to delete reports, specify their IDs, or their address with --to",
                 counted(
                     self.reports.len() as u64,
                     "journal report",

@@ -134,8 +134,8 @@ pub(super) fn list(context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Keeps `mailrook queue release` from reporting a release that a hold undoes at once: refuses it
-/// for a `user` on hold, and otherwise warns of any holds.
+/// Refuses `mailrook queue release` for a `user` on hold, whose mail would be held again at once.
+/// Without such a user, warns of any holds.
 pub(crate) fn check_queue_release(
     user: Option<&Address>,
     context: &Context,

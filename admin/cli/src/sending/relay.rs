@@ -53,7 +53,7 @@ pub enum Command {
     Remove(SenderArguments),
 }
 
-/// Sender of a relay host.
+/// Arguments that select the sender for which a relay host is set.
 #[derive(Debug, Args)]
 pub struct SenderArguments {
     /// Envelope sender, or its domain
@@ -92,7 +92,8 @@ pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let text = match &reply {
         SendingReply::Relay { changed: false, .. } => "Nothing changed.".to_owned(),
         SendingReply::Relay { relay, .. } => format!(
-            "{verb} the relay host {}:{} for the {}. Queued mail follows at its next attempt; \
+            "{verb} the relay host {}:{} for the {}. The change applies to queued mail at its \
+             next attempt; \
              `mailrook queue retry` starts that now.",
             relay.host, relay.port, relay.sender
         ),

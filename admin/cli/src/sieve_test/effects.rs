@@ -77,7 +77,7 @@ fn reason_to_keep(effects: &[Effect], trigger: &Trigger<'_>) -> Option<&'static 
     let mut redirects = effects.iter().filter(|effect| effect.action == "redirect");
     redirects.find_map(|redirect| match (redirect.sent, trigger.sender) {
         (Some(false), _) => Some("a redirect is left out"),
-        (_, ReversePath::Null) => Some("a failed redirect could not bounce"),
+        (_, ReversePath::Null) => Some("the sender is null, so a failed redirect could not bounce"),
         _ => None,
     })
 }

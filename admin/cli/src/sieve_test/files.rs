@@ -70,7 +70,7 @@ pub(super) fn load_message(path: &Path, warnings: &mut Vec<Problem>) -> Result<V
 }
 
 /// Writes `01-fileinto.eml` and so on. The files of an earlier run are removed first, because they
-/// would pass for results of this one.
+/// would be mistaken for results of this one.
 pub(super) fn write_messages(directory: &Path, effects: &mut [Effect]) -> Result<(), Problem> {
     let mut write = || -> io::Result<()> {
         fs::create_dir_all(directory)?;

@@ -65,7 +65,7 @@ pub(super) struct Effect {
     /// Code of the reason why nothing would be sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suppressed: Option<&'static str>,
-    /// Explanations for people.
+    /// Human-readable explanations.
     pub notes: Vec<String>,
     /// Path of the message in `--out`.
     #[serde(skip_serializing_if = "Option::is_none")]

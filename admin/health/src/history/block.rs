@@ -79,7 +79,7 @@ pub(super) struct Block {
     writers: BTreeMap<NodeId, Contribution>,
 }
 
-/// One node's part in a block.
+/// One node's contribution to a block.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Contribution {
     /// ID of the node's last sample, which identifies a retry.

@@ -40,7 +40,8 @@ pub async fn record_history(
         .await;
 }
 
-/// Reads this node's disk. The leader of the meta group also reads the queue, for all nodes.
+/// Reads this node's free disk space. The leader of the meta group also reads the queue, for all
+/// nodes.
 async fn read_gauges(store: &LocalNode) -> Gauges {
     let status = store.node.status();
     let leads_meta = (status.groups.iter())

@@ -30,7 +30,7 @@ const FAILOVER_LIFETIME: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_millis(750);
 /// Timeout of a collection, which can run into four successive timeouts of two seconds.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Age from which a status no longer supports a verdict.
+/// Age at which a status is too stale to base a verdict on.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 
 /// The server whose status is cached.
@@ -148,7 +148,7 @@ impl Snapshot {
     }
 }
 
-/// Withdraws the conclusions from a status that is incomplete or out of date.
+/// Sets the verdict to unknown, for a status that is incomplete or stale.
 fn without_verdict(overview: Overview) -> Overview {
     Overview {
         verdict: "The state of the cluster is unknown: this node is waiting for responses."

@@ -54,7 +54,7 @@ impl ScopedHandler<'_> {
     }
 
     /// Refuses other local domains. The handler would reveal whether an address exists there, and
-    /// a target of an alias may send from it and holds its grants.
+    /// an alias's targets may send from the alias and inherit its grants.
     async fn check_own_or_remote(&self, domain: &Domain) -> CheckResult {
         match self
             .scope

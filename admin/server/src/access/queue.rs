@@ -45,7 +45,7 @@ const LOOKUPS_AT_ONCE: usize = 64;
 struct ScanLimits {
     jobs: u32,
     pages: usize,
-    /// True if any job in the scope is enough after [`QUICK_PAGES_MAX`] pages.
+    /// True to stop after [`QUICK_PAGES_MAX`] pages if at least one job in the scope was found.
     is_quick: bool,
 }
 
@@ -108,7 +108,7 @@ impl ScopedHandler<'_> {
     pub(super) async fn change_queued(&self, mut request: AdminRequest) -> AdminResult {
         if let AdminRequest::QueueChange { jobs, .. } = &mut request {
             if jobs.len() > CHANGED_MAX {
-                let text = format!("one request changes at most {CHANGED_MAX} jobs");
+                let text = format!("a request can change at most {CHANGED_MAX} jobs");
                 return Err(AdminError::Invalid(text));
             }
             let messages = jobs.iter().map(|job| job.message()).collect();

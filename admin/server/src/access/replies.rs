@@ -87,7 +87,8 @@ impl ScopedHandler<'_> {
         Ok(())
     }
 
-    /// Replaces the descriptions of others' settings with one line that says that there are some.
+    /// Replaces the descriptions of settings outside the scope with a single line that notes their
+    /// existence.
     async fn narrow_lines(&self, lines: &mut Vec<String>) -> Result<(), AdminError> {
         let count = lines.len();
         for line in std::mem::take(lines) {

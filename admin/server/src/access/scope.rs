@@ -1,4 +1,4 @@
-//! Domains that a grant reaches.
+//! Domains that a grant covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -62,7 +62,8 @@ impl DomainScope {
     }
 
     /// Finds the remote recipients that the scope's users wrote to, or its aliases forwarded to.
-    /// Only the text of the `queued` step tells them from the targets of other domains' aliases.
+    /// Only the text of the `queued` step distinguishes them from the targets of other domains'
+    /// aliases.
     fn remote_recipients(&self, events: &[(String, TraceEvent)]) -> HashSet<String> {
         let mut found = HashSet::new();
         for (_, event) in events {

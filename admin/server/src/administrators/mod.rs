@@ -244,7 +244,8 @@ fn describe(
         ))
     } else if !record.home.is_here() {
         Some(format!(
-            "{address} lives at a back end and cannot sign in: give the role to a local account"
+            "{address} is hosted on an external back end and cannot sign in: give the role to a \
+             local account"
         ))
     } else {
         (!has_second_factor).then(|| missing_second_factor(&address))

@@ -122,7 +122,7 @@ impl RequestHandler {
 fn check_name(name: &str) -> Result<(), AdminError> {
     if name.contains(ADMIN_TOKEN_PREFIX) {
         return Err(AdminError::Invalid(format!(
-            "{ADMIN_TOKEN_PREFIX} marks the token itself: choose a name without it"
+            "{ADMIN_TOKEN_PREFIX} is the prefix of token secrets: choose a name without it"
         )));
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -130,7 +130,8 @@ fn check_name(name: &str) -> Result<(), AdminError> {
         return Ok(());
     }
     Err(AdminError::Invalid(format!(
-        "a token's name has 1 to {NAME_BYTES_MAX} ASCII letters, digits and \"._-\", such as \"billing\""
+        "a token's name must have 1 to {NAME_BYTES_MAX} ASCII letters, digits and \"._-\", such \
+         as \"billing\""
     )))
 }
 
@@ -138,7 +139,7 @@ fn checked_lifetime(seconds: u64) -> Result<Duration, AdminError> {
     match seconds {
         1..=LIFETIME_SECONDS_MAX => Ok(Duration::from_secs(seconds)),
         _ => Err(AdminError::Invalid(
-            "a token's lifetime is between one second and ten years; omit it for no expiry"
+            "a token's lifetime must be between one second and ten years; omit it for no expiry"
                 .to_owned(),
         )),
     }

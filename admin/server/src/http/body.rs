@@ -23,17 +23,17 @@ pub(super) struct BodyLimit {
     timeout: Duration,
 }
 
-/// The only body that is read from an unauthenticated client.
+/// Limit for a sign-in, the only body that is read from an unauthenticated client.
 pub(super) const SIGN_IN: BodyLimit = BodyLimit {
     bytes_max: 8 << 10,
     timeout: Duration::from_secs(10),
 };
-/// A Sieve script of 1 MiB takes 1.4 MB in Base64.
+/// Limit for a command. A Sieve script of 1 MiB takes 1.4 MB in Base64.
 pub(super) const COMMAND: BodyLimit = BodyLimit {
     bytes_max: 2 << 20,
     timeout: Duration::from_secs(60),
 };
-/// The largest message arrives in time at 2.5 Mbit/s.
+/// Limit for a batch of messages. The largest message arrives in time at 2.5 Mbit/s.
 pub(super) const MESSAGES: BodyLimit = BodyLimit {
     bytes_max: RESTORE_BYTES_MAX,
     timeout: Duration::from_secs(3600),

@@ -1,4 +1,4 @@
-//! Cookies, and the checks that keep other sites' pages from using them.
+//! Cookies, and the checks that keep cross-origin requests from using them.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -10,7 +10,7 @@ use mailrook_admin_api::CONSOLE_COOKIE;
 
 use super::{connection::TcpClient, error::HttpError};
 
-/// Extractor for a request that no page of another origin has sent.
+/// Extractor that rejects cross-origin requests.
 pub(super) struct SameOrigin(pub(super) TcpClient);
 
 impl<S: Sync> FromRequestParts<S> for TcpClient {
@@ -18,7 +18,11 @@ impl<S: Sync> FromRequestParts<S> for TcpClient {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<TcpClient, HttpError> {
         let client = parts.extensions.get().cloned();
-        client.ok_or_else(|| HttpError::bad_request("the Unix socket needs no sign-in"))
+        client.ok_or_else(|| {
+            HttpError::bad_request(
+                "sign-in is not available on the Unix socket, which needs no credentials",
+            )
+        })
     }
 }
 

@@ -152,7 +152,8 @@ async fn delay_refusal(entry_point: &AdminEntryPoint, client: &TcpClient, token:
     let _ = tokio::time::timeout(REFUSAL_DELAY_MAX, delay).await;
 }
 
-/// Returns the process on the Unix socket, with its own word for its login if the kernel gave none.
+/// Returns the process on the Unix socket, with the login UID that it claims if the kernel reported
+/// none.
 fn unix_peer(parts: &Parts) -> Option<Peer> {
     let mut peer = parts.extensions.get::<ConnectInfo<Peer>>()?.0.clone();
     if let Peer::Unix { login_uid, .. } = &mut peer {

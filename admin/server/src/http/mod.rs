@@ -68,8 +68,7 @@ async fn method_not_allowed() -> HttpError {
     )
 }
 
-/// Keeps responses out of caches and of other sites' pages. The console's files have their own
-/// values.
+/// Adds headers that prevent caching and cross-origin embedding. The console's files set their own.
 async fn add_default_headers(mut response: Response) -> Response {
     // A browser would apply these headers to the file that it has cached.
     if response.status() == StatusCode::NOT_MODIFIED {

@@ -138,7 +138,7 @@ struct Planner<'a> {
     from: &'a Domain,
     to: &'a Domain,
     plan: DomainRenamePlan,
-    /// False if the addresses of both domains have the same recipients already.
+    /// False if each address already resolves to the same recipients in both domains.
     is_new_meaning: bool,
 }
 
@@ -285,7 +285,8 @@ impl Planner<'_> {
                 .map(String::from_utf8_lossy);
             if texts.any(|text| text.contains(from.as_str())) {
                 self.plan.warnings.push(format!(
-                    "Some {what} name {from}, and will not match addresses in {to}: review `mailrook \
+                    "Some {what} refer to {from}, and will not match addresses in {to}: review \
+                     `mailrook \
                      {list}`."
                 ));
             }

@@ -1,4 +1,4 @@
-//! Users' forwardings, as far as they depend on other addresses.
+//! Users' forwardings that depend on other addresses.
 //!
 //! They are stored with the accounts and have no index, so a search reads every account.
 
@@ -98,7 +98,7 @@ impl RequestHandler {
             let user = record.address;
             match self.sieve.set_forwarding(record.id, forwarding, None).await {
                 Ok(_) => notes.push(format!(
-                    "the forwarding of {user} now names {primary} instead of {alias}"
+                    "the forwarding of {user} now points to {primary} instead of {alias}"
                 )),
                 Err(SieveError::InvalidSetting { reason, .. }) => {
                     return Err(AdminError::Refused(format!(
@@ -113,7 +113,7 @@ impl RequestHandler {
         Ok(notes)
     }
 
-    /// Refuses a forwarding target that is an alias to which the account may not write.
+    /// Refuses a forwarding target that is an alias to which the account may not send mail.
     pub(crate) async fn check_may_forward(
         &self,
         record: &AccountRecord,
@@ -126,7 +126,7 @@ impl RequestHandler {
                 restrictions.check(&*self.directory, target, AliasSender::User(record.id, user));
             if let AliasAccess::Denied(alias) = access.await? {
                 return Err(AdminError::Refused(format!(
-                    "{user} may not write to {alias}, so it cannot forward there; see `mailrook \
+                    "{user} may not send mail to {alias}, so it cannot forward there; see `mailrook \
                      alias senders {alias}`"
                 )));
             }
@@ -180,5 +180,7 @@ impl RequestHandler {
 
 /// Describes the end of a search that ran out of time.
 pub(super) fn unchecked_after(last: &Address) -> String {
-    format!("the forwarding of the accounts after {last} was not checked, for lack of time")
+    format!(
+        "the forwarding of the accounts after {last} was not checked, because the search timed out"
+    )
 }

@@ -1,4 +1,4 @@
-//! Offboarding: a user is locked out for good, and their mail is passed on.
+//! Offboarding: a user is locked out permanently, and their mail is forwarded or handed over.
 //!
 //! The request describes a final state, and each step changes only what differs from it, so a
 //! repetition interrupts nothing. Unlike a lockout, it sets no new password and holds no mail.
@@ -122,11 +122,11 @@ impl Offboarder<'_> {
         let address = self.handler.directory.canonical_address(address).await?;
         let successor = self.handler.known_account(&address).await?;
         let obstacle = if successor.id == self.record.id {
-            "is the account that is offboarded"
+            "is the account being offboarded"
         } else if !successor.enabled {
             "is disabled"
         } else if !successor.home.is_here() {
-            "lives at a back end"
+            "is hosted on an external back end"
         } else {
             return Ok(Some(successor));
         };

@@ -130,7 +130,7 @@ impl RequestHandler {
         for key in others.iter().take(DESCRIBED_MAX) {
             let mut text = self.describe_policy(key).await?;
             if key.target.as_ref() == Some(&subject) && self.is_only_sender(key).await? {
-                text += ", and nobody else may";
+                text += ", as its only permitted sender";
             }
             found.push(text);
         }
@@ -185,8 +185,8 @@ impl RequestHandler {
             _ if is_acl_group(key) => format!("the shares of {owner} with the group {target}"),
             PolicyKind::ACCOUNT_SHARE => format!("{target} has access to all mailboxes of {owner}"),
             PolicyKind::JOURNAL => format!("{target} receives the journal of {owner}"),
-            PolicyKind::ALIAS_SENDERS => format!("{target} may write to {owner}"),
-            _ => format!("a setting of {owner} names {target}"),
+            PolicyKind::ALIAS_SENDERS => format!("{target} may send mail to {owner}"),
+            _ => format!("a setting of {owner} refers to {target}"),
         })
     }
 

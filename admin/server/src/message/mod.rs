@@ -78,7 +78,7 @@ impl RequestHandler {
             };
         }
         if search.domain.is_some() || search.accounts.len() > PAGE as usize {
-            let text = format!("a search is for a domain, or for at most {PAGE} accounts");
+            let text = format!("a search can cover either a domain or at most {PAGE} accounts");
             return Err(AdminError::Invalid(text));
         }
         let mut accounts = Vec::new();
@@ -118,7 +118,7 @@ impl RequestHandler {
                 is_known = true;
                 unsearched.extend(record.backend.map(|backend| UnsearchedMail {
                     account: format!("@{}", record.domain),
-                    reason: format!("users without an account here are at the back end {backend}"),
+                    reason: format!("users without an account in this cluster are hosted on the back end {backend}"),
                 }));
             }
         }
@@ -188,7 +188,7 @@ impl RequestHandler {
         uids: UidSet,
     ) -> Result<UidSet, AdminError> {
         if uids.len() > MESSAGES_REMOVED_MAX as u64 {
-            let text = format!("one request removes at most {MESSAGES_REMOVED_MAX} messages");
+            let text = format!("a request can remove at most {MESSAGES_REMOVED_MAX} messages");
             return Err(AdminError::Invalid(text));
         }
         self.check_location(location).await?;

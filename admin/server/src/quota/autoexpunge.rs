@@ -118,7 +118,7 @@ impl RequestHandler {
                 (PolicySubject::Account(record.id), Some(record.address))
             }
             (Some(_), Some(_)) => {
-                let text = "name either a domain or an account, not both";
+                let text = "specify either a domain or an account, not both";
                 return Err(AdminError::Invalid(text.to_owned()));
             }
         };

@@ -1,4 +1,4 @@
-//! Clock for the age of mail, which counts only time that the cluster has seen pass.
+//! Clock for the age of mail, which counts only time during which the cluster was running.
 //!
 //! The sweep records the time every few minutes. A much longer step is downtime or a clock that
 //! jumped. The two cannot be told apart, so neither counts towards any message's age.

@@ -29,7 +29,7 @@ use crate::{
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
-/// Attempts at a change that races with other changes of the same setting.
+/// Maximum attempts at a change that conflicts with concurrent changes to the same setting.
 const ATTEMPTS_MAX: usize = 5;
 
 /// Maximum number of concurrent requests to the store.

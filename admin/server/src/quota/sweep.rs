@@ -43,7 +43,7 @@ const VISIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for reading the summary, which must not delay a metrics scrape.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Usage from which an account counts as full. Mail that does not fit is deferred, so few accounts
+/// Usage at which an account counts as full. Mail that does not fit is deferred, so few accounts
 /// ever reach 100%.
 const FULL_PERCENT: u64 = 99;
 /// Maximum number of accounts that the summary names.
@@ -56,7 +56,7 @@ pub struct QuotaSweeper {
     rules: PolicyCache<Autoexpunge, ExpiryRules>,
     /// Versions of the default quotas and of the autoexpunge settings.
     versions: (Option<Vec<u8>>, Option<Vec<u8>>),
-    /// End of the last pass, unless another is under way or due.
+    /// End of the last pass, unless another is in progress or due.
     idle_since: Option<Timestamp>,
     /// End of the last pass that expired mail without a failure.
     expired_at: Option<Timestamp>,

@@ -1,4 +1,4 @@
-//! Messages that warn users of a filling mailbox.
+//! Messages that warn users that their mailbox is filling up.
 //!
 //! A warning is first recorded as pending, by compare-and-set, then stored, then marked as done.
 //! Any node can complete a pending warning: the mailbox recognises it by its origin, and stores it
@@ -33,7 +33,7 @@ pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
 /// Percentage points by which usage must fall below a threshold before its warning is repeated.
 const HYSTERESIS_PERCENT: u64 = 5;
 
-/// Lifetime of a record, which ends those of removed accounts.
+/// Lifetime of a record, so that the records of removed accounts expire.
 const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
 /// Age at which a record that is still needed is written again.
 const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
@@ -41,7 +41,8 @@ const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 /// Warning state of one account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Warned {
-    /// Highest threshold that the user has been warned of and has not left; 0 for none.
+    /// Highest threshold that the user has been warned of and that usage has not dropped below
+    /// since; 0 for none.
     threshold: u64,
     /// True until the warning is known to be in the mailbox.
     is_pending: bool,

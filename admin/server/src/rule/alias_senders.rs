@@ -1,4 +1,4 @@
-//! `alias senders`: sets and reports the senders who may write to an alias.
+//! `alias senders`: sets and reports the senders who may send mail to an alias.
 
 use std::collections::{HashMap, HashSet};
 
@@ -82,7 +82,7 @@ impl RequestHandler {
         }
         if words.is_empty() || words.len() > ENTRIES_MAX || words.iter().any(|w| w == ANYONE) {
             return Err(AdminError::Invalid(format!(
-                "give either `anyone` alone, or 1 to {ENTRIES_MAX} of `local`, `members`, \
+                "specify either `anyone` alone, or 1 to {ENTRIES_MAX} of `local`, `members`, \
                  addresses and domains"
             )));
         }
@@ -141,7 +141,7 @@ impl RequestHandler {
         Ok(outermost.filter(|alias| alias.to_lowercase() == address.to_lowercase()))
     }
 
-    /// Lists the entries of one alias as they are typed; `None` if anyone may write to it.
+    /// Lists the entries of one alias as they are typed; `None` if anyone may send mail to it.
     async fn describe_alias_senders(
         &self,
         records: &[Stored<AliasSenders>],

@@ -38,7 +38,7 @@ impl RequestHandler {
         let alias_refusal = match aliases.check(directory, recipient, writer).await? {
             AliasAccess::Denied(alias) => Some(format!("{alias} does not permit this sender")),
             AliasAccess::NeedsProof(alias) if !test.proven => Some(format!(
-                "{alias} permits this sender only if SPF or DKIM proves it"
+                "{alias} permits this sender only if SPF or DKIM authenticates it"
             )),
             AliasAccess::NeedsProof(_) | AliasAccess::Permitted => None,
         };
@@ -105,7 +105,7 @@ impl RequestHandler {
             RecipientResolution::NotLocal if may_relay => {
                 return Ok(vec![(recipient.clone(), None)]);
             }
-            RecipientResolution::NotLocal => "is not local; for outbound mail, give --login",
+            RecipientResolution::NotLocal => "is not local; for outbound mail, specify --login",
             RecipientResolution::NoSuchUser => "does not exist",
             RecipientResolution::TooManyTargets => "expands to too many addresses",
         };
@@ -125,7 +125,9 @@ impl RequestHandler {
         let mut matches = Vec::with_capacity(found.len());
         for (at, one) in found.iter().enumerate() {
             let reason = match deciding.map(|at| found[at]) {
-                _ if !one.holds(proof) => "neither SPF nor DKIM proves the sender".to_owned(),
+                _ if !one.holds(proof) => {
+                    "neither SPF nor DKIM authenticates the sender".to_owned()
+                }
                 Some(winner) if deciding != Some(at) => {
                     format!("rule {} {}", winner.rule.id, winner.advantage_over(one))
                 }

@@ -25,7 +25,8 @@ use super::{
 /// Characters of an id: digits and letters, without `i`, `l`, `o` and `u`, which are misread.
 const ID_ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
-/// Length of an id. With 40 random bits, 10,000 rules share one with a probability of 1 in 20,000.
+/// Length of an id. With 40 random bits, the probability of a collision among 10,000 rules is 1 in
+/// 20,000.
 const ID_LEN: usize = 8;
 
 /// Longest lifetime of a rule that expires, which keeps its date printable.
@@ -62,7 +63,8 @@ impl RequestHandler {
         let now = Timestamp::now();
         let lifetime = new.expires_in_seconds.map(Duration::from_secs);
         if lifetime.is_some_and(|lifetime| lifetime.is_zero() || lifetime > LIFETIME_MAX) {
-            let text = "a rule expires after a second to 100 years; omit the expiry to keep it";
+            let text =
+                "a rule's lifetime must be between one second and 100 years; omit it for no expiry";
             return Err(AdminError::Invalid(text.to_owned()));
         }
         let given = |text: Option<String>| text.filter(|text| !text.trim().is_empty());

@@ -40,7 +40,7 @@ pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> 
 }
 
 impl RequestHandler {
-    /// Places a hold. One that is in effect keeps its cause.
+    /// Places a hold. An existing hold keeps its cause.
     pub(super) async fn place_hold(
         &self,
         address: &Address,

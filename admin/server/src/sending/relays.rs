@@ -53,7 +53,7 @@ pub(super) fn checked_relay(
             "port 465 uses implicit TLS: choose another port or another --tls"
         }
         RelayTls::Verified if relay.host.is_literal() => {
-            "a certificate cannot be verified for an IP address: give the host's name, or use \
+            "a certificate cannot be verified for an IP address: specify the host's name, or use \
              --tls encrypted"
         }
         _ => return Ok(relay),
@@ -125,7 +125,8 @@ impl RequestHandler {
         Ok(SendingReply::RelayList { relays, omitted })
     }
 
-    /// Devices and programs may use any sender, so an unknown one is not refused.
+    /// Warns of an unknown sender. It is not refused, because devices and programs may use any
+    /// sender.
     async fn unknown_sender_warning(
         &self,
         sender: &RelaySender,

@@ -147,7 +147,7 @@ async fn an_import_reports_taking_an_address_over_from_a_back_end() {
     let accounts = json!([{"address": "u@a.test"}, {"address": "v@a.test", "backend": "old"}]);
     let import = json!({"command": "account-import", "accounts": accounts, "dry_run": true});
     let reply = server.ask(import).await;
-    let note = "lives here, and no longer sees any mail at back end old";
+    let note = "is hosted in this cluster, and no longer sees any mail at back end old";
     let outcomes = &reply["imported_accounts"];
     assert_eq!(outcomes[0]["notes"], json!([note]), "{reply}");
     assert_eq!(outcomes[1]["notes"], json!([]));

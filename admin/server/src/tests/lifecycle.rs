@@ -102,7 +102,7 @@ async fn invalid_offboarding_changes_nothing() {
         ("forward_to", json!(["typo@a.test"]), "does not exist"),
         ("forward_to", json!(["ann@a.test"]), "own address"),
         ("hand_over_to", json!("typo@a.test"), "no account"),
-        ("hand_over_to", json!("Ann@a.test"), "is offboarded"),
+        ("hand_over_to", json!("Ann@a.test"), "being offboarded"),
         ("auto_reply", json!(" "), "empty"),
         ("auto_reply", json!("a\0"), "no NUL"),
     ] {
@@ -263,8 +263,8 @@ async fn offboarding_refuses_a_forwarding_that_reaches_nobody() {
         lifecycle("account-offboard", fields)
     };
     for (request, cause) in [
-        (offboard("board@a.test"), "may not write"),
-        (forward("ann@a.test", "board@a.test"), "may not write"),
+        (offboard("board@a.test"), "may not send mail"),
+        (forward("ann@a.test", "board@a.test"), "may not send mail"),
         (offboard("bob@a.test"), "back to ann@a.test"),
     ] {
         let reply = server.ask(request).await;
