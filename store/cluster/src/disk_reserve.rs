@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{CHECKED_ELSEWHERE, GroupError};
 
-/// Source of the free disk space.
+/// Provider of free disk space measurements.
 pub trait FreeSpaceSource: Send + Sync + 'static {
     /// Free space for an unprivileged user, in bytes.
     fn free_bytes(&self) -> io::Result<u64>;
@@ -58,7 +58,7 @@ const RETRY_FREE_BYTES_MIN: u64 = 16 << 20;
 const SMALL_COMMAND_BYTES: usize = 4 << 10;
 
 /// Cap on the reserve when computing the limits for small commands. Without it, a large reserve
-/// would stop a node with plenty of free space from starting or deleting mail.
+/// would prevent startup and mail deletion on a node with plenty of free space.
 const SMALL_COMMAND_RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 /// Minimum free space at which a standalone node still accepts small directory commands: twice the
@@ -135,7 +135,7 @@ impl DiskReserve {
         Ok(reserve)
     }
 
-    /// Updates the free space.
+    /// Measures the free disk space again.
     pub(crate) fn sample_free_space(&self) -> io::Result<()> {
         let free = self.space.free_bytes()?;
         self.free_bytes.store(free, Ordering::Relaxed);
@@ -249,7 +249,7 @@ impl DiskReserve {
             || self.waiting_writes.load(Ordering::Relaxed) > 0
     }
 
-    /// Registers the write named `what` as blocked on disk space.
+    /// Registers a write as blocked on disk space. `what` names its destination in the log message.
     pub(crate) fn wait_for_space(self: &Arc<Self>, what: String, cause: &str) -> DiskSpaceWait {
         tracing::error!(
             what,

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-/// Ratio of pause time to work time. Even work that blocks all deliveries while it runs leaves them
-/// four fifths of the time.
+/// Ratio of pause time to work time. Even if the work blocks all deliveries while it runs, they can
+/// proceed 80 % of the time.
 const PAUSE_PER_WORK: u32 = 4;
 
 /// Returns the pause to take after background work of the given duration.

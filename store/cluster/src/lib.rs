@@ -41,7 +41,8 @@ pub use node::{
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 pub use warning_rate_limit::WarningRateLimit;
 
-/// Log target for errors that a health check already reports, and clears as soon as they are fixed.
+/// Log target for errors that a health check also reports. Unlike a logged error, that report
+/// clears as soon as the cause is fixed.
 pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
 
 /// Extracts the message from a panic payload.

@@ -15,7 +15,7 @@ pub struct WarningRateLimit {
 }
 
 impl WarningRateLimit {
-    /// Creates a limit that allows the next warning.
+    /// Creates a rate limiter that lets the first warning through.
     pub const fn new() -> WarningRateLimit {
         WarningRateLimit {
             last: Mutex::new(None),

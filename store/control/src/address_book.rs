@@ -1,10 +1,10 @@
 //! Addresses that peers have advertised. They take precedence over those in the directory, which
 //! cannot be updated until a quorum of nodes have found each other.
 //!
-//! A claim states that a node had a given address at a given generation, and the highest generation
-//! wins. The generation increases at every startup, so a node's new address replaces its old one,
-//! and an old copy of the node cannot revert it. A wrong claim only wastes time, because TLS
-//! authenticates the node that responds.
+//! A claim states that a node had a given address at a given generation (write count) of its data
+//! directory, and the claim with the highest generation wins. The generation increases at every
+//! startup, so a node's new address replaces its old one, and an old copy of the node cannot revert
+//! it. A wrong claim only wastes time, because TLS authenticates the node that responds.
 //!
 //! Stored as a versioned record in the file `addresses` in the cluster directory. Older versions
 //! ignore it.
@@ -64,7 +64,7 @@ pub(crate) struct AddressBook {
 
 impl AddressBook {
     /// Loads the file at `path`. A missing or damaged file yields an empty address book, which
-    /// subsequent hellos repopulate.
+    /// subsequent handshakes repopulate.
     pub(crate) fn open(path: PathBuf, generations: Arc<PeerGenerations>) -> AddressBook {
         let stored = files::read(&path).and_then(|bytes| {
             let decoded = bytes.map(|bytes| decode::<StoredAddressBook>(&bytes));
@@ -98,8 +98,8 @@ impl AddressBook {
         claims.get(&node).map(|claim| claim.address.clone())
     }
 
-    /// Records the address from an admitted node's hello. It wins ties, because a node that starts
-    /// on a full disk cannot advance its generation.
+    /// Records the address from an admitted node's handshake. It also replaces a claim with the
+    /// same generation, because a node that starts on a full disk cannot advance its generation.
     pub(crate) fn record_hello(&self, node: NodeId, claim: AddressClaim) {
         let mut claims = self.claims.lock();
         let known = claims.get(&node).map_or(0, |known| known.generation);

@@ -6,8 +6,8 @@
 //! 2. Nodes renew their certificates with the successor. Once all of them have, the old CA is no
 //!    longer trusted.
 //!
-//! Each step waits for every member, even one that is powered off, which could otherwise never
-//! rejoin.
+//! Each step waits for every member, including any that are powered off, because a member that
+//! misses a step could never rejoin.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -110,7 +110,7 @@ pub async fn begin_ca_rotation(
 ) -> Result<(), StoreError> {
     let Some(trust) = cluster_trust(directory).await? else {
         return Err(StoreError::Unavailable(
-            "the cluster is still being created".to_owned(),
+            "the cluster is still being created; try again in a few seconds".to_owned(),
         ));
     };
     let successor =

@@ -69,7 +69,7 @@ pub struct ReportedGroup {
 }
 
 impl ReportedGroup {
-    /// Learners and voters whose log is within [`CAUGHT_UP_ENTRIES`] of the leader's.
+    /// Returns the learners and voters whose log is within [`CAUGHT_UP_ENTRIES`] of the leader's.
     pub fn caught_up_learners(&self) -> BTreeSet<NodeId> {
         let Some(status) = self.status.as_ref().filter(|_| self.leader.is_some()) else {
             return BTreeSet::new();

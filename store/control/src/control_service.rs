@@ -112,7 +112,9 @@ impl ControlService {
                 };
                 Ok(wire::encode_message(&response))
             }
-            ControlRequest::Digest(..) => Err("a digest must be requested on a stream".to_owned()),
+            ControlRequest::Digest(..) => {
+                Err("a replica digest must be requested on a stream".to_owned())
+            }
             change => self
                 .change_group(change)
                 .await
@@ -183,8 +185,8 @@ impl ControlService {
     }
 }
 
-/// Checks the meta group's placement record before a replica is created (`named`) or dropped,
-/// because the request may come from a deposed controller.
+/// Checks the meta group's placement record before a replica is created (`named` is true) or
+/// dropped, because the request may come from a deposed controller.
 pub(crate) async fn check_placement(
     directory: &dyn AccountDirectory,
     own: NodeId,
@@ -200,8 +202,12 @@ pub(crate) async fn check_placement(
     let is_named = (records.iter()).any(|record| record.replicas.contains(&own));
     match (named, is_named) {
         (true, true) | (false, false) => Ok(()),
-        (true, false) => Err(format!("group {shard} is not assigned to this node")),
-        (false, true) => Err(format!("group {shard} is assigned to this node")),
+        (true, false) => Err(format!(
+            "cannot create the replica: group {shard} is not assigned to this node"
+        )),
+        (false, true) => Err(format!(
+            "cannot drop the replica: group {shard} is assigned to this node"
+        )),
     }
 }
 

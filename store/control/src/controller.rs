@@ -57,7 +57,7 @@ const DEPOSED_EVERY: Duration = Duration::from_millis(50);
 /// Timeout for a placement step, after which it is replanned.
 pub(crate) const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// Sink for peer addresses, implemented by the cluster network.
+/// Receiver of peer address updates, implemented by the cluster network.
 pub trait PeerAddressRegistry: Send + Sync + 'static {
     /// Sets a node's address, as `host:port`.
     fn set(&self, node: NodeId, address: &str);
@@ -81,13 +81,13 @@ pub struct ClusterController {
     pub node: Weak<Node>,
     /// The cluster's directory.
     pub directory: Arc<dyn AccountDirectory>,
-    /// Lease-backed view of the directory, for settings that are polled.
+    /// Cached view of the directory, kept valid by a lease, for settings that are polled.
     pub settings: Arc<dyn AccountDirectory>,
     /// Access to the shards, between which table slots and accounts move.
     pub shards: Arc<dyn ShardClient>,
     /// Connections to other nodes.
     pub network: Arc<dyn ClusterNetwork>,
-    /// Sink for peer addresses.
+    /// Receiver of peer address updates.
     pub addresses: Arc<dyn PeerAddressRegistry>,
     /// The persistent member list.
     pub member_list: Arc<MemberList>,
@@ -99,7 +99,7 @@ pub struct ClusterController {
     pub control_service: Arc<ControlService>,
     /// This node's configuration.
     pub node_config: NodeConfig,
-    /// Counters of the accounts that this node moves.
+    /// Metrics for the account moves that this node executes.
     pub move_metrics: Arc<AccountMoveMetrics>,
 }
 
@@ -321,7 +321,7 @@ impl RunningController {
         advanced.await.map(drop)
     }
 
-    /// Enables added shards for new accounts once their groups have all replicas.
+    /// Lets newly added shards accept accounts once their groups are fully replicated.
     async fn enable_new_shards(&self, cluster: &ClusterState) -> Result<(), StoreError> {
         let usable = cluster.nodes.iter().filter(|node| node.has_store()).count();
         let want = usize::from(cluster.settings.copies).min(usable.max(1));
@@ -349,7 +349,7 @@ impl RunningController {
     }
 }
 
-/// Logs an error, and returns the value if there is none.
+/// Returns the value on success. On failure, logs the error and returns `None`.
 fn log_failure<T>(attempted: &str, result: Result<T, StoreError>) -> Option<T> {
     result
         .inspect_err(|error| tracing::debug!(%error, "cannot {attempted}; will retry"))

@@ -49,8 +49,8 @@ impl NodeCredentialFiles {
     }
 
     /// True if credentials exist for this node in this cluster. Credentials from an unfinished join
-    /// are ignored if the data directory has since been initialized for another node. Any others
-    /// count as existing, so that a mismatched data directory is detected.
+    /// are ignored if the data directory has since been initialized for another node. Any other
+    /// credentials count as existing, so that a mismatched data directory is detected.
     ///
     /// # Errors
     /// Fails if the certificate cannot be read.

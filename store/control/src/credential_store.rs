@@ -18,8 +18,8 @@ use crate::{credential_files::NodeCredentialFiles, files::FileError};
 /// months to notice that renewal is failing.
 const RENEW_BEFORE: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() / 3);
 
-/// Remaining validity above which a certificate must have been signed by a node whose clock was
-/// ahead. Such a certificate is not valid yet, so nodes running older versions reject it.
+/// A certificate with more remaining validity than this was signed by a node whose clock was ahead.
+/// Such a certificate is not valid yet, so nodes running older versions reject it.
 const FUTURE_DATED_BEYOND: Duration = Duration::from_secs(NODE_VALIDITY.as_secs() + 24 * 3600);
 
 /// Public information about a node's credentials.
@@ -155,7 +155,7 @@ impl NodeCredentialStore {
     }
 }
 
-/// Fingerprints of certificates in PEM.
+/// Returns the fingerprints of PEM-encoded certificates.
 pub(crate) fn fingerprints(pems: &[String]) -> Result<Vec<[u8; 32]>, ClusterCertificateError> {
     pems.iter().map(|pem| fingerprint(pem)).collect()
 }

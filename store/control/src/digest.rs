@@ -66,7 +66,7 @@ pub(crate) async fn digest_local_replica(
             digest = Some(compute_digest(state, &cancelled));
         });
         read.map_err(|error| error.to_string())?;
-        let digest = digest.ok_or("the store provided no view of the replica")?;
+        let digest = digest.ok_or("the state store did not provide a read snapshot")?;
         digest.map_err(|error| error.to_string())
     });
     let digest = async move {

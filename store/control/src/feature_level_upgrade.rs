@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster_state::ClusterState;
 
-/// Time for which all nodes must have been writable and have supported the higher level.
+/// Time for which all nodes must accept writes and support the higher level before it is enabled.
 pub const FEATURE_LEVEL_DELAY: Duration = Duration::from_secs(10 * 60);
 
 /// Tracks the next feature level, and the time since which it has been available.

@@ -24,7 +24,7 @@ pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
     highest: LEVEL_REVOCATIONS,
 };
 
-/// Minimum level for removing a lost node that placement records still list.
+/// Minimum level for removing a permanently failed node that still has replicas assigned to it.
 pub const LEVEL_LOST_NODES: u32 = 2;
 
 /// Minimum level for rotating the CA.

@@ -31,7 +31,7 @@ pub(crate) struct JoinRequest {
     /// SubjectPublicKeyInfo, DER.
     pub(crate) public_key: Vec<u8>,
     pub(crate) node: NodeDescription,
-    /// Roles of a node without a store; `None` for one with a store.
+    /// Roles of a node without the store role; `None` for a store node.
     #[serde(skip)]
     pub(crate) front: Option<StorelessNodeRoles>,
 }
@@ -39,10 +39,10 @@ pub(crate) struct JoinRequest {
 /// Wire format of a join request. Variants are append-only.
 #[derive(Serialize, Deserialize)]
 enum VersionedJoinRequest<T> {
-    /// Request of a node with a store.
+    /// Request from a node with the store role.
     V1(T),
-    /// Request from a node without a store. Older versions fail to decode this variant, instead of
-    /// mistaking it for `V1`.
+    /// Request from a node without the store role. Older versions fail to decode this variant,
+    /// instead of mistaking it for `V1`.
     V2(T, StorelessNodeRoles),
 }
 
@@ -80,7 +80,8 @@ pub struct JoinResponse {
     pub nodes: Vec<NodeRecord>,
 }
 
-/// Space for node records in a [`JoinResponse`]. The remainder is for the certificates.
+/// Maximum total size of the node records in a [`JoinResponse`]. The remainder is for the
+/// certificates.
 const NODE_LIST_BYTES_MAX: usize = JOIN_BYTES_MAX * 3 / 4;
 
 /// Selects the records that fit in a [`JoinResponse`], because records of removed nodes accumulate

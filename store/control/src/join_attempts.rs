@@ -9,8 +9,8 @@ use mailrook_net::client_prefix_of;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Failed attempts allowed per address (per prefix for IPv6) within [`WITHIN`]. This is more than a
-/// person would mistype.
+/// Failed attempts allowed per address (per prefix for IPv6) within [`WITHIN`]. Ordinary typing
+/// mistakes stay below this limit.
 const FAILED_MAX: u32 = 10;
 
 const WITHIN: Duration = Duration::from_secs(60);

@@ -38,11 +38,11 @@ pub struct MemberInfo {
     pub address: String,
     /// True if the node has been removed from the cluster. Removal is permanent.
     pub removed: bool,
-    /// Highest generation seen when this record was written. Kept for older versions, which store
-    /// it nowhere else.
+    /// Highest generation of the peer's data directory seen when this record was written. Kept for
+    /// older versions, which store it nowhere else.
     pub generation: u64,
-    /// True for a node without a store, which has no local knowledge of groups. Encoded separately,
-    /// because older record formats have no field for it.
+    /// True for a node without the store role, which holds no replicas. Encoded separately, because
+    /// older record formats have no field for it.
     #[serde(skip)]
     pub storeless: bool,
 }
@@ -113,7 +113,7 @@ const FIRST_LEVEL: u32 = 1;
 pub struct MemberList {
     path: PathBuf,
     own: NodeId,
-    /// Latest address claim of each peer. The lock is never held during disk writes.
+    /// Members and the cluster's feature level. The lock is never held during disk writes.
     nodes: Mutex<MemberState>,
     /// Serialises writes of the file.
     saving: Mutex<()>,
@@ -305,7 +305,7 @@ impl MemberList {
             .is_some_and(|own| own.storeless)
     }
 
-    /// True if the node is a known member with a store.
+    /// True if the node is a known member with the store role.
     pub(crate) fn has_store(&self, node: NodeId) -> bool {
         let nodes = self.nodes.lock();
         let known = nodes.members.get(&node);
@@ -334,8 +334,8 @@ impl MemberList {
         Ok(is_news)
     }
 
-    /// Records the generation that a node reports, or rejects the node if it was removed or runs
-    /// from an old copy of its data directory. Does not block on disk I/O.
+    /// Records the data directory generation that a node reports, or rejects the node if it was
+    /// removed or runs from an old copy of its data directory. Does not block on disk I/O.
     pub(crate) fn record_generation(
         &self,
         node: NodeId,
@@ -388,7 +388,7 @@ impl MemberList {
         };
         let words = format!(
             "{} was removed from the cluster and cannot rejoin: its data may be missing writes \
-             that were acknowledged since. Its data directory is left unchanged; with an empty \
+             acknowledged since its removal. Its data directory is left unchanged; with an empty \
              data directory, it can join as a new node",
             known.name
         );

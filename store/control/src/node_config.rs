@@ -16,7 +16,7 @@ pub struct NodeConfig {
     pub is_witness: bool,
     /// Feature levels that this version supports.
     pub levels: FeatureLevels,
-    /// Roles of a node without a store; `None` for one with a store.
+    /// Roles of a node without the store role; `None` for a store node.
     pub front: Option<StorelessNodeRoles>,
 }
 

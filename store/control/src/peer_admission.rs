@@ -1,5 +1,5 @@
-//! Handshake policy: the data that this node sends, and its checks on each peer's generation, clock
-//! and feature level.
+//! Handshake policy: the data that this node sends, and its checks on each peer's data directory
+//! generation, clock and feature level.
 
 mod clocks;
 
@@ -24,7 +24,8 @@ use crate::{address_book::AddressClaim, member_list::MemberList, peer_generation
 #[derive(Serialize, Deserialize)]
 enum Introduction {
     V1 {
-        /// The node's generation, which increases with each write of its hard state.
+        /// Generation of the node's data directory, which increases with each write of its hard
+        /// state.
         generation: u64,
         /// The node's wall-clock time, in Unix milliseconds.
         wall_ms: i64,
@@ -40,7 +41,7 @@ enum Introduction {
     },
 }
 
-/// Data that is sent only in hellos, not in pings.
+/// Startup information, which is sent only in the handshake, not in pings.
 #[derive(Serialize, Deserialize)]
 enum StartInfo {
     V1(NodeStart),
@@ -121,8 +122,8 @@ impl PeerAdmission {
         }
     }
 
-    /// Registers a callback that receives the majority's time whenever a peer reports its clock,
-    /// and `None` once there are no peers.
+    /// Registers a callback that receives the time according to the majority of nodes whenever a
+    /// peer reports its clock, and `None` once there are no peers.
     #[must_use]
     pub fn with_time_observer(self, time_observer: fn(Option<Timestamp>)) -> PeerAdmission {
         PeerAdmission {
@@ -146,8 +147,8 @@ impl PeerAdmission {
         let _ = self.local_node.set(local_node);
     }
 
-    /// Returns the offset of a node's clock from the majority's, positive if it is ahead. `None`
-    /// until a peer's clock is known.
+    /// Returns the offset of a node's clock from that of the majority of nodes, positive if it is
+    /// ahead. `None` until a peer's clock is known.
     pub fn clock_offset_ms(&self, node: NodeId) -> Option<i64> {
         let LocalNode::Open(local_node) = self.local_node.get()? else {
             return None;
@@ -166,8 +167,8 @@ impl PeerAdmission {
         there.map(|there| there.saturating_sub(majority).saturating_add(ignored_ms))
     }
 
-    /// True if, among nodes with a store, more than half of the known clocks are within `tolerance`
-    /// of the majority's time. `None` until a peer's clock is known.
+    /// True if more than half of the known clocks of store nodes are within `tolerance` of the
+    /// majority's time. `None` until a peer's clock is known.
     pub fn most_clocks_agree(&self, tolerance: std::time::Duration) -> Option<bool> {
         let LocalNode::Open(local_node) = self.local_node.get()? else {
             return None;
@@ -198,7 +199,8 @@ impl PeerAdmission {
             && 2 * confirming.count() > others.len()
     }
 
-    /// Records a peer's clock, and updates the majority correction for log time.
+    /// Records a peer's clock, and updates the offset that aligns log timestamps with the majority
+    /// of nodes.
     fn record_clock(&self, from: NodeId, wall_ms: i64) {
         let Some(LocalNode::Open(node)) = self.local_node.get() else {
             return;
@@ -330,9 +332,9 @@ impl HandshakePolicy for PeerAdmission {
         self.member_list.address_book().record_hello(from, claim);
     }
 
-    /// Fences this node if the rejection is permanent. A peer may know more about this node than it
-    /// does itself: a removal is never revoked, and a higher generation means that a newer copy of
-    /// the data directory has been in use. The data is left unchanged.
+    /// Fences this node if the rejection is permanent. The peer may have information that this node
+    /// lacks: a removal is never revoked, and a higher generation means that a newer copy of the
+    /// data directory has been in use. The data is left unchanged.
     fn on_rejected(&self, by: NodeId, rejection: &PeerRejection) {
         let for_good = match rejection.code {
             PeerRejectionCode::Unspecified => false,

@@ -48,7 +48,7 @@ const SAVED_WITHIN: Duration = Duration::from_millis(500);
 pub(crate) struct NodeStart {
     /// Random id of the process.
     pub(crate) run_id: u64,
-    /// Generation at which the data directory was opened.
+    /// Generation (hard state write count) of the data directory when it was opened.
     pub(crate) generation: u64,
 }
 
@@ -81,15 +81,15 @@ pub(crate) struct PeerGenerations {
     writing: Mutex<()>,
     /// True while a write is scheduled.
     is_save_scheduled: AtomicBool,
-    /// True from when an immediate save is requested until it starts.
+    /// True while an immediate save has been requested but has not started.
     is_save_starting: AtomicBool,
     /// Result of the last save. Receivers are notified after each save.
     save_results: watch::Sender<bool>,
 }
 
 impl PeerGenerations {
-    /// Loads the file at `path`, if it exists. `known` are the generations from the member list,
-    /// where an older version may have written newer ones.
+    /// Loads the file at `path`, if it exists. `known` holds the generations from the member list,
+    /// which may be more recent if an older version of Mailrook wrote them.
     pub(crate) fn open(
         path: PathBuf,
         known: impl Iterator<Item = (NodeId, u64)>,

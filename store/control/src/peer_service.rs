@@ -3,7 +3,7 @@
 //! A request is a JSON object with the service name in its `service` field. Fields may only be
 //! added. Nodes up to feature level 12 neither send nor read that field, and distinguish backup
 //! from session requests by the `ask` field. Other services must therefore not reuse an `ask` value
-//! of those two.
+//! of the backup or session service.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

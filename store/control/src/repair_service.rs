@@ -28,7 +28,7 @@ pub struct RepairService {
 }
 
 impl RepairService {
-    /// Creates the service for a damaged node. `directory` must be served by other nodes.
+    /// Creates the service for a damaged node. `directory` must send its requests to other nodes.
     pub fn new(node: Arc<DamagedNode>, directory: Arc<dyn AccountDirectory>) -> Arc<RepairService> {
         Arc::new(RepairService {
             node,

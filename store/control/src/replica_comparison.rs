@@ -14,9 +14,9 @@ use crate::{
     digest::{PendingDigest, ReplicaDigest, digest_local_replica, digest_remote_replica},
 };
 
-/// Offsets from the last log index at which the replicas are compared, one per attempt. Idle
-/// replicas are all at the last entry. Busy replicas must receive the target index before they
-/// reach it, whether they apply ten or ten thousand commands per second.
+/// For each attempt, the number of entries past the last log index at which the replicas are
+/// compared. Idle replicas are all at the last entry. Busy replicas must receive the target index
+/// before they reach it, whether they apply ten or ten thousand commands per second.
 const AHEAD: [u64; 6] = [0, 8, 64, 512, 4096, 16_384];
 
 /// Timeout for a replica to report its position. It exceeds the replica's own timeout for reaching

@@ -75,7 +75,7 @@ fn witness_setting(node: NodeId) -> String {
 pub(crate) struct LeaderPreferenceTracker {
     preference: LeaderPreference,
     fetched_at: Option<Instant>,
-    /// Time since which each node has been continuously healthy. Empty for a new controller.
+    /// Time at which each node last became healthy. Empty for a new controller.
     healthy_since: BTreeMap<NodeId, Instant>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The steps are described by `ShardSlotMap` in `mailrook-meta`. A move's state is stored only in
 //! the meta group, and every step is idempotent: a mover that finds a recorded move reruns all
-//! steps from the start, at a cost of one command per completed step. Two concurrent movers do the
-//! same work, because the entries that they copy are fenced.
+//! steps from the start, at a cost of one command per completed step. Two concurrent movers are
+//! harmless: the entries are fenced, so both copy the same data.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,8 +88,8 @@ impl SlotMover {
     }
 
     /// Completes the recorded move or, if there is none, starts and completes the next one. The
-    /// goal is an equal share for `all` shards, but only the `able` ones can give or take slots
-    /// now. Returns false if there is nothing to move.
+    /// goal is to spread the slots evenly over the shards in `all`, but only those in `able` can
+    /// currently be a source or target. Returns false if there is nothing to move.
     ///
     /// # Errors
     /// Fails if a group is unreachable or refuses. The move stays recorded, and is resumed later.
@@ -149,8 +149,8 @@ impl SlotMover {
         }
     }
 
-    /// Returns the prefix of `slots` whose entries fit in one response, because clients are blocked
-    /// until all of them have been copied.
+    /// Returns as many of the first `slots` as have entries that fit in one response, because
+    /// clients are blocked until all of them have been copied.
     async fn slots_fitting_one_answer(
         &self,
         from: ShardId,
@@ -198,7 +198,7 @@ impl SlotMover {
         Ok(self.meta_step(forget).await?)
     }
 
-    /// Copies all entries of the move's fenced slots.
+    /// Copies all table entries in the move's fenced slots to the target shard.
     async fn copy(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
         let mut after = None;
         loop {

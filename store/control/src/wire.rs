@@ -17,7 +17,7 @@ pub(crate) enum ControlRequest {
     CreateGroup(ShardId),
     /// Create a replica that waits for the group's leader. Carries the leader's commit position.
     AddReplica(ShardId, CommitPosition),
-    /// Drop a replica, if the meta group's record agrees.
+    /// Drop a replica, unless the placement record still assigns it to the node.
     DropReplica(ShardId),
     /// Add a learner. Sent to the group's leader.
     AddLearner(ShardId, NodeId),

@@ -5,7 +5,8 @@
 //! empty.
 
 /// Maximum size of one query response: 4 MiB, half the size limit of a message between nodes
-/// (`mailrook_transport::ITEM_BYTES_MAX`). The other half is for the uncounted parts of records.
+/// (`mailrook_transport::ITEM_BYTES_MAX`). The other half allows for record fields that the budget
+/// does not count.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Upper bound for the fixed-size fields of one record.

@@ -1,12 +1,12 @@
-//! Ordered key-value store that the state machines keep their state in.
+//! Ordered key-value store that holds the state of the replicated state machines.
 //!
 //! A state machine reads through [`ReadView`], collects its writes in a [`WriteOverlay`], which it
-//! can read back at once, and hands the finished [`KvWriteBatch`] to a [`KvStore`], which makes all
-//! of it visible together. [`MemoryStore`] behaves like the RocksDB store, so that most tests need
-//! no RocksDB.
+//! can read back at once, and hands the finished [`KvWriteBatch`] to a [`KvStore`], which applies
+//! it atomically. [`MemoryStore`] behaves like the RocksDB store, so that most tests need no
+//! RocksDB.
 //!
-//! *Architecture Invariant:* this crate knows no mail, no Raft and no disk. Keys and values are
-//! bytes, ordered as bytes.
+//! *Architecture Invariant:* this crate knows nothing about mail, Raft or disks. Keys and values
+//! are byte strings, and keys are ordered lexicographically.
 
 mod answer_budget;
 mod memory;
@@ -55,7 +55,7 @@ pub enum ScanDirection {
 }
 
 impl ScanDirection {
-    /// True if a scan in this direction reaches `target` after `key`.
+    /// True if `target` comes after `key` in this scan direction.
     pub fn is_ahead(self, target: &[u8], key: &[u8]) -> bool {
         match self {
             ScanDirection::Forward => target > key,
@@ -77,7 +77,7 @@ pub enum ScanStep {
     Stop,
 }
 
-/// Callback for each pair of a [skip scan](ReadView::skip_scan).
+/// Callback for each key-value pair in a [skip scan](ReadView::skip_scan).
 pub type SkipVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ScanStep;
 
 /// Failure of the storage engine, caused by a bug or by the disk, never by the caller. The node
@@ -107,7 +107,7 @@ pub trait ReadView {
     /// Returns the value of `key`.
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
 
-    /// Calls `visit` for each pair with `start <= key < end`, until it breaks.
+    /// Calls `visit` for each key-value pair with `start <= key < end`, until it returns `Break`.
     #[expect(
         clippy::type_complexity,
         reason = "an alias would hide the visitor's lifetime"
@@ -165,8 +165,8 @@ pub trait KvStore: Send + Sync + 'static {
     /// Takes a snapshot of the current state.
     fn snapshot(&self) -> Self::Snapshot<'_>;
 
-    /// Makes all writes of `batch` visible at once. The caller ensures durability: the Raft log
-    /// holds what was applied.
+    /// Applies `batch` atomically. The write need not be durable, because the caller can replay it
+    /// from the Raft log.
     fn write(&self, batch: KvWriteBatch) -> Result<(), KvError>;
 }
 

@@ -16,7 +16,7 @@ pub struct MemoryStore {
     pairs: Mutex<Arc<Pairs>>,
 }
 
-/// State of a [`MemoryStore`] at one moment.
+/// Point-in-time snapshot of a [`MemoryStore`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemorySnapshot(Arc<Pairs>);
 

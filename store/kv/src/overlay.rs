@@ -1,5 +1,5 @@
-//! Uncommitted writes: readable at once by the command that makes them, visible to others only when
-//! the batch is written.
+//! Overlay of uncommitted writes. A command can read its own writes immediately; other readers see
+//! them only once the batch is written.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 
 use crate::{KeySpace, KvError, ReadView, ScanDirection};
 
-/// Change of one key.
+/// Write operation on a single key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOp {
     /// Sets the value.
@@ -17,7 +17,7 @@ pub enum WriteOp {
     Delete,
 }
 
-/// Set of writes that become visible together. The last write to a key wins.
+/// Set of writes that are applied atomically. The last write to a key wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvWriteBatch {
     writes: BTreeMap<(KeySpace, Vec<u8>), WriteOp>,
@@ -68,7 +68,7 @@ pub struct WriteOverlay<'a, R: ReadView + ?Sized> {
 }
 
 impl<'a, R: ReadView + ?Sized> WriteOverlay<'a, R> {
-    /// Creates an overlay without writes.
+    /// Creates an empty overlay.
     pub fn new(base: &'a R) -> WriteOverlay<'a, R> {
         WriteOverlay {
             base,
@@ -91,7 +91,7 @@ impl<'a, R: ReadView + ?Sized> WriteOverlay<'a, R> {
         self.batch.value_bytes()
     }
 
-    /// Returns the writes and drops the view.
+    /// Consumes the overlay, and returns its writes as a batch.
     pub fn into_batch(self) -> KvWriteBatch {
         self.batch
     }

@@ -23,13 +23,14 @@ pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     encode_with_capacity(record, RECORD_CAPACITY_BYTES)
 }
 
-/// Encodes like [`encode`], but computes the length first. This suits messages that carry bodies,
-/// which a growing buffer would copy, and those that stay in memory.
+/// Encodes like [`encode`], but computes the length first. Use it for messages that carry bodies,
+/// which a growing buffer would copy, and for results that stay in memory, where spare capacity is
+/// wasted.
 pub fn encode_exact<T: Serialize>(message: &T) -> Vec<u8> {
     encode_with_capacity(message, encoded_len(message))
 }
 
-/// Length of the result of [`encode`], without copying anything.
+/// Returns the length that [`encode`] would produce, without copying anything.
 pub fn encoded_len<T: Serialize>(record: &T) -> usize {
     postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
         .expect("a record of plain values is always encodable")
@@ -47,7 +48,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
         (record, []) => Ok(record),
         (_, rest) => Err(error_of::<T>(
             bytes,
-            format!("{} bytes are left over", rest.len()),
+            format!("{} trailing bytes after the record", rest.len()),
         )),
     }
 }

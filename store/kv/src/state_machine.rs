@@ -15,12 +15,11 @@ pub type BodyKeyDecoder = fn(&[u8], &[u8]) -> Result<Vec<Vec<u8>>, KvError>;
 /// same replies on every replica, in this version and every later one. It has no clock, no
 /// randomness and no floating-point numbers, and it parses no mail.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Executes one command of the log.
+    /// Executes one command from the Raft log.
     ///
-    /// `time_ms` is the log time: milliseconds since 1970, stamped by the leader. It decreases only
-    /// at a command that [rewinds it](StateMachine::rewinds_time).
-    /// A command that is refused (no such mailbox, over quota) is not an error here: its reply says
-    /// so.
+    /// `time_ms` is the log time: the leader's timestamp, in Unix milliseconds. It decreases only
+    /// at a command that [rewinds it](StateMachine::rewinds_time). A command that is refused (no
+    /// such mailbox, over quota) does not return an error: the refusal is encoded in its reply.
     fn apply(
         &self,
         view: &mut StateView<'_>,
@@ -67,14 +66,14 @@ pub struct ApplyResult {
     pub change_notifications: Vec<(u64, u64)>,
 }
 
-/// A command of the log could not be applied. The replica must stop, as continuing would make it
-/// differ from the others.
+/// Error from applying a command in the Raft log. The replica must stop, because it would otherwise
+/// diverge from the other replicas.
 #[derive(Clone, Debug, Error)]
 pub enum ApplyError {
     /// The storage engine failed.
     #[error(transparent)]
     Kv(#[from] KvError),
     /// The command is damaged, or of a version that this build does not know.
-    #[error("cannot decode a command in the Raft log, it may be from a newer version: {0}")]
+    #[error("cannot decode a command in the Raft log (it may be from a newer version): {0}")]
     UnknownCommand(#[from] RecordError),
 }

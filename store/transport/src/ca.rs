@@ -31,14 +31,15 @@ pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// expired certificate, so that its node can renew it.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// DER prefix that precedes the point in the SubjectPublicKeyInfo of an ECDSA P-256 key
-/// (RFC 5480 §2).
+/// DER prefix that precedes the elliptic curve point in the SubjectPublicKeyInfo of an ECDSA P-256
+/// key (RFC 5480 §2).
 const SPKI_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a,
     0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
 ];
 
-/// Length of an uncompressed point: the byte 4, x, y (RFC 5480 §2.2).
+/// Length of an uncompressed elliptic curve point: the byte 4, then the x and y coordinates (RFC
+/// 5480 §2.2).
 const POINT_BYTES: usize = 65;
 const POINT_UNCOMPRESSED: u8 = 4;
 
@@ -179,7 +180,7 @@ impl ClusterCa {
         self.cluster
     }
 
-    /// Certificate that the nodes trust.
+    /// Returns the CA certificate, which the nodes trust.
     pub fn certificate(&self) -> &ClusterCertificate {
         &self.certificate
     }

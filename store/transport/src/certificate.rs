@@ -64,7 +64,7 @@ pub enum ClusterCertificateError {
     #[error("no trusted CA certificate")]
     NoTrustedCa,
     /// The TLS library rejects the certificate or key.
-    #[error("unusable for TLS: {0}")]
+    #[error("the certificate or key is unusable for TLS: {0}")]
     Unusable(String),
     /// The certificate could not be created.
     #[error("cannot create the key or certificate: {0}")]
@@ -80,7 +80,7 @@ pub(crate) fn ca_name(cluster: u128) -> String {
     format!("ca.{cluster:032x}.{DOMAIN}")
 }
 
-/// Splits a name into its first label and the cluster.
+/// Splits a certificate's DNS name into its first label and the cluster ID.
 fn split_name(name: &str) -> Option<(&str, u128)> {
     let (first, rest) = name.split_once('.')?;
     let cluster = rest.strip_suffix(DOMAIN)?.strip_suffix('.')?;
@@ -201,7 +201,7 @@ impl fmt::Debug for ClusterCertificate {
     }
 }
 
-/// Cluster and node in a certificate, without verification.
+/// Reads the cluster ID and node ID from a certificate, without verifying it.
 pub(crate) fn certified_node(der: &CertificateDer<'_>) -> Option<(u128, NodeId)> {
     parse_node_name(&single_dns_name(der)?)
 }

@@ -20,7 +20,7 @@ use crate::{
     STREAM_ITEMS_MAX, TrafficClass, network::too_long_message,
 };
 
-/// Number of link events by which a subscriber may lag.
+/// Number of link events buffered for a slow subscriber.
 const LINK_EVENTS_MAX: usize = 64;
 
 /// Hub that connects [`MemoryNetwork`]s. Clones share their state.
@@ -120,7 +120,7 @@ impl MemoryNetworkHub {
         !self.hub.cut_links.lock().contains(&(from, to))
     }
 
-    /// Handlers and incarnation of a running node.
+    /// Returns a running node's handlers, and the number of times that it has been started.
     fn node_handlers(&self, node: NodeId) -> Option<(RequestHandlers, u64)> {
         let nodes = self.hub.nodes.lock();
         let hub_node = nodes.get(&node)?;

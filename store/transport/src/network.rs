@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::NodeName;
 
-/// Maximum size of a request, reply or stream item: two 4 MiB log reads.
+/// Maximum size of a request, reply or stream item: twice the 4 MiB of one Raft log read.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;
 
 /// Error text for a request, reply or item that is too long.
@@ -170,7 +170,8 @@ pub trait ClusterNetwork: Send + Sync + 'static {
     /// clusters, an unresponsive peer is detected quickly only if its state is polled regularly.
     fn link_state(&self, to: NodeId) -> LinkState;
 
-    /// Path to a node. A relayed link is [`LinkState::Up`], and carries everything that a direct one does.
+    /// Returns the route to a node. A relayed link is [`LinkState::Up`], and carries the same
+    /// traffic as a direct link.
     fn route(&self, to: NodeId) -> LinkRoute {
         match self.link_state(to) {
             LinkState::Up => LinkRoute::Direct,

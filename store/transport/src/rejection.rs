@@ -7,16 +7,17 @@ use std::fmt;
 pub enum PeerRejectionCode {
     /// Any other reason, which may be transient or may need an administrator.
     Unspecified,
-    /// The generation in the node's hello or ping indicates that its data directory is an old copy.
-    /// A newer message may have overtaken that one, so the rejected node makes the final decision.
+    /// The data directory generation in the node's hello or ping indicates that the directory is an
+    /// old copy. A newer message may simply have arrived first, so the rejected node makes the
+    /// final decision.
     StaleData {
-        /// Latest generation that was reported by the node; at most 56 bits.
+        /// Latest data directory generation that the node has reported; at most 56 bits.
         known_generation: u64,
     },
     /// According to its startup information, the node's data directory was an old copy when it was
     /// opened.
     OpenedStaleData {
-        /// Latest generation that was reported before the node started; at most 56 bits.
+        /// Latest data directory generation reported before the node started; at most 56 bits.
         known_generation: u64,
     },
     /// The node was removed from the cluster or replaced.

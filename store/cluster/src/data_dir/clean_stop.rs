@@ -23,7 +23,7 @@ type LogFile = (String, u64);
 #[derive(Serialize, Deserialize)]
 enum StoredCleanStop {
     V1 {
-        /// Generation of the hard state.
+        /// Generation (write count) of the hard state file at the shutdown.
         generation: u64,
         /// Log files at the time of the shutdown. A mismatch means that a version without marker
         /// support has since written to the log.
@@ -43,7 +43,8 @@ pub(crate) enum CleanStop {
 }
 
 impl DataDir {
-    /// Writes the marker, with the hard state's `generation`. The log must already be closed.
+    /// Writes the marker, with `generation`, the hard state file's write count. The log must
+    /// already be closed.
     pub(crate) fn record_clean_stop(&self, generation: u64) -> io::Result<()> {
         let log_files = self.log_files()?;
         self.write_clean_stop_file(&StoredCleanStop::V1 {

@@ -1,5 +1,5 @@
-//! Hard state file: a small, fsynced record of the minimum that the Raft log and the state stores
-//! must contain.
+//! Hard state file: a small, fsynced record of the votes and log positions that the Raft log and
+//! the state stores must have reached.
 //!
 //! A log that has lost its tail is indistinguishable from a shorter log. To detect this, the file
 //! stores each group's vote and the position that its log had reached about a second ago. Both are
@@ -52,7 +52,7 @@ pub(crate) struct LogPosition {
 pub(crate) struct GroupHardState {
     /// Highest saved vote; `None` before the group's first start.
     pub(crate) vote: Option<SavedVote>,
-    /// Entry that is known to be durable.
+    /// Last log entry that is known to be durable.
     pub(crate) last_durable: Option<LogPosition>,
     /// True if this replica joined an existing group, and therefore must not bootstrap it.
     pub(crate) joined_later: bool,
@@ -214,9 +214,9 @@ pub(crate) struct HardStateGuard {
     /// In-memory copy of the hard state. The lock is never held across disk I/O, because connection
     /// reader tasks need the generation.
     content: Mutex<HardState>,
-    /// Generation when the file was read.
+    /// Generation (write count) of the file when it was opened.
     generation_at_open: u64,
-    /// Last generation reported to peers.
+    /// Last generation (write count) that was reported to peers.
     reported_generation: AtomicU64,
     written_at: Mutex<Instant>,
 }
@@ -241,12 +241,13 @@ impl HardStateGuard {
         self.content.lock().clone()
     }
 
-    /// Returns the current generation.
+    /// Returns the current generation: the number of times that the file has been written.
     pub(crate) fn generation(&self) -> u64 {
         self.content.lock().generation
     }
 
-    /// Generation when the file was opened. No earlier process has reported a higher one.
+    /// Generation (write count) of the file when it was opened. No earlier process has reported a
+    /// higher generation.
     pub(crate) fn generation_at_open(&self) -> u64 {
         self.generation_at_open
     }

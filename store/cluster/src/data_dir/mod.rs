@@ -139,7 +139,7 @@ impl DataDir {
         create_layout(root, first_groups, identity)
     }
 
-    /// Identity in the directory at `root`; `None` if it is not initialized.
+    /// Reads the node identity from the data directory at `root`; `None` if it is not initialized.
     pub(crate) fn read_identity_of(root: &Path) -> Result<Option<NodeIdentity>, NodeOpenError> {
         if !root.is_dir() || is_uninitialized(root)? {
             return Ok(None);
@@ -259,7 +259,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// Path of the quarantine.
+    /// Path of the quarantine directory.
     pub(crate) fn quarantine_path(&self) -> PathBuf {
         quarantine_path(&self.root)
     }

@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 
-/// Error from a call to a Raft group. No error implies anything about the stored state: unknown
-/// does not mean absent.
+/// Error from a call to a Raft group. An error says nothing about the stored state, so callers must
+/// not treat it as "not found".
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum GroupError {
     /// The command is longer than [`COMMAND_BYTES_MAX`](super::COMMAND_BYTES_MAX). It was not proposed.
@@ -71,7 +71,7 @@ pub enum GroupError {
 }
 
 impl GroupError {
-    /// True if the same call may succeed later, here or at the leader.
+    /// True if the same call may succeed later, on this node or on the leader.
     pub fn is_temporary(&self) -> bool {
         !matches!(
             self,

@@ -90,7 +90,7 @@ impl dyn ConsensusGroup {
         })?;
         // An implementation that succeeds without calling `visit` breaks the contract.
         result.ok_or_else(|| GroupError::Stopped {
-            cause: "the store provided no view of the state".into(),
+            cause: "the state store did not provide a read snapshot".into(),
         })
     }
 }

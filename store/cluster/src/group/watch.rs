@@ -10,7 +10,8 @@ pub enum GroupChange {
     /// Keys that changed, such as account IDs, each with its latest version number, such as the
     /// MODSEQ.
     Keys(Arc<[(u64, u64)]>),
-    /// Anything may have changed, because the subscriber was too slow or a snapshot replaced the state.
+    /// Any key may have changed, because the subscriber was too slow or a snapshot replaced the
+    /// state.
     Everything,
 }
 

@@ -27,20 +27,21 @@ use crate::group::raft::Entry;
 /// add latency.
 pub(crate) const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// Maximum bytes that a group may have in flight, all of which openraft may append at once.
+/// Maximum size of one append. It equals a group's limit on in-flight proposals, because openraft
+/// may append them all at once.
 pub(crate) const APPEND_BYTES_MAX: usize = 16 << 20;
 
 /// Read batch size for [`visit_entries`].
 const VISIT_BYTES: usize = 8 << 20;
 
-/// Entry in the log's encoding.
+/// Raft log entry in its on-disk encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedRaftEntry {
     /// Index in the group's log.
     pub index: u64,
     /// Fixed-length header.
     pub head: [u8; HEAD_BYTES],
-    /// Body, which is shared with other holders of the entry.
+    /// Body of the entry. Clones of the entry share its buffer.
     pub body: Bytes,
 }
 
@@ -97,7 +98,7 @@ pub enum RaftLogWrite {
 /// Key of a group's record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RaftLogRecordKey {
-    /// The replica's latest Raft vote, which may not be durable yet.
+    /// The replica's latest Raft vote.
     Vote,
     /// Last purged entry.
     LastPurged,

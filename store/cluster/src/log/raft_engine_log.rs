@@ -23,7 +23,7 @@ use crate::{data_dir, disk_reserve};
 /// busy node has only a few dozen files.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
-/// Minimum log file size, below which a file is not worth its two fsyncs.
+/// Minimum log file size. Each file costs two fsyncs, which is too much for smaller files.
 const FILE_BYTES_MIN: u64 = 256 << 10;
 
 /// Minimum number of files in a small log. raft-engine reports the groups that block purging based
@@ -45,14 +45,14 @@ pub(crate) struct LogFileQueue {
     pub(crate) unsynced_bytes_max: u64,
 }
 
-/// Unsynced limit for the rewrite queue: entire files. raft-engine syncs after every 512 KiB per
-/// group, and resets the count for each group (`purge.rs`, `rewrite_memtables`). Lost rewrites
-/// still exist in the old files, which are deleted only after a sync; if they do not, the group's
-/// log has a gap.
+/// Maximum unsynced bytes in the rewrite queue, where an entire file may be unsynced. raft-engine
+/// syncs after every 512 KiB per group, and resets the count for each group (`purge.rs`,
+/// `rewrite_memtables`). Lost rewrites still exist in the old files, which are deleted only after a
+/// sync; if they do not, the group's log has a gap.
 const REWRITE_UNSYNCED_BYTES_MAX: u64 = u64::MAX;
 
-/// Unsynced limit for the append queue: one synced write. That is the writer's batch limit, plus
-/// one more append with everything that a group can have in flight, plus framing.
+/// Maximum unsynced bytes in the append queue: the size of one group commit. That is the writer's
+/// batch limit, plus one more append with everything that a group can have in flight, plus framing.
 const APPEND_UNSYNCED_BYTES_MAX: u64 =
     (super::WRITE_BYTES_MAX + super::APPEND_BYTES_MAX + (4 << 20)) as u64;
 
@@ -136,7 +136,7 @@ impl<F: FileSystem> RaftEngineLog<F> {
     }
 }
 
-/// Runs `call`, and converts its errors and panics.
+/// Runs `call`, and converts raft-engine's errors and panics to a [`RaftLogError`].
 fn catch_engine_errors<T>(
     doing: &'static str,
     call: impl FnOnce() -> raft_engine::Result<T>,

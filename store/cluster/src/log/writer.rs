@@ -211,7 +211,7 @@ impl SharedLog {
         self.appends.load(Ordering::Relaxed)
     }
 
-    /// Time for which the current write has been running.
+    /// Elapsed time of the write in progress.
     pub(crate) fn stalled_for(&self) -> Duration {
         self.write_latency.lock().current()
     }
@@ -292,7 +292,7 @@ impl Drop for SharedLog {
     }
 }
 
-/// Writes that are synced together.
+/// Log writes that share one fsync.
 struct LogWriteBatch {
     writes: Vec<RaftLogWrite>,
     votes: Vec<(ShardId, SavedVote)>,

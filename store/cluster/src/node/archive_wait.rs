@@ -1,8 +1,8 @@
 //! Delays log compaction while the backup archives the log.
 //!
 //! A healthy archiver is always a few seconds behind, and must not lose those entries just because
-//! the log is fairly full. A stalled archiver may cost the backup some recovery points, but must
-//! never fill the disk.
+//! the log is approaching its size limit. A stalled archiver may cost the backup some recovery
+//! points, but must never fill the disk.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -15,8 +15,8 @@ const PATIENCE: Duration = Duration::from_secs(45);
 /// Raft groups whose log compaction is waiting for the backup's log archiver.
 #[derive(Debug, Default)]
 pub(super) struct ArchiveWaits {
-    /// For each group, the last archived entry and the time since which compaction has been waiting
-    /// at it.
+    /// For each group, the last archived entry and the time at which compaction began waiting for
+    /// the archiver to pass it.
     waiting: HashMap<ShardId, (u64, Instant)>,
 }
 

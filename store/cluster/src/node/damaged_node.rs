@@ -108,12 +108,14 @@ impl DamagedNode {
     /// either damaged or without data for any replica.
     ///
     /// # Errors
-    /// Fails if any group still depends on a replica here, or if the files cannot be moved.
+    /// Fails if any group still depends on a replica on this node, or if the files cannot be moved.
     pub fn quarantine_data(&self) -> Result<(), NodeOpenError> {
         let known = self.hard_state.content();
         if !known.groups.is_empty() {
             let remaining: Vec<ShardId> = known.groups.into_keys().collect();
-            let text = format!("these groups still depend on this node's replicas: {remaining:?}");
+            let text = format!(
+                "cannot quarantine the data: these groups still depend on this node's replicas: {remaining:?}"
+            );
             return Err(NodeOpenError::Options(text));
         }
         for shard in known.dropped_votes.into_keys() {

@@ -41,14 +41,14 @@ pub enum NodeOpenError {
     /// The directory belongs to another node.
     #[error(
         "{path} already belongs to node {node} of cluster {cluster}; use a new directory, or \
-         start that node from this one"
+         start that node with this directory"
     )]
     OwnedByNode {
         /// Data directory.
         path: PathBuf,
-        /// Cluster of the other node.
+        /// Id of the cluster that the directory belongs to.
         cluster: String,
-        /// Id of the other node.
+        /// Id of the node that the directory belongs to.
         node: u64,
     },
     /// A newer version wrote the directory.

@@ -137,8 +137,8 @@ impl Node {
         })
     }
 
-    /// Retains the entries after `archived` for a backup, as long as the log has room. `None`
-    /// releases them. Does nothing if there is no replica.
+    /// Retains the entries after `archived` for a backup, as long as the log is within its size
+    /// limit. `None` releases them. Does nothing if there is no replica.
     pub fn keep_log_after(&self, shard: ShardId, archived: Option<u64>) {
         if let Some(group) = self.inner.group(shard) {
             group.set_archived_index(archived);

@@ -190,7 +190,7 @@ impl DataDirImport {
         let mut states = Vec::new();
         for (shard, group) in groups {
             if group.stage() != ImportStage::Sealed {
-                let cause = "its import is incomplete".to_owned();
+                let cause = "the group's data has not been fully imported".to_owned();
                 return Err(NodeOpenError::Group { shard, cause }.into());
             }
             group.state.close()?;
@@ -291,7 +291,7 @@ impl GroupImport {
         self.shard
     }
 
-    /// Stage that the group has reached.
+    /// Returns the import stage that the group has reached.
     pub fn stage(&self) -> ImportStage {
         let applied = self.state.applied();
         let Some(last) = applied.log_id else {

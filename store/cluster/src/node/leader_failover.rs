@@ -49,7 +49,7 @@ const TICK: Duration = Duration::from_millis(250);
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time to wait for a peer before starting single-voter groups. It covers one connection attempt,
-/// from DNS lookup to hello.
+/// from DNS lookup to handshake.
 const PEER_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval at which a node that should not be leader retries transferring its leaderships.
@@ -163,7 +163,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
 }
 
 impl NodeInner {
-    /// Opens the peer contact gate once a peer has accepted this node, or on timeout.
+    /// Lets single-voter groups start once a peer has accepted this node, or on timeout.
     fn wait_for_peer_contact(self: &Arc<Self>, started: Instant) {
         if self.peer_contact.is_open() {
             return;
@@ -240,7 +240,7 @@ impl NodeInner {
         }
     }
 
-    /// Starts another election in groups whose last one failed, for example by a split vote.
+    /// Starts another election in groups whose last election failed, for example by a split vote.
     fn retry_stalled_elections(self: &Arc<Self>, stalled: &mut StalledElections) {
         let own = self.network.node_id();
         // Vary the timeout by node, so that elections do not collide again.

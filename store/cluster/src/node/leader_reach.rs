@@ -1,4 +1,5 @@
-//! Leadership handling in partial partitions that relaying cannot bridge.
+//! Handles leadership during partial network partitions that relaying through a third node cannot
+//! bridge.
 //!
 //! A leader that cannot reach a quorum stops its heartbeats and notifies the voters that it can
 //! still reach, which then help to elect a new leader (CheckQuorum, Ongaro's thesis §6.2).

@@ -1,4 +1,4 @@
-//! Leader failure reports, which voters exchange.
+//! Messages in which voters tell each other that a leader has failed.
 
 use std::{collections::BTreeMap, time::Duration};
 

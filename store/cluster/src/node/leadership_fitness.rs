@@ -23,8 +23,8 @@ const SLOW_WRITE_MIN: Duration = Duration::from_millis(1500);
 /// Timeout for asking a node whether it would accept leadership.
 const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of uncommitted entries by which a witness's successor may lag, to allow for
-/// writes in flight.
+/// Maximum number of uncommitted entries that a voter may lack and still take over leadership from
+/// a witness. This allows for writes in flight.
 const SUCCESSOR_LAG_MAX: u64 = 1000;
 
 impl NodeInner {

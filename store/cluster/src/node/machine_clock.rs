@@ -24,19 +24,19 @@ pub const JUMP_BELIEVED_AFTER: Duration = Duration::from_secs(900);
 /// reset.
 pub const EARLIEST_PLAUSIBLE_MS: i64 = 1_767_225_600_000;
 
-/// Uptime during which a clock that is behind the log time is assumed to be wrong. After that, the
-/// log time is rewound to the clock.
+/// Period after startup during which a system clock that is behind the log time is assumed to be
+/// wrong. After that, the log time is rewound to the clock.
 const LOG_TRUSTED_FOR: Duration = Duration::from_secs(300);
 
-/// Minimum size of an accepted clock jump that is reported, and also the time for which such a jump
-/// is considered unconfirmed. One day lets an operator see the report, and gives queued mail dozens
-/// of delivery attempts.
+/// An accepted clock jump of at least this size is reported as unconfirmed, for this same length of
+/// time. One day lets an operator see the report, and gives queued mail dozens of delivery
+/// attempts.
 const UNCONFIRMED: Duration = Duration::from_secs(24 * 3600);
 
 /// A node's current time, and any jumps in its clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockStatus {
-    /// Current time according to the majority's clock, in Unix milliseconds.
+    /// Current time according to the majority of nodes, in Unix milliseconds.
     pub now_ms: i64,
     /// Forward jump of the local clock that is currently being ignored, or zero.
     pub ignored_jump: Duration,
@@ -69,7 +69,7 @@ impl MachineClock {
         filter.read(self.started.elapsed(), (self.source)())
     }
 
-    /// Returns the clock status, given the offset to the majority's clock.
+    /// Returns the clock status, given the offset to the clock of the majority of nodes.
     pub(super) fn status(&self, correction_ms: i64) -> ClockStatus {
         let mut filter = self.filter.lock();
         filter.status(self.started.elapsed(), (self.source)(), correction_ms)
@@ -112,7 +112,7 @@ impl JumpFilter {
             }
             tracing::warn!(
                 jump_ms,
-                "the system clock jumped and did not return; accepting the new time"
+                "the system clock jumped and was not corrected; accepting the new time"
             );
             if jump_ms > 0 {
                 let earlier = self.origin_before_jump(uptime).unwrap_or(i64::MAX);

@@ -36,15 +36,15 @@ use crate::{
 /// than the reserve.
 const SPACE_TICK: Duration = Duration::from_millis(200);
 
-/// Interval between checks for unflushed data, chosen by the same reasoning as the disk space
-/// sampling interval.
+/// Interval between checks for unflushed data. Like [`SPACE_TICK`], it limits how much can be
+/// written between two checks.
 const FLUSH_TICK: Duration = Duration::from_millis(200);
 
 /// Interval for updating the hard state and purging the log.
 const LOG_TICK: Duration = Duration::from_secs(1);
 
-/// Interval at which an idle node increments its generation, so that older copies of the data
-/// directory can be detected. It costs two writes per minute.
+/// Interval at which an idle node increments the generation (write count) of its hard state file,
+/// so that older copies of the data directory can be detected. It costs two writes per minute.
 const IDLE_GENERATION_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum age of unflushed data. It bounds the number of entries to replay after a crash.
@@ -145,7 +145,8 @@ pub(super) fn save_log_positions(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -
     raised.is_ok()
 }
 
-/// Increments an idle node's generation, if the current one has been reported to peers.
+/// Increments the generation of an idle node's hard state file, if the current value has been
+/// reported to peers.
 fn advance_idle_generation(inner: &NodeInner) {
     if inner.hard_state.is_idle_for(IDLE_GENERATION_INTERVAL)
         && let Err(error) = inner.hard_state.advance_generation()
@@ -300,7 +301,7 @@ impl Maintenance<'_> {
         }
     }
 
-    /// Compacts a group's log, unless a backup or a state transfer still needs it.
+    /// Compacts a group's log, unless a backup or a state transfer still needs the entries.
     fn compact_unless_awaited(&mut self, group: &RaftGroup) {
         let is_awaited = group.archived_before_flushed().is_some_and(|archived| {
             let percent_full = self.log_bytes() / (self.inner.log_bytes_max / 100).max(1);

@@ -103,7 +103,7 @@ struct NodeInner {
     /// Peers that were known at startup.
     known_nodes: Vec<NodeId>,
     peer_contact: PeerContactGate,
-    /// Reason why the node is fenced.
+    /// Reason why the node is fenced (barred from serving its data), if it is.
     fence_cause: Mutex<Option<String>>,
     runtime: tokio::runtime::Handle,
 }
@@ -200,7 +200,8 @@ impl Node {
         DataDir::initialize(data_dir, &[], &identity)
     }
 
-    /// Cluster and node id in the directory at `data_dir`; `None` if it is empty or missing.
+    /// Reads the cluster ID and node ID from the data directory at `data_dir`; `None` if it is
+    /// empty or missing.
     ///
     /// # Errors
     /// See [`NodeOpenError`].
@@ -239,24 +240,25 @@ impl Node {
         self.inner.clock.now_ms()
     }
 
-    /// Returns the time according to the majority's clock, and any jumps in the local clock.
+    /// Returns the time according to the majority of nodes, and any jumps in the local clock.
     pub fn clock_status(&self) -> ClockStatus {
         self.inner.clock.status(self.inner.clock_correction.get())
     }
 
-    /// Sets the offset between the majority's clock and the local clock, in milliseconds.
+    /// Sets the offset between the clock of the majority of nodes and the local clock, in
+    /// milliseconds.
     pub fn set_clock_correction(&self, ms: i64) {
         self.inner.clock_correction.set(ms);
     }
 
-    /// Generation of the data directory, which increases with each saved vote or log position. If
-    /// peers have seen a higher generation, the directory is an old copy.
+    /// Generation of the data directory: a counter that increases with each saved vote or log
+    /// position. If peers have seen a higher generation, the directory is an old copy.
     pub fn generation(&self) -> u64 {
         self.inner.hard_state.report_generation()
     }
 
-    /// Generation when this process opened the data directory. Earlier processes reported at most
-    /// this value, and this process reports higher ones.
+    /// Value of [`Node::generation`] when this process opened the data directory. Earlier processes
+    /// reported at most this value, and this process reports higher ones.
     pub fn generation_at_start(&self) -> u64 {
         self.inner.hard_state.generation_at_open()
     }

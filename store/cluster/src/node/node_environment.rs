@@ -20,7 +20,7 @@ pub struct NodeEnvironment {
     pub(super) on_fatal: FatalLogErrorHandler,
     /// State store engine; `None` for RocksDB.
     pub(super) table_engine: Option<Arc<dyn StateStoreEngine>>,
-    /// Source of the free disk space; `None` for the data directory's file system.
+    /// Provider of free disk space measurements; `None` for the data directory's file system.
     pub(super) disk_space: Option<Box<dyn FreeSpaceSource>>,
     pub(super) wall_clock: WallClock,
     pub(super) log_file_bytes: Option<u64>,
@@ -81,7 +81,7 @@ impl NodeEnvironment {
         self
     }
 
-    /// Uses `space` as the source of the free disk space.
+    /// Uses `space` to measure the free disk space.
     #[must_use]
     pub fn with_disk_space(mut self, space: impl FreeSpaceSource) -> NodeEnvironment {
         self.disk_space = Some(Box::new(space));

@@ -38,13 +38,13 @@ pub struct NodeOptions {
     /// Network to the other nodes; `None` for a single node.
     pub network: Option<Arc<dyn ClusterNetwork>>,
     /// Known peers in the cluster. Groups whose only voter is this node wait a few seconds for one
-    /// of these peers to accept its hello, because a peer may know that the data directory is an
-    /// old copy.
+    /// of these peers to accept this node's handshake, because a peer may know that the data
+    /// directory is an old copy.
     pub known_nodes: Vec<NodeId>,
     /// True if the node is a witness: it leads a group only after winning an election, and only
     /// until another voter has caught up.
     pub is_witness: bool,
-    /// Fault to inject, so that a test can verify that it would be detected.
+    /// Fault to inject, to verify that a test detects it.
     pub fault_injection: Option<FaultInjection>,
 }
 
@@ -79,7 +79,7 @@ impl NodeOptions {
     }
 }
 
-/// Deliberate fault that verifies that a test is able to fail. Never enabled by default.
+/// Deliberate fault, injected to verify that a test can fail. Never enabled by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultInjection {
     /// Acknowledges entries 50 ms before they are written, so that a kill in between loses acknowledged data.

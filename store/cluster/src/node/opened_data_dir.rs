@@ -147,8 +147,8 @@ fn separate_damaged(
     Ok((states, damaged))
 }
 
-/// Memory and file descriptors are divided among at least this many groups, because a node with few
-/// replicas may soon get more.
+/// Minimum number of groups assumed when dividing up memory and file descriptors, because a node
+/// with few replicas may soon get more.
 const EXPECTED_GROUPS_MIN: usize = 9;
 
 fn state_engine(

@@ -189,7 +189,7 @@ fn network_for(
         None => Ok(Arc::new(SingleNodeNetwork(node))),
         Some(network) if network.node_id() == node => Ok(Arc::clone(network)),
         Some(network) => Err(NodeOpenError::Options(format!(
-            "the data directory belongs to {node}, not to {}",
+            "the data directory belongs to {node}, but the cluster network is set up for {}",
             network.node_id()
         ))),
     }

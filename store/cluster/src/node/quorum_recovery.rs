@@ -34,7 +34,7 @@ use crate::{
     state::GroupStateStore,
 };
 
-/// Summary of a replica's contents.
+/// Last log position and membership of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// Shard of the group.
@@ -131,7 +131,7 @@ impl QuorumRecovery {
             ));
         }
         if state.applied().log_id > Some(replica.last) {
-            let text = "a snapshot installation is incomplete in the Raft log: start the server once, then stop it";
+            let text = "a snapshot installation was interrupted: start the server once, stop it, and try again";
             return Err(unusable(text));
         }
         self.append_recovery_entries(shard, &replica, first_command)

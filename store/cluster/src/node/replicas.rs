@@ -72,7 +72,8 @@ impl Node {
         let dropped = self.inner.hard_state.content().dropped_votes;
         if dropped.get(&shard).is_some_and(Option::is_some) {
             return Err(refusal(
-                "this node previously had a replica of the group, so other replicas may exist"
+                "cannot create the group: this node previously had a replica of it, so other \
+                 replicas may exist"
                     .into(),
             ));
         }
@@ -119,8 +120,8 @@ impl Node {
             .await
     }
 
-    /// Runs `work` to completion even if the caller gives up, so that no replica is left half
-    /// created or half removed.
+    /// Runs `work` to completion even if the caller gives up, so that no replica is left partially
+    /// created or removed.
     async fn run_to_completion(
         &self,
         work: impl Future<Output = Result<(), GroupError>> + Send + 'static,
@@ -224,7 +225,9 @@ impl NodeInner {
         }
         let count = self.groups.read().len();
         if count > SHARDS_MAX as usize {
-            return Err(refusal(format!("this node already has {count} replicas")));
+            return Err(refusal(format!(
+                "this node already has {count} replicas, which is the maximum"
+            )));
         }
         let group = self.create_replica(shard, origin).await?;
         let replica = Arc::clone(&group);
@@ -323,7 +326,8 @@ impl NodeInner {
         started.map_err(|error| refusal(error.to_string()))?
     }
 
-    /// Options of a replica on a node with `count` replicas, including this one.
+    /// Builds the options for a replica. `count` is the node's number of replicas, including the
+    /// new one.
     pub(super) fn raft_group_options(
         &self,
         shard: ShardId,

@@ -1,18 +1,20 @@
 //! Purges the Raft log of a single server at a graceful shutdown.
 //!
-//! The rule is that of any other flush: flushed entries go, unless another replica or the backup
-//! needs them. raft-engine would keep their files until the log is nearly full, and every startup
-//! would read them.
+//! As after any other flush, the flushed entries are purged, unless another replica or the backup
+//! needs them. Otherwise raft-engine would keep their files until the log is nearly full, and every
+//! startup would read them.
 
 use std::sync::Arc;
 
 use super::NodeInner;
 use crate::group::raft::RaftGroup;
 
-/// A log of up to this fraction of its maximum size is left alone. It may be just two empty files.
+/// A log no larger than its maximum size divided by this number is not purged. It may consist of
+/// just two empty files.
 const SMALL_LOG_DIVISOR: u64 = 8;
 
-/// True if the log is worth purging, and belongs to healthy groups only. Call it before they stop.
+/// True if the log is large enough to purge, the disk is not full, and all groups are healthy. Must
+/// be called before the groups stop.
 pub(super) fn is_due(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -> bool {
     let log_bytes = inner.log.store().map_or(0, |log| log.used_bytes());
     log_bytes > inner.log_bytes_max / SMALL_LOG_DIVISOR

@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Reference data against which a group's log is checked.
+/// Hard state and applied position against which a group's log is checked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupEvidence {
     pub(crate) shard: ShardId,

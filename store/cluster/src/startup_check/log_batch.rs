@@ -19,7 +19,7 @@ const CRC_BYTES: usize = 4;
 /// No compression, or LZ4.
 const COMPRESSIONS: std::ops::RangeInclusive<u64> = 0..=1;
 
-/// Format of a file.
+/// Format of a log file, as specified by its header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogFileFormat {
     /// Offset of the first batch.
@@ -45,7 +45,7 @@ impl LogFileFormat {
         }
     }
 
-    /// Format of new files.
+    /// Returns the format in which raft-engine writes new files.
     pub(super) fn newest(file_number: u64) -> LogFileFormat {
         LogFileFormat {
             first_batch: MAGIC.len() + 16,

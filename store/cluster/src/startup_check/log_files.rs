@@ -29,7 +29,7 @@ const PAGE_BYTES: usize = 4096;
 /// Maximum bytes that a crash can leave after a torn header in the first file of the rewrite queue.
 const TORN_HEADER_BYTES_MAX: usize = 4 << 20;
 
-/// Findings for log files that passed the check.
+/// Recoverable problems found in log files that passed the check.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogFilesReport {
     /// First file with damaged or missing entries. The log is damaged only if those entries are

@@ -28,9 +28,9 @@ const FILE_LIST: &CStr = c"rocksdb.sstables";
 /// Minimum amount of garbage that justifies a blob file rotation step.
 const GARBAGE_BYTES_MIN: u64 = 1 << 20;
 
-/// Bounds on the number of blob files that a group may have beyond what its size requires. Between
-/// the bounds, it may have one extra file per [`BYTES_PER_SPARE_FILE`], which is the merge cost per
-/// flush.
+/// Lower and upper limit on a group's surplus blob files: those beyond the number that its size
+/// requires. Between the bounds, it may have one extra file per [`BYTES_PER_SPARE_FILE`], which is
+/// the merge cost per flush.
 const SPARE_FILES_MIN: u64 = 256;
 const SPARE_FILES_MAX: u64 = 8_192;
 const BYTES_PER_SPARE_FILE: u64 = 4 << 20;
@@ -70,7 +70,7 @@ pub(crate) struct BlobFile {
 }
 
 impl GroupStateStore {
-    /// Totals of the blob files.
+    /// Returns aggregate statistics for the blob files.
     pub(crate) fn blob_usage(&self) -> Result<BlobUsage, KvError> {
         self.with_rocksdb(|tables| {
             Ok(BlobUsage {
@@ -126,7 +126,8 @@ impl RocksDbStore {
         let list = list.map_err(|error| kv_error(&error))?.unwrap_or_default();
         let lines = list.lines();
         let lines = lines.skip_while(|line| !line.starts_with("--- blob files ---"));
-        let unreadable = |line: &str| KvError::Engine(format!("unknown blob file listing: {line}"));
+        let unreadable =
+            |line: &str| KvError::Engine(format!("cannot parse blob file listing: {line}"));
         lines
             .skip(1)
             .map(|line| parse_blob_file(line).ok_or_else(|| unreadable(line)))
@@ -170,7 +171,8 @@ fn live_bytes(files: &[BlobFile]) -> u64 {
     files.iter().map(|file| file.live_bytes).sum()
 }
 
-/// Oldest files that hold `step_bytes` of live bodies, or as many of them as fit into `room_bytes`.
+/// Selects the oldest files, until they hold `step_bytes` of live bodies or no more fit into
+/// `room_bytes`.
 fn oldest_files(files: &[BlobFile], step_bytes: u64, room_bytes: u64) -> &[BlobFile] {
     let mut bytes = 0;
     let taken = files.iter().take_while(|file| {

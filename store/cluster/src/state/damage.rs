@@ -1,8 +1,8 @@
 //! Tracks damage found outside the scrub, until the scrub has repaired it.
 //!
 //! A read, transfer or compaction that encounters damage reports it here and never stops the
-//! replica, because it cannot know whether the other replicas are intact. Only the scrub gives up a
-//! replica, after checking with the others.
+//! replica, because it cannot know whether the other replicas are intact. Only the scrub stops a
+//! replica for replacement, after checking with the other replicas.
 
 use std::time::Duration;
 
@@ -144,12 +144,12 @@ impl DamageTracker {
     }
 
     /// Resets the tracker after a snapshot is installed. The snapshot may share files with the old
-    /// state, so known damage triggers a new search.
+    /// state, so known damage triggers a new scrub pass.
     pub(super) fn state_replaced(&self) {
         let before = std::mem::take(&mut *self.0.lock());
         if before.needs_repair || before.read_only_since.is_some() {
             self.report(Damage::Unlocated(
-                "the database that was replaced was damaged".to_owned(),
+                "the database was damaged before a snapshot replaced it, and the two may share files".to_owned(),
             ));
         }
     }

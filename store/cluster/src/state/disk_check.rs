@@ -185,7 +185,7 @@ fn read_slice(
     Ok(slice)
 }
 
-/// Lowest key above `key`.
+/// Returns the smallest key that is greater than `key`.
 fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -2,8 +2,8 @@
 //!
 //! A work queue is scanned from its start, where deleted entries remain as tombstones until RocksDB
 //! compacts them. Every poll for due entries would skip the last few minutes of tombstones again,
-//! hundreds of thousands on a busy shard. This cache records ranges in which many were skipped, so
-//! that the next scan starts after them.
+//! hundreds of thousands on a busy shard. This cache records ranges in which many tombstones were
+//! skipped, so that the next scan starts after them.
 //!
 //! The cache is purely an optimization. A range is valid for reads after a particular write, until
 //! something is written into it. Readers of an earlier state do not use it.
@@ -24,7 +24,7 @@ pub(super) const TOMBSTONES_MIN: u64 = 64;
 /// it.
 const RANGES_MAX: usize = 1_024;
 
-/// Key space whose ranges are tracked: the only one with queues.
+/// Key space whose ranges are tracked. No other key space contains work queues.
 pub(super) const TRACKED_SPACE: KeySpace = KeySpace::Index;
 
 /// Count of written batches, used as a logical clock. A state read at a given count contains at
@@ -39,7 +39,7 @@ pub(super) struct EmptyRanges(Mutex<EmptyRangeIndex>);
 #[derive(Default)]
 struct EmptyRangeIndex {
     written: u64,
-    /// Number of batches being written, which are visible to only some readers.
+    /// Number of batches being written. Until a write completes, only some readers see it.
     writing: u32,
     /// Non-overlapping ranges, keyed by their start.
     ranges: BTreeMap<Vec<u8>, EmptyRange>,
@@ -86,8 +86,8 @@ impl EmptyRanges {
         (*start < *range.end && range.since <= moment).then(|| range.end.clone())
     }
 
-    /// Caches that the state read at `since` has no keys in `start..end`, unless a batch has been
-    /// written since then.
+    /// Records that `start..end` was empty at write count `since`, unless a batch has been written
+    /// since then.
     pub(super) fn record_empty_range(&self, start: &[u8], end: &[u8], since: WriteCount) {
         let mut index = self.0.lock();
         if index.writing > 0 || index.written != since.0 {

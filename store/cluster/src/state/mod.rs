@@ -170,7 +170,7 @@ impl GroupStateStore {
         self.applied.lock().time_ms
     }
 
-    /// Position of the flushed state.
+    /// Log position up to which the state has been flushed.
     pub(crate) fn flushed(&self) -> AppliedState {
         self.flushed.lock().applied.clone()
     }
@@ -193,7 +193,7 @@ impl GroupStateStore {
         self.store
             .read()
             .clone()
-            .ok_or_else(|| KvError::Engine("the group is closed".into()))
+            .ok_or_else(|| KvError::Engine("the group's database is closed".into()))
     }
 
     /// Calls `visit` with a snapshot.
@@ -202,7 +202,7 @@ impl GroupStateStore {
         Ok(())
     }
 
-    /// Calls `visit` with a snapshot and its position.
+    /// Calls `visit` with a snapshot and its applied log position.
     pub(crate) fn visit_with_applied(
         &self,
         visit: &mut dyn FnMut(&dyn ReadView, &AppliedState),
@@ -275,7 +275,7 @@ fn make_tables(engine: &Arc<dyn StateStoreEngine>, folder: &Path) -> Result<(), 
     tables.flush()
 }
 
-/// Opens a store, and returns it with its position.
+/// Opens a store, and returns it with its applied log position.
 fn open_tables(
     engine: &Arc<dyn StateStoreEngine>,
     folder: &Path,

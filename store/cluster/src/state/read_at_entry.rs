@@ -18,7 +18,7 @@ use super::{GroupStateStore, read_record};
 /// along with its index.
 const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Readers that wait for an entry.
+/// Readers that are waiting for a given log entry to be applied.
 #[derive(Default)]
 pub(super) struct EntryWaiters(Mutex<Vec<EntryWaiter>>);
 

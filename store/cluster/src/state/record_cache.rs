@@ -3,12 +3,13 @@
 //! Nearly every query and command starts with the same few lookups: the shard, the account, the
 //! mailbox. RocksDB has to search its memtable and tables for each, even if all are in memory.
 //!
-//! Each store has a [`StateVersion`], which is odd during a write. The invariant is that an entry
-//! has been its key's value in every state since the entry's version:
+//! Each store has a [`StateVersion`], which is odd during a write. The invariant is that a cached
+//! value is correct for every state from the entry's version onwards:
 //!
-//! - A write replaces the entries of its keys before it changes the database, and gives them the
-//!   version at which it will end.
-//! - A reader notes the version before it takes its snapshot, and ignores later entries.
+//! - A write updates the cache entries for its keys before it changes the database, and tags them
+//!   with the version that the store will have after the write.
+//! - A reader notes the version before it takes its snapshot, and ignores entries with a later
+//!   version.
 //! - A reader adds an entry only if no write has been in progress since it noted the version.
 
 use std::{
@@ -23,7 +24,8 @@ use mailrook_kv::{KeySpace, KvError, KvWriteBatch, WriteOp};
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 
-/// Number of entries for all groups of a node: the hot records of a few thousand active accounts.
+/// Cache capacity, shared by all groups on a node. It is enough for the hot records of a few
+/// thousand active accounts.
 const SLOTS: usize = 1 << 15;
 
 /// Maximum size of an entry's key and value. The record of a block of 1,024 UIDs always fits.
@@ -32,8 +34,8 @@ const ENTRY_BYTES_MAX: usize = 1 << 10;
 /// Key space that is cached. Details and bodies are large, and rarely read twice in a row.
 const CACHED_SPACE: KeySpace = KeySpace::Index;
 
-/// Entries of all stores of a node. The table is direct-mapped: a new entry evicts the one in its
-/// slot, so colliding keys cost nothing but misses.
+/// Cache entries, shared by all state stores on a node. The table is direct-mapped: a new entry
+/// evicts the one in its slot, so collisions only cause cache misses.
 pub(super) struct RecordTable {
     slots: Box<[Mutex<Option<CachedRecord>>]>,
     next_store: AtomicU64,
@@ -42,14 +44,14 @@ pub(super) struct RecordTable {
 /// One store's part of a [`RecordTable`].
 pub(super) struct RecordCache {
     table: Arc<RecordTable>,
-    /// Number that is never reused, so that no store sees the entries of one that it replaces.
+    /// Store ID. It is never reused, so that a new store does not see its predecessor's entries.
     store: u64,
     version: AtomicU64,
     /// Held during a write.
     writing: Mutex<()>,
 }
 
-/// Number of times that a write to a store has begun or ended.
+/// Counter that is incremented at the start and at the end of each write to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StateVersion(u64);
 
@@ -163,7 +165,7 @@ impl RecordCache {
         &self.table.slots[hash as usize % self.table.slots.len()]
     }
 
-    /// Builds an entry; `None` if it would be too large.
+    /// Builds a cache entry; `None` if it would be too large.
     fn new_record(
         &self,
         key: &[u8],

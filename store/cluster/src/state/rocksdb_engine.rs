@@ -44,8 +44,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// each for half a million keys.
 const INDEX_BUFFER_BLOOM_SHARE: f64 = 0.01;
 
-/// The same fraction for details and bodies, whose values are far larger: 32 KiB, or ten bits each
-/// for 26,000 keys. Idle groups pay for it too.
+/// Fraction of the write buffer used for the Bloom filter of details and bodies, whose values are
+/// far larger: 32 KiB, or ten bits each for 26,000 keys. Idle groups allocate this memory too.
 const MESSAGE_BUFFER_BLOOM_SHARE: f64 = 1.0 / 2048.0;
 
 /// Size of each group's RocksDB info log, enough to report an error.

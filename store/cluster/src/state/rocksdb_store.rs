@@ -32,7 +32,7 @@ use crate::data_dir::DirLock;
 
 const APPLIED: &[u8] = b"applied";
 
-/// Upper bound on the tag, column family and lengths of a write in RocksDB's batch format.
+/// Maximum overhead per write in RocksDB's batch format, for the tag, column family and lengths.
 const WRITE_FRAMING_BYTES: usize = 24;
 
 /// Polling interval for flush completion, when RocksDB does not report failures.
@@ -251,9 +251,11 @@ impl RocksDbStore {
         hides_errors: bool,
         open: impl FnOnce() -> Result<DB, rocksdb::Error>,
     ) -> Result<RocksDbStore, KvError> {
-        let lock = engine
-            .lock()
-            .ok_or_else(|| KvError::Engine("the data directory is closed".into()))?;
+        let lock = engine.lock().ok_or_else(|| {
+            KvError::Engine(
+                "cannot open the database: the node has released its data directory".into(),
+            )
+        })?;
         let db = open().map_err(|error| kv_error(&error))?;
         Ok(RocksDbStore {
             db,
@@ -324,7 +326,8 @@ impl RocksDbStore {
         }
     }
 
-    /// Calls `visit` for each key-value pair in a range, in a state that was read at `moment`.
+    /// Calls `visit` for each key-value pair in a range, in a state that was read at write count
+    /// `moment`.
     fn scan_range<'a>(
         &self,
         range: (KeySpace, &[u8], &[u8]),
@@ -489,7 +492,7 @@ impl ReadView for RocksDbSnapshot<'_> {
     }
 }
 
-/// Callback for each pair of a scan.
+/// Callback for each key-value pair in a scan.
 type PairVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Number of tombstones that RocksDB skips during `read`.

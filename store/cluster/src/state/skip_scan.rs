@@ -20,7 +20,7 @@ pub(super) struct SkipScan<'a> {
     pub(super) end: &'a [u8],
     pub(super) direction: ScanDirection,
     pub(super) empty_ranges: &'a EmptyRanges,
-    /// Write count from before the state was read.
+    /// Number of batches that had been written before the state was read.
     pub(super) moment: WriteCount,
 }
 
@@ -60,8 +60,8 @@ impl SkipScan<'_> {
         iterator.status().map_err(|error| kv_error(&error))
     }
 
-    /// Seeks to the first key from `bound` on, using and filling the cache of empty ranges. Returns
-    /// false, without moving, if nothing is left of the range.
+    /// Seeks to the first key at or after `bound`, using and filling the cache of empty ranges.
+    /// Returns false, without moving, if nothing is left of the range.
     fn seek_from(&self, iterator: &mut RawIterator<'_>, bound: &[u8]) -> bool {
         let is_tracked = self.space == TRACKED_SPACE;
         let after_range = match is_tracked {

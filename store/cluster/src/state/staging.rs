@@ -120,7 +120,11 @@ pub(crate) fn read_uncached<T>(
 ) -> Result<T, KvError> {
     let (mut read, mut result) = (Some(read), None);
     store.visit_with_record(&mut |view, _| result = read.take().map(|read| read(view)))?;
-    result.unwrap_or_else(|| Err(KvError::Engine("the store provided no view".into())))
+    result.unwrap_or_else(|| {
+        Err(KvError::Engine(
+            "the state store did not provide a read snapshot".into(),
+        ))
+    })
 }
 
 /// Estimates the size of the store in `folder`, without reading it.

@@ -127,7 +127,7 @@ impl GroupStateStore {
         Ok(oldest != 0 && oldest < sequence)
     }
 
-    /// Highest number of the table and blob files on the disk.
+    /// Highest file number among the SST and blob files on disk.
     pub(crate) fn last_file_number(&self) -> Result<u64, CompactionError> {
         let numbers = file_numbers(&self.current_folder()?)?;
         Ok(numbers.into_iter().max().unwrap_or(0))
@@ -185,7 +185,7 @@ impl GroupStateStore {
 }
 
 impl RocksDbStore {
-    /// Value of a numeric property.
+    /// Reads a numeric RocksDB property.
     pub(super) fn number(&self, space: KeySpace, name: &CStr) -> Result<u64, KvError> {
         let value = self.db.property_int_value_cf(&self.space(space)?, name);
         Ok(value.map_err(|error| kv_error(&error))?.unwrap_or(0))
@@ -201,7 +201,7 @@ impl RocksDbStore {
         Ok(files)
     }
 
-    /// Rewrites every table of a key space once, including those of the last level.
+    /// Rewrites every SST file of a key space once, including those in the bottommost level.
     pub(super) fn compact(&self, space: KeySpace) -> Result<(), KvError> {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);

@@ -19,7 +19,8 @@ use tokio::time::{Instant, timeout};
 use super::AccountMover;
 use crate::cluster_state::unexpected_reply;
 
-/// Size of a copy round below which the account is fenced and the remaining data is copied.
+/// Once a copy round transfers less than this, the account is fenced and the remaining data is
+/// copied.
 const LAST_ROUND_BYTES: u64 = 64 << 10;
 
 /// Maximum number of copy rounds. After that the account is fenced even if it changes faster than
@@ -241,7 +242,7 @@ impl<'m> ActiveMove<'m> {
         let copied = copied.unwrap_or_else(|_elapsed| {
             let seconds = FENCE_MAX.as_secs();
             Err(MoveInterruption::Abandon(format!(
-                "the remaining data was not copied within {seconds} s"
+                "the final copy round did not finish within {seconds} s"
             )))
         });
         // Clients are blocked, so return the account to its source shard now instead of waiting for
@@ -270,7 +271,8 @@ impl<'m> ActiveMove<'m> {
         self.save_progress().await
     }
 
-    /// Records that the account is not fenced, so its move no longer has to be resumed urgently.
+    /// Records that the account is not fenced, so resuming its move after a failure is no longer
+    /// urgent.
     async fn clear_fencing(&mut self) -> Result<(), MoveInterruption> {
         self.copy_progress.may_be_fenced = false;
         self.save_progress().await
@@ -408,10 +410,10 @@ impl<'m> ActiveMove<'m> {
         )
     }
 
-    /// Resolves an abandoned move that the directory may have committed before it was recovered. A
-    /// delayed `Open` from an earlier mover could still bring the account online on the target
-    /// shard, and thus on both shards. So the target is first told to discard its data. If it
-    /// refuses because the account is online there, the move is committed.
+    /// Resolves an abandoned move whose commit may have been lost in a quorum recovery of the meta
+    /// group. A delayed `Open` from an earlier mover could still bring the account online on the
+    /// target shard, and thus on both shards. So the target is first told to discard its data. If
+    /// it refuses because the account is online there, the move is committed.
     async fn resolve_doubt(&mut self) -> Result<(), MoveInterruption> {
         match self
             .shard_step(self.account_move.to, AccountMoveStep::Discard)

@@ -11,13 +11,14 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Pauses, throttles and stops all of a controller's movers. Copying a fenced account is exempt.
+/// Pauses, throttles and stops all of a controller's movers. The final copy of a fenced account is
+/// never delayed.
 #[derive(Debug)]
 pub struct AccountMoveThrottle {
     paused: AtomicBool,
     /// Rate limit; 0 for no limit.
     bytes_per_second: AtomicU64,
-    /// Earliest time at which the bytes copied so far are within the rate limit.
+    /// Time until which further copying must wait to stay within the rate limit.
     taken_until: Mutex<Instant>,
     /// True once the movers must stop permanently.
     stopped: watch::Sender<bool>,

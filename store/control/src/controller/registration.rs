@@ -159,7 +159,7 @@ impl ClusterController {
         })
     }
 
-    /// Persists the directory's nodes and feature level before they are acted on.
+    /// Saves the member list and feature level from the directory to disk, before they take effect.
     async fn save_member_list(&self, level: u32, records: Vec<NodeRecord>) -> Vec<NodeRecord> {
         let member_list = Arc::clone(&self.member_list);
         if member_list.is_up_to_date(level, &records) {

@@ -28,8 +28,7 @@ pub(super) struct ReplicaSteps {
     tasks: JoinSet<()>,
     /// Replicas that were missing in the previous pass, although their nodes are group members.
     missing_replicas: BTreeSet<(ShardId, NodeId)>,
-    /// Reasons for placement steps that were already logged for the current plan, so that each is
-    /// logged once.
+    /// Step reasons that have been logged for the current plan, so that none is logged twice.
     logged_reasons: BTreeSet<String>,
 }
 

@@ -62,7 +62,7 @@ impl ClusterClocks {
         wall_ms.saturating_sub(passed)
     }
 
-    /// Computes the correction from the majority of nodes with a store, because only they timestamp
+    /// Computes the clock correction from the majority of store nodes, because only they timestamp
     /// log entries. Nodes without a store could be numerous, and all on one machine with a wrong
     /// clock. A newly joined node counts once it appears in the member list.
     pub(super) fn correction_ms(&self, here: i64, member_list: &MemberList) -> i64 {

@@ -115,7 +115,7 @@ async fn handle_connection(
         (FrameKind::Join, Some(_)) => {
             Err("join request from a node that is already a member".into())
         }
-        _ => Err("protocol error: expected a hello".into()),
+        _ => Err("protocol error: expected a hello frame".into()),
     };
     let peer_hello = match checked {
         Ok(peer_hello) => peer_hello,

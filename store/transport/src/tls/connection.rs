@@ -86,7 +86,7 @@ impl From<ProtocolViolation> for ConnectionEnd {
     }
 }
 
-/// Connection after the exchange of hellos.
+/// Established connection, on which the hello frames have been exchanged.
 pub(crate) struct NodeConnection {
     hello: NodeHello,
     /// Peer's certificate.
@@ -144,7 +144,7 @@ impl NodeConnection {
         (Arc::new(connection), queue)
     }
 
-    /// Peer's hello.
+    /// Returns the hello frame that the peer sent.
     pub(crate) fn hello(&self) -> &NodeHello {
         &self.hello
     }
@@ -395,7 +395,7 @@ impl NodeConnection {
         for kind in [FrameKind::Cancel, FrameKind::End] {
             let permit = self.outbox.try_acquire_permit(0);
             let permit = permit.ok_or(ProtocolViolation(
-                "opening streams without reading the responses",
+                "it keeps opening streams without reading the responses",
             ))?;
             self.outbox
                 .push(Frame::new(kind, id, Bytes::new()), Some(permit));
@@ -419,7 +419,8 @@ impl NodeConnection {
         self.outbox.close();
     }
 
-    /// Sends a ping with this node's introduction.
+    /// Sends a ping that carries this node's introduction, the opaque data from its handshake
+    /// policy.
     pub(crate) fn ping(&self, introduction: Bytes) {
         self.outbox
             .push(Frame::new(FrameKind::Ping, 0, introduction), None);

@@ -5,9 +5,9 @@
 //!
 //! The consensus connection is pinged; in large clusters, less often while nothing polls the link
 //! state. If no data arrives for a while, the link is marked silent. The peer may only be paused,
-//! so the connection is kept while a new one is dialed in parallel: after a network outage, TCP's
-//! backoff can take as long again to notice the recovery. Whichever connection delivers data first
-//! is used.
+//! so the connection is kept while a new one is dialed in parallel: TCP's retransmission backoff
+//! can delay recovery by as long as the network outage lasted. Whichever connection delivers data
+//! first is used.
 //!
 //! A new consensus connection may go through a [`relay`], in which case the other classes use the
 //! same relay. The direct path is then probed, and used again once it has been stable for a while.
@@ -39,8 +39,8 @@ const UNANSWERED_PINGS_MAX: u32 = 3;
 /// be pinged every [`PING_INTERVAL`].
 const PINGS_PER_SECOND: u32 = 64;
 
-/// Delay of a ping that indicates that the local process was paused, in which case the peer's
-/// silence proves nothing.
+/// If a ping is sent this much later than scheduled, the local process was paused, so the lack of a
+/// response says nothing about the peer.
 const LATE_PING: Duration = Duration::from_millis(250);
 
 /// Time after which callers treat a pending dial as failed, and may try another node.
@@ -59,7 +59,7 @@ const DIRECT_PROBES_MIN: u32 = 3;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Minimum lifetime at which a connection is considered stable, so that it is redialed without
+/// A connection that lasted at least this long is considered stable, and is redialed without
 /// backoff.
 const STABLE_CONNECTION_MIN: Duration = Duration::from_secs(1);
 

@@ -30,7 +30,7 @@ pub(crate) trait PeerIo: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> PeerIo for T {}
 
-/// Connection with an authenticated peer, before the hellos.
+/// Connection with an authenticated peer, before the hello frames are exchanged.
 pub(crate) struct SecureStream {
     pub(crate) tls: TlsStream<Box<dyn PeerIo>>,
     relay: Option<NodeId>,
@@ -66,7 +66,7 @@ pub(crate) async fn secure(
     Ok(SecureStream { tls, relay })
 }
 
-/// Exchanges the hellos and starts the connection.
+/// Exchanges hello frames with the peer, and starts the connection.
 pub(crate) async fn start_connection(
     shared: &NetworkState,
     to: NodeId,
@@ -111,7 +111,7 @@ async fn exchange_hellos(
             shared.handshake_policy.on_rejected(to, &rejection);
             return Err(format!("rejected by the peer: {rejection}"));
         }
-        _ => return Err("protocol error: expected a hello".into()),
+        _ => return Err("protocol error: expected a hello frame".into()),
     };
     let checked = peer_hello.negotiate_version(&own_hello, to);
     let checked = checked.map_err(|error| PeerRejection::from(error.to_string()));

@@ -88,7 +88,7 @@ impl FrameKind {
 /// Length of the length field.
 const LENGTH_BYTES: usize = 4;
 
-/// Length of kind and id.
+/// Combined length of the kind and ID fields.
 const FIXED_BYTES: usize = 9;
 
 /// Length of the frame header.
@@ -113,7 +113,7 @@ impl Frame {
         Frame { kind, id, body }
     }
 
-    /// Creates a frame that carries a log message.
+    /// Creates a frame whose body is human-readable text.
     pub(crate) fn text(kind: FrameKind, id: u64, text: &str) -> Frame {
         let mut end = text.len().min(TEXT_BYTES_MAX);
         while !text.is_char_boundary(end) {

@@ -18,7 +18,7 @@ use super::frame::{Frame, HEADER_BYTES};
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 
 /// Size of the write buffer that coalesces small frames. Larger bodies bypass it without copying.
-/// TLS splits it into 16 KiB records.
+/// TLS splits the output into 16 KiB records.
 const GATHERED_BYTES: usize = 64 << 10;
 
 /// Number of frames dequeued at once.

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 /// Total number of handshake slots.
 const HANDSHAKES_MAX: usize = 128;
 
-/// Slots reserved for known nodes: enough for eight nodes to reconnect with every class at once.
+/// Slots reserved for known nodes: enough for eight nodes to reconnect all their traffic classes at
+/// once.
 const RESERVED_FOR_NODES: usize = 32;
 
 /// Maximum slots per source. Several nodes may share an address, for example in development.

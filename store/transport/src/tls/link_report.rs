@@ -17,7 +17,7 @@ use mailrook_types::NodeId;
 
 const FORMAT: u8 = 1;
 
-/// Maximum number of nodes in a report: four times the largest cluster.
+/// Maximum number of nodes in a report: four times the maximum cluster size.
 const NODES_MAX: usize = 4096;
 
 /// State of a link without a direct connection. See [`LinkRoute`](crate::LinkRoute).

@@ -19,7 +19,7 @@ use crate::{LinkState, NodeCallError, NodeName, TrafficClass};
 /// Minimum interval between log messages for the same connection error to a peer.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// State of the connection to a peer for one class.
+/// State of the connection to a peer for a given traffic class.
 #[derive(Clone)]
 pub(crate) enum ConnectionState {
     /// The connection is being established, or has not been needed yet.
@@ -38,8 +38,8 @@ pub(crate) struct ConnectionSlot {
 /// Number of source addresses tracked per peer: one, or two during an address change.
 const OBSERVED_ADDRESSES_MAX: usize = 2;
 
-/// Time for which a link stays watched after its state is polled: long enough to detect an
-/// unresponsive peer.
+/// Time for which a link is *watched* (pinged at the full rate) after its state is polled. It is
+/// long enough to detect an unresponsive peer.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
 
 /// Known addresses of a peer.
@@ -270,7 +270,7 @@ impl ClusterPeer {
             .for_each(|connection| connection.close(cause));
     }
 
-    /// Consensus connection, while the link is up.
+    /// Returns the connection for Raft traffic; `None` unless the link is up.
     pub(crate) fn live_connection(&self) -> Option<Arc<NodeConnection>> {
         let state = self.slot(TrafficClass::Consensus).state.borrow().clone();
         match state {
@@ -295,7 +295,7 @@ impl ClusterPeer {
         let _ = state.wait_for(differs).await;
     }
 
-    /// Open connections.
+    /// Returns the open connections to the peer.
     pub(crate) fn connections(&self) -> impl Iterator<Item = Arc<NodeConnection>> {
         self.slots
             .iter()

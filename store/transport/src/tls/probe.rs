@@ -1,5 +1,5 @@
-//! Probes an address to find a node that has moved, by exchanging hellos with whichever node is
-//! listening there.
+//! Probes an address to find a node whose address has changed, by exchanging hello frames with
+//! whichever node is listening there.
 //!
 //! A first TLS handshake only reads the name in the server's certificate, and is then aborted. A
 //! second connection verifies that name in the usual way. The hellos tell each side the other's
@@ -55,7 +55,7 @@ async fn connect(address: &str) -> Result<TcpStream, String> {
     connected.map_err(|error| error.cause)
 }
 
-/// Cluster and node in the server's certificate, unverified.
+/// Reads the cluster ID and node ID from the server's certificate, without verifying it.
 async fn claimed_identity(shared: &NetworkState, tcp: TcpStream) -> Result<(u128, NodeId), String> {
     let reader = Arc::new(NameReader::default());
     let mut config = ClientConfig::builder_with_provider(crypto_provider())

@@ -117,7 +117,7 @@ impl NodeConnection {
             // still running.
             let permit = self.outbox.try_acquire_permit(TEXT_BYTES_MAX);
             let permit = permit.ok_or(ProtocolViolation(
-                "sending requests without reading the responses",
+                "it keeps sending requests without reading the responses",
             ))?;
             let busy = Frame::text(FrameKind::Failure, id, "too many requests in flight");
             self.outbox.push(busy, Some(permit));

@@ -90,7 +90,7 @@ struct ReceiveWindow {
     sender: mpsc::UnboundedSender<Bytes>,
 }
 
-/// The connection's ends of the channels to the stream's user.
+/// Channel endpoints through which the connection exchanges items with the stream's user.
 pub(crate) struct StreamChannels {
     from_user: mpsc::Receiver<Bytes>,
     to_user: mpsc::Sender<Bytes>,
@@ -131,7 +131,7 @@ impl StreamState {
         Ok(receiving.sender.send(item).is_ok())
     }
 
-    /// Handles the end of the peer's items.
+    /// Handles the peer's end-of-stream frame.
     pub(crate) fn receive_end(&self) {
         *self.receiving.lock() = None;
     }

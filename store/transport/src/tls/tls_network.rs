@@ -43,7 +43,7 @@ use crate::{
     NodeChannel, PeerRejection, RequestHandlers, TrafficClass, network::too_long_message,
 };
 
-/// Wire versions of this release.
+/// Wire protocol versions that this release supports.
 pub const WIRE_VERSIONS: WireVersionRange = WireVersionRange {
     lowest: 1,
     highest: 1,
@@ -58,7 +58,7 @@ pub const INTRODUCTION_BYTES_MAX: usize = 4 << 10;
 /// Maximum length of an address. Host names are at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
 
-/// Number of link events by which a subscriber may lag.
+/// Number of link events buffered for a slow subscriber.
 const LINK_EVENTS_MAX: usize = 256;
 
 /// Time that a new stream waits for its connection before it fails.
@@ -85,7 +85,8 @@ impl fmt::Display for WireVersionRange {
 /// Handshake hooks: supplies the information that this node sends in each hello and ping, and
 /// validates the same information from peers.
 pub trait HandshakePolicy: Send + Sync + 'static {
-    /// Returns opaque information about this node, at most [`INTRODUCTION_BYTES_MAX`] bytes.
+    /// Returns this node's *introduction*: opaque data that is sent in every hello and ping, at
+    /// most [`INTRODUCTION_BYTES_MAX`] bytes.
     fn introduction(&self) -> Bytes;
 
     /// Validates a peer's introduction. An error is sent to the peer, and closes the connection.
@@ -180,7 +181,7 @@ impl NetworkState {
         Arc::clone(&self.tls.read())
     }
 
-    /// Hello of this node.
+    /// Builds this node's hello frame.
     pub(crate) fn hello(&self, class: TrafficClass) -> NodeHello {
         let mut introduction = self.handshake_policy.introduction();
         debug_assert!(introduction.len() <= INTRODUCTION_BYTES_MAX);

@@ -13,7 +13,7 @@ use super::{
 /// Point-in-time view of this node's links.
 pub(crate) struct Topology {
     links: Links,
-    /// Running nodes that this node cannot reach, each with a peer that can.
+    /// Running nodes that this node cannot reach, each mapped to a peer that can reach it.
     pub(crate) out_of_range: BTreeMap<NodeId, NodeId>,
     /// Encoded report for this node's pongs.
     pub(crate) report: Bytes,

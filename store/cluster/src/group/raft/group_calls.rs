@@ -20,15 +20,15 @@ use crate::{
     state::{AppliedState, Damage},
 };
 
-/// Timeout for a reader that waits for an entry. If it expires, the replica is far behind or the
-/// group is idle.
+/// Timeout for a reader that waits for a given log entry to be applied. If it expires, the replica
+/// is far behind or the group is idle.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for draining in-flight proposals at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Grace period during which a replica that is being reopened is not reported as stopped, which
-/// would trigger its replacement.
+/// Grace period during which a replica that is being reopened is not reported as stopped. Such a
+/// report would trigger its replacement.
 const REOPEN_GRACE: Duration = Duration::from_secs(30);
 
 impl ConsensusGroup for RaftGroup {

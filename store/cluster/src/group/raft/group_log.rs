@@ -140,7 +140,7 @@ impl GroupLog {
         self.shard
     }
 
-    /// Last entry, durable or not.
+    /// Last log entry, even if it is not durable yet.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.inner.lock().last
     }
@@ -253,7 +253,8 @@ impl GroupLog {
         read.map(Some)
     }
 
-    /// Queues the deletion of flushed entries. While Raft runs, only openraft may call this.
+    /// Queues the deletion of log entries whose changes the state store has flushed. While Raft
+    /// runs, only openraft may call this.
     pub(crate) async fn purge_entries(&self, upto: LogId) {
         {
             let mut inner = self.inner.lock();

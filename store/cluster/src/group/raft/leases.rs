@@ -21,8 +21,8 @@ use super::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RaftGroup {
-    /// Releases the leases that the other voters hold for this replica, a deposed leader whose vote
-    /// was `led`.
+    /// Tells the other voters to release their leases after this replica was deposed. `led` is the
+    /// vote that it had as leader.
     pub(crate) fn release_followers(&self, led: Vote) {
         let own = self.network.node_id();
         let request = wire::encode_request(self.shard, &wire::transfer_to_wire(&release(led)));

@@ -31,7 +31,7 @@ fn len_bytes(entry: &Entry) -> usize {
 }
 
 impl LogTailCache {
-    /// Creates an empty cache for about `bytes_max` of durable entries.
+    /// Creates an empty cache that holds up to about `bytes_max` bytes of durable entries.
     pub(super) fn new(bytes_max: usize) -> LogTailCache {
         LogTailCache {
             entries: VecDeque::new(),

@@ -17,7 +17,8 @@ use crate::CLOCK_JUMP_MIN;
 /// Source of the local wall-clock time, in Unix milliseconds.
 pub(crate) type WallClock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// Offset between the majority's clock and the local clock, in milliseconds; usually 0.
+/// Offset between the clock of the majority of nodes and the local clock, in milliseconds; usually
+/// 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClockCorrection(Arc<AtomicI64>);
 
@@ -48,15 +49,15 @@ impl ClockCorrection {
 /// that leases do not expire early.
 const CATCH_UP_DIVISOR: u32 = 8;
 
-/// Delay before timestamps follow a forward jump. The local clock is already filtered; this only
-/// covers the interval until the majority correction has been updated.
+/// Delay before timestamps follow a forward jump. Transient jumps of the local clock are already
+/// filtered out; this delay only gives the offset to the other nodes' clocks time to be updated.
 const FOLLOW_JUMP_AFTER: Duration = Duration::from_secs(30);
 
-/// Clock that smooths small steps in the majority's clock: it holds still instead of going
+/// Clock that follows the majority of nodes, and smooths small steps: it pauses instead of going
 /// backwards, and slews forward gradually.
 ///
 /// A large backward jump is followed immediately, so that a bad reading does not persist. Log time
-/// then stays where it is: see
+/// still does not decrease: see
 /// [`StateMachine::log_time_at`](mailrook_kv::StateMachine::log_time_at).
 pub(super) struct LogClock {
     wall_clock: WallClock,

@@ -101,8 +101,9 @@ impl RaftGroup {
         metrics.state == ServerState::Leader && membership.get_joint_config().len() > 1
     }
 
-    /// Leaves a joint configuration that was abandoned because the leader failed or the caller gave
-    /// up. openraft leaves the second phase of a membership change to the caller.
+    /// Completes a membership change that was left in its joint configuration because the leader
+    /// failed or the caller gave up. openraft leaves the second phase of a membership change to the
+    /// caller.
     pub(crate) async fn finish_joint_config(&self) {
         let Ok(_one) = self.membership_change.try_lock() else {
             return;

@@ -2,8 +2,8 @@
 //!
 //! The data directory may be an old copy, or the node may have been removed or replaced while it
 //! was down. In a group with several voters, the other voters detect this. A group whose only voter
-//! is this node would elect itself and serve immediately, so it first waits a limited time for some
-//! peer to accept this node's hello. It does not wait for nodes that are down.
+//! is this node would elect itself and serve immediately, so it first waits a limited time for any
+//! peer to accept this node's handshake. It does not wait for nodes that are down.
 
 use std::sync::{
     Arc,

@@ -58,8 +58,8 @@ pub(super) fn in_flight_kib(command: &[u8]) -> u32 {
 /// Timeout for transferring leadership away from a stopped replica.
 const HAND_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Number of change batches by which a subscriber may lag before it is notified that anything may
-/// have changed.
+/// Number of change batches buffered for a subscriber. One that lags further is told that any key
+/// may have changed.
 const CHANGE_BATCHES_MAX: usize = 1024;
 
 /// Distinguishes a group's first replica from one that was added later.
@@ -133,7 +133,7 @@ pub(crate) struct RaftGroup {
     pub(super) in_flight: Arc<Semaphore>,
     pub(super) in_flight_kib_max: u32,
     pub(super) changes: broadcast::Sender<GroupChange>,
-    /// Last flushed entry that was reported to openraft.
+    /// Index of the last flushed entry, as most recently reported to openraft.
     reported_flushed_index: Arc<AtomicU64>,
     /// Last entry archived by the backup; `u64::MAX` if no backup is waiting for the log.
     archived_index: AtomicU64,
@@ -174,8 +174,8 @@ pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupE
     Ok(Arc::new(config.validate().map_err(stopped)?))
 }
 
-/// True if the replica's log or state has reached the leadership floor. Terms are compared first,
-/// because a longer log from an earlier term may lack committed entries.
+/// True if the replica's log or state has reached the minimum position for becoming leader. Terms
+/// are compared first, because a longer log from an earlier term may lack committed entries.
 fn has_reached_floor(log: &GroupLog, state: &GroupStateStore, floor: Option<LogPosition>) -> bool {
     let Some(floor) = floor else {
         return true;
@@ -394,7 +394,7 @@ impl RaftGroup {
         report_lost_leadership(&group, &group.network);
     }
 
-    /// Stops the replica if openraft stops for any reason.
+    /// Marks the replica as stopped if openraft terminates for any reason.
     async fn watch_engine(raft: Raft, replica_state: Arc<ReplicaState>) {
         // Both channels close when openraft stops, but the full metrics change with every entry.
         let mut server_metrics = raft.server_metrics();
@@ -441,7 +441,8 @@ impl RaftGroup {
             .store(index.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Retains the same entries for the backup as the replica that this one replaces.
+    /// Takes over the backup's archive position from the replica that this one replaces, so that
+    /// the same log entries are retained.
     pub(crate) fn inherit_archived_index(&self, stopped: &RaftGroup) {
         let index = stopped.archived_index.load(Ordering::Relaxed);
         self.archived_index.store(index, Ordering::Relaxed);

@@ -61,13 +61,13 @@ impl RaftNetworkFactory<RaftTypes> for ReplicaClientFactory {
 }
 
 impl ReplicaClientFactory {
-    /// Builds the error for a peer that reports a later recovery of the group, and stops this
-    /// replica if it is stale.
+    /// Builds the error for a peer that reports a later quorum recovery of the group, and stops
+    /// this replica if it is stale.
     fn stale_replica_error(&self, by: NodeId, recoveries: u64) -> RPCError<RaftTypes> {
         if recoveries > self.replica_state.recovery_count() {
             stop_stale_replica(&self.replica_state, by);
         }
-        network_error("this replica predates a recovery of the group")
+        network_error("this replica is stale: it predates a recovery of the group")
     }
 }
 

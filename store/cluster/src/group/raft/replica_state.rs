@@ -118,7 +118,8 @@ impl ReplicaState {
         self.stop(cause);
     }
 
-    /// True if the group was recovered from another replica, so this one must not serve requests.
+    /// True if the group's quorum was recovered from another replica, so this replica is stale and
+    /// must not serve requests.
     pub(super) fn is_stale(&self) -> bool {
         self.inner.lock().is_stale
     }
@@ -128,7 +129,7 @@ impl ReplicaState {
         self.inner.lock().only_replica_since.is_some()
     }
 
-    /// Marks that another replica is being added, until the guard is dropped.
+    /// Records that another replica is being added, until the guard is dropped.
     pub(super) fn expect_replica(&self) -> ExpectedReplicaGuard<'_> {
         self.inner.lock().expects_replica = true;
         ExpectedReplicaGuard(self)
@@ -151,7 +152,7 @@ impl ReplicaState {
         self.recovery_count.load(Ordering::Acquire)
     }
 
-    /// Updates the recovery count from a term that the group has reached.
+    /// Updates the number of quorum recoveries, which is encoded in the upper half of `term`.
     pub(super) fn observe_term(&self, term: u64) {
         self.recovery_count
             .fetch_max(recovery_count(term), Ordering::AcqRel);
@@ -199,7 +200,8 @@ impl ReplicaState {
         self.inner.lock().observed_vote
     }
 
-    /// Returns an observed leader that is newer than the one openraft knows.
+    /// Returns the leader that sent a request to this replica, if it is newer than the leader known
+    /// to openraft.
     pub(super) fn newer_leader(&self) -> Option<u64> {
         self.observed_leader_vote()
             .map(|vote| vote.leader_id.node_id)

@@ -87,9 +87,9 @@ impl RaftGroup {
                     &response.map_err(|error| stopped(&error))?,
                 ))
             }
-            RaftRequest::CanLead => {
-                Err("this request is handled by the node, not by a replica".to_owned())
-            }
+            RaftRequest::CanLead => Err(
+                "misrouted request: it must be handled by the node, not by a replica".to_owned(),
+            ),
             RaftRequest::CompactLog => {
                 let state = Arc::clone(&self.state);
                 let flushed = run_blocking(move || state.flush()).await;

@@ -3,15 +3,15 @@
 //! A request must match its sender: a candidate requests votes only for itself, and a leader sends
 //! only its own entries.
 //!
-//! The sender must also belong to the same recovery of the group. A group that has permanently lost
-//! its quorum is recovered from one replica (`QuorumRecovery`). The other replicas may have
-//! different entries at the same indexes. If they return, they form a quorum under their old
-//! membership, and could elect a leader that overwrites the recovered data. To prevent this, the
-//! upper half of the term counts recoveries. The count is thus part of every vote, every request
-//! and every replica's persistent state. A sender with a lower count is rejected as stale, and
-//! never learns a term with the new count. A replica that sees a higher count stops. In both cases
-//! the stale replica is dropped and recreated, because the group's record in the directory lists
-//! other nodes. An empty replica accepts any count.
+//! The sender must also have seen the same number of quorum recoveries of the group. A group that
+//! has permanently lost its quorum is recovered from one replica (`QuorumRecovery`). The other
+//! replicas may have different entries at the same indexes. If they return, they form a quorum
+//! under their old membership, and could elect a leader that overwrites the recovered data. To
+//! prevent this, the upper half of the term counts recoveries. The count is thus part of every
+//! vote, every request and every replica's persistent state. A sender with a lower count is
+//! rejected as stale, and never learns a term with the new count. A replica that sees a higher
+//! count stops. In both cases the stale replica is dropped and recreated, because the group's
+//! record in the directory lists other nodes. An empty replica accepts any count.
 
 use mailrook_transport::NodeName;
 use mailrook_types::NodeId;
@@ -22,12 +22,12 @@ use super::{raft_group::RaftGroup, replica_state::ReplicaState, wire::WireVote};
 /// Number of low bits of a term that count elections: enough for one per second for 136 years.
 const ELECTION_BITS: u32 = 32;
 
-/// Number of recoveries before `term`.
+/// Number of quorum recoveries that preceded `term`.
 pub(crate) fn recovery_count(term: u64) -> u64 {
     term >> ELECTION_BITS
 }
 
-/// First term after a recovery of a group that had reached `term`.
+/// Returns the first term to use after a quorum recovery, if the group had reached `term`.
 pub(crate) fn recovery_term(term: u64) -> u64 {
     (recovery_count(term) + 1) << ELECTION_BITS
 }
@@ -39,10 +39,10 @@ pub(super) enum SenderRejection {
     #[error("{} sent a request on behalf of another node, or in a role that it does not have", NodeName(*from))]
     WrongSender { from: NodeId },
     /// The sender's replica predates the group's last recovery.
-    #[error("the sender's replica predates a recovery of the group")]
+    #[error("the sender's replica is stale: it predates a recovery of the group")]
     StaleSender { recoveries: u64 },
     /// This replica predates the group's last recovery.
-    #[error("this replica predates a recovery of the group")]
+    #[error("this replica is stale: it predates a recovery of the group")]
     StaleReplica,
 }
 
@@ -79,7 +79,7 @@ impl RaftGroup {
         Ok(())
     }
 
-    /// True if `term` belongs to the same recovery of the group as this replica's data.
+    /// True if `term` encodes the same number of quorum recoveries as this replica has seen.
     pub(crate) fn is_same_recovery(&self, term: u64) -> bool {
         self.replica_state.recovery_count() == recovery_count(term)
     }

@@ -43,7 +43,7 @@ impl SnapshotSource {
     }
 }
 
-/// Snapshot metadata of an applied state.
+/// Builds openraft's snapshot metadata from the last applied position.
 pub(super) fn snapshot_meta(applied: &AppliedState) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: applied.log_id,

@@ -30,12 +30,12 @@ pub(super) struct SnapshotFile {
     pub(super) digest: [u8; 32],
 }
 
-/// Offer of a snapshot.
+/// The leader's first message, which gives the snapshot's log position and lists its files.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SnapshotOffer {
     pub(super) vote: WireVote,
     pub(super) last: WireLogId,
-    /// Membership in the log's encoding.
+    /// Group membership, encoded as in the Raft log.
     pub(super) membership: Vec<u8>,
     pub(super) files: Vec<SnapshotFile>,
 }

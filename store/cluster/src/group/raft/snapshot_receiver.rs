@@ -181,12 +181,12 @@ impl RaftGroup {
         let membership = decode_membership(&offer.membership)?;
         if last.leader_id > Vote::from(offer.vote).leader_id {
             return Err(io::Error::other(
-                "the snapshot's last entry is from a later leader than its sender",
+                "invalid snapshot: its last entry is from a later leader than the sender",
             ));
         }
         if *membership.log_id() > Some(last) {
             return Err(io::Error::other(
-                "the snapshot's membership is newer than its last entry",
+                "invalid snapshot: its membership is newer than its last entry",
             ));
         }
         let committed = self
@@ -199,7 +199,7 @@ impl RaftGroup {
                 last_membership: membership,
             }),
             Some(committed) => Err(io::Error::other(format!(
-                "the snapshot ends at {last}, but this replica has committed {committed}"
+                "stale snapshot: it ends at {last}, but this replica has committed {committed}"
             ))),
         }
     }

@@ -127,9 +127,9 @@ impl SnapshotSender {
 
     /// Sends a snapshot, and returns the receiver's vote once it is installed.
     ///
-    /// If the call has to wait, it fails after waiting, so that openraft retries it. openraft
-    /// resumes replication from the position that the state had at the time of the call, and those
-    /// entries are pinned only during a transfer.
+    /// If the transfer cannot start at once, the call waits and then fails, so that openraft
+    /// retries it. openraft resumes replication from the position that the state had at the time of
+    /// the call, and those entries are pinned only during a transfer.
     pub(super) async fn send_snapshot(
         &self,
         factory: &ReplicaClientFactory,

@@ -38,7 +38,7 @@ const BATCH_COMMANDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 const REPLICA_BEING_ADDED: &str =
-    "a replica is being added to the group, and must end up with the same state";
+    "the command cannot be skipped while a replica is being added to the group";
 
 type Responder = EntryResponder<RaftTypes>;
 
@@ -111,7 +111,7 @@ impl GroupStateMachine {
         }
     }
 
-    /// Applies a batch as soon as there is disk space.
+    /// Applies a batch, first waiting for disk space if the disk is full.
     async fn apply_when_space(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
         // A panic is a bug in the state machine. Only this replica stops, and the overlay with the partial
         // changes is dropped.

@@ -133,7 +133,7 @@ pub(crate) enum RaftResponse {
     },
     TransferAccepted,
     CanLead(bool),
-    /// The sender's replica predates the group's last recovery.
+    /// The sender's replica predates the group's last quorum recovery.
     StaleSender {
         recoveries: u64,
     },
@@ -155,7 +155,7 @@ pub(crate) enum WireAppendResult {
     },
 }
 
-/// Splits a request into its shard and the rest.
+/// Splits a request into its shard ID and its body.
 pub(crate) fn split_shard(mut request: Bytes) -> Result<(ShardId, Bytes), WireError> {
     if request.len() < PREFIX_BYTES {
         return Err(unreadable("truncated request"));
@@ -186,7 +186,7 @@ pub(crate) fn encode_request(shard: ShardId, request: &RaftRequest) -> Bytes {
     encode_body(shard, &encode(request))
 }
 
-/// Prefixes a body that is already encoded in a different format.
+/// Prepends the version and shard to a body that is already encoded in a different format.
 pub(crate) fn encode_body(shard: ShardId, body: &[u8]) -> Bytes {
     with_shard_prefix(shard, body, 0).freeze()
 }

@@ -63,7 +63,7 @@ struct ReplicaProgress {
     compacted: Option<(Instant, u64)>,
     /// True if the last rotation that was due could not run for lack of disk space.
     lacks_space: bool,
-    /// Time since which the replica's space can be reclaimed only by replacing the replica.
+    /// Time at which replacing the replica became the only way to reclaim its space.
     stuck_since: Option<Instant>,
     /// Time of the last compaction that started and then failed.
     failed_at: Option<Instant>,
@@ -85,7 +85,7 @@ struct ForcedErasure {
 enum Step {
     /// No garbage collection work is due.
     Idle,
-    /// Another replica has its garbage collection turn, or this replica is catching up.
+    /// It is another replica's turn to collect garbage, or this replica is catching up.
     Skipped,
     /// Space was freed. Carries the number of bytes written.
     Collected(u64),
@@ -120,7 +120,7 @@ impl<'a> GarbageCollector<'a> {
         }
     }
 
-    /// Takes a step for each replica. Returns true if there was progress.
+    /// Runs one garbage collection step for each replica. Returns true if there was progress.
     fn pass(&mut self, stop: &Receiver<()>) -> bool {
         let mut groups = self.inner.groups();
         groups.retain(|group| group.is_running());
@@ -284,7 +284,7 @@ impl<'a> GarbageCollector<'a> {
         state.compact_tables(space, room_bytes).map(Some)
     }
 
-    /// Rewrites the log's files, which completes the erasure of these replicas.
+    /// Rewrites the Raft log's files, which completes the erasure of the given replicas.
     fn rewrite_log(&mut self, groups: &[Arc<RaftGroup>]) {
         let rewrite = || -> Result<(), CompactionError> {
             let log = self.inner.log.store()?;
@@ -508,7 +508,8 @@ fn pause(work: Duration, written_bytes: u64, bytes_per_second: u64, yields: bool
 }
 
 /// True if this replica may start a step. Voters take time-based turns in node ID order, so that a
-/// quorum is always undisturbed. Learners need no turn, because commits do not wait for them.
+/// quorum is never slowed by garbage collection. Learners need no turn, because commits do not wait
+/// for them.
 fn is_turn_of(own: u64, mut voters: Vec<u64>, now_ms: i64, turn: Duration) -> bool {
     voters.sort_unstable();
     let turns = u128::from(now_ms.unsigned_abs()) / turn.as_millis().max(1);

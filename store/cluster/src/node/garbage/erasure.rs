@@ -25,11 +25,12 @@ const OLD_READER: &str = "a backup, a scrub or another long read still uses the 
 pub(super) enum Urgency {
     /// No erasure is due.
     None,
-    /// Half of the deadline has passed. The erasure yields to other replicas and to backups.
+    /// Half of the deadline has passed. The erasure waits for other replicas and for backups.
     Due,
-    /// An administrator is waiting for the erasure. It yields to backups and to running catch-ups.
+    /// An administrator is waiting for the erasure. It is delayed only by backups and by running
+    /// catch-ups.
     Forced,
-    /// Three quarters of the deadline have passed. The erasure yields only to backups, and only
+    /// Three quarters of the deadline have passed. The erasure waits only for backups, and only
     /// briefly.
     Late,
 }
@@ -73,7 +74,7 @@ pub(super) struct Erasure<'a> {
 }
 
 impl Erasure<'_> {
-    /// Takes the next step, and saves the progress.
+    /// Runs the next erasure step, and saves the progress.
     pub(super) fn step(self) -> Result<ErasureStep, CompactionError> {
         let state = self.group.state();
         if state.applied_index() < self.index_min {

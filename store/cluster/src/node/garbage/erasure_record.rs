@@ -20,7 +20,7 @@ const FILE: &str = "erasure";
 pub(super) struct ErasureRecord {
     /// Start of the last completed erasure, in Unix milliseconds.
     pub(super) erased_ms: i64,
-    /// Last log entry whose deletions are erased.
+    /// Log index up to which deleted data has been erased from the files.
     pub(super) erased_index: u64,
     pub(super) round: Option<ErasureRound>,
 }
@@ -48,8 +48,8 @@ enum Versioned {
 }
 
 impl ErasureRecord {
-    /// Loads the record from a group's directory. If it is missing, the deadline counts from
-    /// `now_ms`; if it is corrupt, an erasure is due.
+    /// Loads the record from a group's directory. If it is missing, the erasure deadline is
+    /// measured from `now_ms`; if it is corrupt, an erasure is due.
     pub(super) fn load(group_dir: &Path, now_ms: i64) -> io::Result<ErasureRecord> {
         match fs::read(path(group_dir)) {
             Ok(bytes) => match decode(&bytes) {

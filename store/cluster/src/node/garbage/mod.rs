@@ -49,7 +49,7 @@ pub struct ReplicaGarbage {
     /// Bytes in the blob files that are known to be deleted.
     pub garbage_bytes: u64,
     /// Data deleted before this time, in Unix milliseconds, is no longer in any file. Before the
-    /// first erasure, this is the time from which the deadline counts.
+    /// first erasure, this is the time from which the erasure deadline is measured.
     pub erased_until_ms: i64,
     /// True if `erased_until_ms` is further in the past than [`NodeOptions::erase_within`] allows.
     pub is_overdue: bool,
@@ -97,7 +97,8 @@ pub(super) struct GarbageCollection {
     written_bytes: AtomicU64,
     replicas: Mutex<BTreeMap<ShardId, ReplicaGarbage>>,
     requests: Mutex<VecDeque<ErasureRequest>>,
-    /// Replicas whose space can be reclaimed only by replacing them, largest gain first.
+    /// Replicas whose space can be reclaimed only by replacing them, ordered by reclaimable space,
+    /// largest first.
     to_replace: Mutex<Vec<(ShardId, SpaceShortage)>>,
 }
 

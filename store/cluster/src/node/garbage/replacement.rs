@@ -27,7 +27,8 @@ const FREEABLE_BYTES_MIN: u64 = 1 << 20;
 /// Minimum number of remaining voters, so that acknowledged mail never depends on a single disk.
 const OTHER_VOTERS_MIN: usize = 2;
 
-/// Maximum age of the scrub pass that verified another replica: twice the default scrub interval.
+/// Maximum time since another replica was last verified by a scrub: twice the default scrub
+/// interval.
 const SCRUB_AGE_MAX: Duration = Duration::from_secs(28 * 86_400);
 
 /// True if replacing the replica would free enough space to justify the transfer.
@@ -41,8 +42,8 @@ pub(in crate::node) fn is_given_up(group: &RaftGroup) -> bool {
     matches!(group.status().role, RaftRole::Stopped { cause } if cause == CAUSE)
 }
 
-/// Stops the first candidate that its group does not depend on. Replicas are replaced one at a
-/// time, because the space freed by one may be enough for the rest.
+/// Stops the first candidate replica that its group does not depend on. Replicas are replaced one
+/// at a time, because the space freed by one may be enough for the rest.
 pub(in crate::node) async fn give_up_replica(inner: Arc<NodeInner>, peers: &dyn ScrubPeers) {
     let candidates = std::mem::take(&mut *inner.garbage.to_replace.lock());
     if candidates.is_empty() || inner.groups().iter().any(|group| is_given_up(group)) {

@@ -1,8 +1,8 @@
 //! Background scrub: reads each local replica from disk at a limited rate, so that damage is
 //! repaired before other replicas fail too.
 //!
-//! A single task alternates between repairing known damage and reading one slice of the most urgent
-//! replica.
+//! A single task alternates between repairing known damage and reading one slice (a short batch of
+//! reads) of the replica with the highest priority.
 
 mod pacer;
 mod progress;
@@ -100,7 +100,7 @@ struct ScrubbedReplica {
     store: Weak<dyn StateStore>,
     folder: PathBuf,
     progress: Mutex<ScrubProgress>,
-    /// Keys of the chunks that the last repair resolved.
+    /// Keys of the body chunks that were last repaired.
     last_repaired: Mutex<Vec<Vec<u8>>>,
 }
 
@@ -123,8 +123,8 @@ impl ScrubbedReplica {
         group.is_running() && store.is_ok_and(|store| self.store.ptr_eq(&Arc::downgrade(&store)))
     }
 
-    /// Collects damage reported by other components, and tells the replica whether any remains to
-    /// be repaired.
+    /// Collects damage reported by other components, and tells the replica whether any damage
+    /// remains to be repaired.
     fn sync_damage(&self, group: &RaftGroup) {
         let (mut progress, tracker) = (self.progress.lock(), &group.state().damage);
         for damage in tracker.take_reports() {

@@ -34,8 +34,8 @@ impl Pacer {
         }
     }
 
-    /// Accounts for bytes read, and sleeps until the rate limit allows more. Breaks at the end of
-    /// the slice, or when `is_cancelled` returns true.
+    /// Accounts for bytes read, and sleeps until the rate limit allows more. Returns `Break` at the
+    /// end of the slice, or when `is_cancelled` returns true.
     pub(super) fn pace(
         &mut self,
         bytes: usize,

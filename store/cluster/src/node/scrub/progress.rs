@@ -33,7 +33,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
 pub(super) struct ScrubRecord {
     /// Name of the state directory, which changes when a snapshot is installed.
     folder: String,
-    /// Start of the first pass.
+    /// Start time of the first scrub pass.
     first_pass_ms: Option<i64>,
     /// Start of the last complete pass.
     pub(super) last_pass_ms: Option<i64>,
@@ -52,7 +52,7 @@ struct RunningPass {
 }
 
 impl ScrubRecord {
-    /// Reads the record of the state in `folder`.
+    /// Reads the scrub record for the state store in `folder`.
     pub(super) fn load(folder: &Path) -> ScrubRecord {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         let bytes = fs::read(record_path(folder)).unwrap_or_default();
@@ -143,7 +143,7 @@ impl ScrubProgress {
         self.read_backoff = Backoff::default();
     }
 
-    /// Requests a pass with priority over other replicas, unless one is already in progress.
+    /// Requests a pass with priority over other replicas, unless a pass is already in progress.
     fn request_urgently(&mut self) {
         if !std::mem::replace(&mut self.is_urgent, true) {
             self.request();
@@ -211,7 +211,8 @@ impl ScrubProgress {
         self.is_urgent &= self.is_requested;
     }
 
-    /// Records damage that was found outside a pass. New damage triggers a pass to look for more.
+    /// Records damage that was found outside a pass. New damage triggers a pass to search for
+    /// further damage.
     pub(super) fn record_report(&mut self, damage: Damage) {
         match damage {
             Damage::Chunk(chunk) => {

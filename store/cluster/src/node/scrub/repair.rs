@@ -2,11 +2,11 @@
 //! exchange for this.
 //!
 //! A damaged chunk is fetched from any replica that can read it, and the local replica keeps
-//! running. For any other damage, the replica is stopped so that the controller replaces it. This
-//! gives up all of its data and its vote, so every other voter must first confirm that it has since
-//! completed a pass without finding damage. Two damaged replicas never confirm each other, so they
-//! are never both stopped. The disk must have room for the new replica, because the old one stays
-//! in quarantine.
+//! running. For any other damage, the replica is stopped so that the controller replaces it. The
+//! group then loses that replica's data and vote, so every other voter must first confirm that it
+//! has since completed a scrub pass without finding damage. Two damaged replicas never confirm each
+//! other, so they are never both stopped. The disk must have room for the new replica, because the
+//! old one stays in quarantine.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -29,7 +29,7 @@ use crate::{
 /// Timeout for a replica to apply an entry that another replica has already applied.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Minimum number of voters that still has a quorum after losing one.
+/// Minimum number of voters with which a group keeps its quorum after losing one.
 const VOTERS_MIN: usize = 3;
 
 /// Client for the scrubbers on other nodes.
@@ -160,7 +160,7 @@ impl Scrubber {
         }
     }
 
-    /// True if a second replica of this size leaves the disk's reserve untouched.
+    /// True if the disk can hold a second replica of this size without using its reserve.
     async fn has_room_for_replacement(&self, replica: &ScrubbedReplica) -> bool {
         let folder = replica.folder.clone();
         let bytes = run_blocking(move || folder_bytes(&folder)).await;
@@ -219,7 +219,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Repairs one chunk. Donors that do not respond are removed from the list.
+    /// Repairs one chunk. Peers that do not respond are removed from the list of donors.
     async fn repair_chunk(
         &self,
         group: &Arc<RaftGroup>,
@@ -291,7 +291,7 @@ impl Scrubber {
         } else if progress.record.file_damage.is_none() {
             "no other replica has supplied the damaged data yet"
         } else if status.voters.len() < VOTERS_MIN {
-            "the shard has too few replicas to replace it"
+            "the shard has too few replicas to replace the damaged one"
         } else if progress.lacks_room {
             "there is not enough disk space to build a replacement replica"
         } else {

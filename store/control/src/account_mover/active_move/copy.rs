@@ -76,7 +76,7 @@ impl ActiveMove<'_> {
         }
     }
 
-    /// Installs key-value pairs on the target shard, along with any bodies that it is missing.
+    /// Writes key-value pairs to the target shard, along with any message bodies that it lacks.
     async fn install(&self, mut pairs: Vec<MovedKeyValue>) -> Result<u64, MoveInterruption> {
         self.add_bodies(&mut pairs).await?;
         let bytes = pairs.iter().map(copied_bytes).sum();
@@ -136,7 +136,8 @@ impl ActiveMove<'_> {
         Err(body_removed())
     }
 
-    /// Installs pairs by way of an upload. Returns false if the upload or a body no longer exists.
+    /// Writes key-value pairs to the target shard as a chunked upload. Returns false if the upload
+    /// or a body no longer exists.
     async fn install_uploaded(&self, part: &[MovedKeyValue]) -> Result<bool, MoveInterruption> {
         let bytes = MovedKeyValues(part.to_vec()).encode();
         let raw = |bytes: &[u8]| BodyChunk {
@@ -280,14 +281,14 @@ impl ActiveMove<'_> {
     }
 }
 
-/// Maximum attempts to install pairs whose bodies are being purged concurrently.
+/// Maximum attempts to write messages whose bodies are being purged concurrently.
 const BODIES_TRIES: usize = 3;
 
 fn content_mismatch() -> MoveInterruption {
     MoveInterruption::Abandon("a copied message does not match its record".to_owned())
 }
 
-/// Error for a long-deleted message whose body was purged during the copy.
+/// Error for a message that was deleted long ago, and whose body was purged during the copy.
 fn body_removed() -> MoveInterruption {
     StoreError::Unavailable("a message was deleted while its body was being copied".to_owned())
         .into()
@@ -311,7 +312,7 @@ fn split_into_batches(pairs: Vec<MovedKeyValue>) -> Vec<Vec<MovedKeyValue>> {
     parts
 }
 
-/// Bytes to copy for a pair, including an uploaded body.
+/// Returns the bytes to copy for a key-value pair, including an uploaded body.
 fn copied_bytes(pair: &MovedKeyValue) -> u64 {
     let uploaded = pair
         .message

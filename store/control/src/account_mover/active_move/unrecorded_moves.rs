@@ -1,4 +1,5 @@
-//! Repairs accounts whose moves were lost when the directory was recovered.
+//! Repairs accounts after *unrecorded moves*: moves whose records were lost in a quorum recovery of
+//! the directory.
 //!
 //! If the directory was recovered from a replica that predates a move, it points to the wrong
 //! shard, which no longer serves the account. The account's next move detects this, queries all
@@ -70,7 +71,8 @@ impl ActiveMove<'_> {
                     .await
             }
             Some(shard) => Err(MoveInterruption::Abandon(format!(
-                "a move that the directory has no record of left the account on shard {shard}: move it there"
+                "the account is on shard {shard}, after a move that the directory has no record \
+                 of; to update the directory, move it there"
             ))),
             None => Err(MoveInterruption::Abandon(
                 "the account was fenced by a move that the directory has no record of, and is now \
@@ -135,8 +137,8 @@ impl ActiveMove<'_> {
         Ok(last.map(|(_, shard)| shard))
     }
 
-    /// True if the feature level allows these steps. Older versions do not support them, so a
-    /// shard's replicas would diverge.
+    /// True if the feature level allows the steps that repair unrecorded moves. Older versions do
+    /// not support them, so a shard's replicas would diverge.
     async fn supports_unrecorded_moves(&self) -> Result<bool, MoveInterruption> {
         let settings = cluster_state::cluster_settings(&*self.mover.directory).await?;
         Ok(settings.feature_level >= LEVEL_UNRECORDED_MOVES)

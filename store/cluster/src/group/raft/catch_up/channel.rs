@@ -14,8 +14,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Idle timeout, after which the peer is considered dead. Keepalives reset it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timeout for a message other than a keepalive, after which the peer's disk is considered hung. A
-/// step normally takes seconds.
+/// Maximum time that the peer may send only keepalives before its disk is considered hung. A step
+/// normally takes seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Typed message channel between a leader and a replica that is catching up.

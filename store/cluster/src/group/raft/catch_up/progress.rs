@@ -30,7 +30,7 @@ pub struct CatchUpStatus {
     pub last_error: Option<String>,
 }
 
-/// Describes a replica with reclaimable space, on a disk that is too full to reclaim it.
+/// Describes a replica whose deleted data cannot be reclaimed, because the disk is too full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SpaceShortage {
     /// Size of the replica.
@@ -39,7 +39,7 @@ pub(crate) struct SpaceShortage {
     pub(crate) freeable_bytes: u64,
     /// The group's voters as of `index`. The replica's own membership may be stale.
     pub(crate) voters: Vec<u64>,
-    /// Index of a committed entry.
+    /// Index of the committed log entry at which `voters` is valid.
     pub(crate) index: u64,
 }
 
@@ -55,7 +55,7 @@ struct Progress {
     percent: u8,
     failures: u32,
     last_error: Option<String>,
-    /// Number of installed transfers after which the replica could not resume log replication.
+    /// Number of state transfers that were installed without log replication resuming afterwards.
     installs: u32,
     /// Set while attempts fail for lack of disk space.
     shortage: Option<SpaceShortage>,
@@ -96,7 +96,7 @@ impl CatchUpProgress {
         });
     }
 
-    /// Adds compared records and received bytes.
+    /// Adds to the counts of compared records and received bytes.
     pub(crate) fn advance(&self, records: u32, bytes: usize) {
         let progress = &mut *self.0.lock();
         progress.received_bytes += bytes as u64;

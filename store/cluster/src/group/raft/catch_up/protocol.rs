@@ -47,9 +47,10 @@ pub(super) enum LeaderMessage {
     Offer(Offer),
     /// Comparison results: for each requested range, true if it differs from the leader's.
     Compared(Vec<bool>),
-    /// Patches for a non-empty prefix of the requested ranges. Only the last patch may be partial.
+    /// Patches for the first one or more of the requested ranges. Only the last patch may be
+    /// partial.
     Patches(Vec<Patch>),
-    /// Results for a non-empty prefix of the requested body keys.
+    /// Results for the first one or more of the requested body keys.
     Bodies(Vec<BodyAnswer>),
     Failed(String),
 }
@@ -116,7 +117,7 @@ pub(super) struct RangeListing {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Patch {
     pub(super) end: ByteBuf,
-    /// Indexes into the listing of the records before `end` that the leader does not have.
+    /// Positions in the replica's listing of those records before `end` that the leader lacks.
     pub(super) unmatched: Vec<u32>,
     /// Key-value pairs that are missing from the listing.
     pub(super) records: Vec<(ByteBuf, ByteBuf)>,

@@ -29,8 +29,8 @@ use crate::{
 /// refetches whatever the previous one could not flush.
 const NO_SPACE_RETRY_DELAY: Duration = Duration::from_secs(300);
 
-/// A catch-up that starts within this time of the previous one indicates that the leader's log
-/// moved on during the transfer.
+/// If a catch-up starts within this time of the previous one, the leader is assumed to have
+/// compacted its log past the state that was transferred.
 const REPEAT_WITHIN: Duration = Duration::from_secs(30);
 
 impl RaftGroup {
@@ -62,7 +62,8 @@ impl RaftGroup {
     }
 
     /// True if the replica has resumed log replication since startup or the last transfer, which
-    /// makes a partial transfer obsolete. A new leader's log may reach further back.
+    /// makes a partial transfer obsolete. This can happen if a new leader still has older log
+    /// entries.
     pub(crate) fn has_needless_transfer(&self) -> bool {
         (self.receiving.try_lock()).is_ok_and(|behind_at| self.has_moved_on(*behind_at))
     }
@@ -221,7 +222,7 @@ impl RaftGroup {
 
 /// True if the catch-up should pause while the node is storing mail. The meta group never pauses,
 /// because all mail depends on it. Neither does a catch-up that closely follows another, because
-/// the previous one was too slow to reach the leader's log.
+/// the previous one was too slow: the leader compacted its log in the meantime.
 fn yields_to_mail(shard: ShardId, caught_up_at: Option<Instant>) -> bool {
     shard != ShardId::META && caught_up_at.is_none_or(|at| at.elapsed() > REPEAT_WITHIN)
 }

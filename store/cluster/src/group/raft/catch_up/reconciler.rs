@@ -67,7 +67,8 @@ type Change = (Vec<u8>, Option<Vec<u8>>);
 
 /// One step of applying a change. A record's bodies precede the record.
 enum Step {
-    /// Key of a body that the record references after the change (`is_kept`), or only before it.
+    /// Key of a body that the record references. `is_kept` is false if the change removes the
+    /// reference.
     Body {
         key: Vec<u8>,
         is_kept: bool,
@@ -372,7 +373,8 @@ fn read_page(
     Ok((ranges, bytes))
 }
 
-/// Precedes each change with the bodies that its record references, before or after the change.
+/// Lists the steps for each change: first the bodies that the old or new record references, then
+/// the record itself.
 fn plan_steps(
     staging: &dyn StateStore,
     body_keys: Option<BodyKeyDecoder>,

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use crate::duty_cycle;
 
-/// Number of bytes that can be read and compared for the cost of transferring one, which also
-/// involves encrypting and writing it.
+/// Number of bytes read and compared that count as one byte transferred. A transfer costs more,
+/// because the data is also encrypted and written.
 const READ_BYTES_PER_SENT: usize = 4;
 
 /// Inbound and outbound catch-up traffic of a node.
 pub(crate) struct CatchUpTraffic {
     bytes_per_second: u64,
-    /// Earliest time at which the work charged so far is within the rate limit.
+    /// Time until which further work must wait to stay within the rate limit.
     paid_at: Mutex<Instant>,
     /// Time at which catch-ups resume after pausing in favor of mail traffic.
     resume_at: Mutex<Instant>,
