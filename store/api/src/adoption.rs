@@ -1,4 +1,4 @@
-//! Writing and reading mail that is adopted from another server or from files.
+//! Import and migration: writes and reads of mail that is adopted from files or another server.
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ pub struct AdoptionRequest {
 }
 
 impl AdoptionRequest {
-    /// Returns the operation that adopts the messages, given their form in a command.
+    /// Returns the operation that adopts the messages, given the messages as a command carries
+    /// them.
     pub fn to_operation(&self, messages: ReplacementMessage) -> AccountOperation {
         let change = AdoptionChange::AddMessages {
             messages,
@@ -69,8 +70,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the counters of INBOX, and the MODSEQ of the last change of a stored UIDL, which is
-    /// zero if the account never had one.
+    /// Returns the counters of INBOX, and the MODSEQ of the last change to a stored UIDL (zero if
+    /// the account never had a stored UIDL).
     pub async fn maildrop_status(
         &self,
         account: AccountId,

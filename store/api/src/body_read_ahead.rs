@@ -2,8 +2,8 @@
 //!
 //! A command announces the ranges that it will read, in order. A read that a local replica serves
 //! immediately fetches nothing else. A read that has to wait also fetches the next planned ranges,
-//! so that a whole window costs one round trip. Errors in reading ahead are ignored: the command
-//! gets them again when it reaches those ranges.
+//! so that a whole window costs one round trip. Errors in reading ahead are ignored: they recur
+//! when the command reaches those ranges.
 
 use std::{collections::VecDeque, ops::Range, task::Poll};
 

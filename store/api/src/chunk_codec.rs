@@ -7,14 +7,14 @@ use mailrook_mailbox::{BodyChunk, BodyChunkCodec};
 
 use crate::StoreError;
 
-/// A prefix is decoded alone if it is at most this fraction of its chunk. [`decompress_prefix`]
-/// takes longer for each byte than the library.
+/// Partial decompression is used only if the wanted prefix is at most 1/N of its chunk, because
+/// [`decompress_prefix`] is slower per byte than the LZ4 library.
 const PREFIX_SHARE_MAX: usize = 4;
 
-/// Length of the shortest match, which a token encodes as zero.
+/// Minimum LZ4 match length, which a token encodes as zero.
 const MATCH_BYTES_MIN: usize = 4;
 
-/// Compresses a chunk, unless that does not make it shorter.
+/// Compresses a chunk, or leaves it uncompressed if compression saves no space.
 ///
 /// Another compressor would need a feature level: a replica that catches up keeps its own encoding
 /// of a body, and replica digests cover the stored bytes.
@@ -73,8 +73,8 @@ fn decompress_lz4(bytes: &[u8], wanted: usize) -> Result<Vec<u8>, StoreError> {
     lz4_flex::block::decompress(block, len).map_err(|error| damaged(&error))
 }
 
-/// Decodes the first `len` bytes of an LZ4 block, which the library does not offer. `None`
-/// if the block is damaged or ends before that. The format is in LZ4's `doc/lz4_Block_format.md`.
+/// Decodes the first `len` bytes of an LZ4 block; the LZ4 library has no partial decoding. Returns
+/// `None` if the block is corrupt or too short. The format is in LZ4's `doc/lz4_Block_format.md`.
 fn decompress_prefix(mut block: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
     while out.len() < len {
@@ -98,7 +98,7 @@ fn decompress_prefix(mut block: &[u8], len: usize) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Reads a length that starts in half of a token and, if that is 15, continues in `block`.
+/// Reads an LZ4 length: four bits of the token and, if those equal 15, further bytes from `block`.
 fn read_length(half: u8, block: &mut &[u8]) -> Option<usize> {
     let (mut length, mut continues) = (usize::from(half), half == 0xf);
     while continues {

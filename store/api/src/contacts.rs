@@ -30,8 +30,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns all cards with these keys; `None` if the account does not exist. The state is that of
-    /// the first read, so the changes since then cover any that later reads saw.
+    /// Returns all cards with these keys; `None` if the account does not exist. The returned state
+    /// is from the first read, so a later request for changes since that state misses nothing.
     ///
     /// # Errors
     /// The store cannot be reached.

@@ -1,8 +1,9 @@
 //! Grants that an administrator makes to an account or a group: to send from another address, and
 //! to use another account's mailboxes.
 //!
-//! Each grant is a policy record. Its owner is the address or account that is granted, and its
-//! target is the grantee. A group is an alias, and the directory works out its members at every read.
+//! Each grant is a policy record. Its owner is the address or account to which access is granted,
+//! and its target is the grantee. A group is an alias, and the directory resolves its members on
+//! every read.
 
 use std::collections::BTreeMap;
 
@@ -31,8 +32,8 @@ impl Policy for SendAs {
 pub enum Share {
     /// Rights to all present and future mailboxes.
     Account(Rights),
-    /// Random number that stands for the grantee in the account's ACLs, as [`AclGrantee::Group`]. It
-    /// is deleted with the alias, so a new alias with the same address inherits nothing.
+    /// Random number that represents the grantee in the account's ACLs, as [`AclGrantee::Group`].
+    /// It is deleted with the alias, so a new alias with the same address inherits nothing.
     AclGroup(u64),
 }
 
@@ -66,7 +67,7 @@ pub struct DelegatedAccess {
 }
 
 impl DelegatedAccess {
-    /// Reads the access of an account or group, by owner.
+    /// Reads the delegated access that an account or group has, for each owner that grants any.
     pub async fn of(
         directory: &dyn AccountDirectory,
         member: PolicySubject,
@@ -87,7 +88,7 @@ impl DelegatedAccess {
         Ok(by_owner)
     }
 
-    /// Reads the access of an account or group to one owner.
+    /// Reads the delegated access that an account or group has to the given owner's account.
     pub async fn to(
         directory: &dyn AccountDirectory,
         member: PolicySubject,
@@ -97,13 +98,13 @@ impl DelegatedAccess {
         Ok(by_owner.remove(&owner).unwrap_or_default())
     }
 
-    /// Rights that these grants give to a mailbox with this ACL.
+    /// Returns the rights that these grants confer on a mailbox with the given ACL.
     pub fn rights_under(&self, acl: &[AclEntry]) -> Rights {
         self.rights | effective_rights(acl, &self.groups)
     }
 }
 
-/// Grants to the mailboxes of one account.
+/// Grants of access to one account's mailboxes.
 #[derive(Clone, Debug, Default)]
 pub struct AccountShares {
     /// Accounts and groups with rights to every mailbox.
@@ -113,7 +114,7 @@ pub struct AccountShares {
 }
 
 impl AccountShares {
-    /// Reads the grants of an owner.
+    /// Reads the grants of access to an owner's mailboxes.
     pub async fn read(
         directory: &dyn AccountDirectory,
         owner: AccountId,

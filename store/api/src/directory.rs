@@ -23,8 +23,8 @@ pub trait AccountDirectory: Send + Sync + 'static {
         Box::pin(async move { answer.await.map(drop) })
     }
 
-    /// Returns a number that changes whenever the home of an account may have changed, without a
-    /// request. `None` if that is unknown.
+    /// Returns a revision number that changes whenever an account may have moved to or from an
+    /// external back end. Sends no request; returns `None` if the revision is unknown.
     fn homes_revision(&self) -> Option<u64> {
         None
     }
@@ -100,8 +100,8 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Moves an address in an alias domain to the domain that has its account or alias; returns any
-    /// other address unchanged.
+    /// Maps an address in an alias domain to the domain under which its account or alias is stored;
+    /// returns any other address unchanged.
     fn canonical_address<'a>(&'a self, address: &Address) -> StoreFuture<'a, Address> {
         let answer = self.query(MetaQuery::CanonicalAddress(address.clone()));
         Box::pin(async move {
@@ -112,7 +112,8 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Lists the aliases that mail for `address` passes, outermost first, as their records spell them.
+    /// Lists the aliases through which mail for `address` is expanded, outermost first, spelled as
+    /// in their records.
     fn traversed_aliases<'a>(&'a self, address: &Address) -> StoreFuture<'a, Vec<Address>> {
         let answer = self.query(MetaQuery::TraversedAliases(address.clone()));
         Box::pin(async move {
@@ -123,7 +124,8 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Finds the account that logs in as `name`, wherever its home is.
+    /// Finds the account that logs in as `name`, whether its mail is on this cluster or on an
+    /// external back end.
     fn login_account<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Box<LoginAccount>>> {
         let target = self.login_target(name);
         Box::pin(async move {
@@ -134,7 +136,8 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Finds the account that logs in as `name`, or else the back end of its domain.
+    /// Finds the account that logs in as `name` or, if there is none, the external back end of the
+    /// name's domain.
     fn login_target<'a>(&'a self, name: &str) -> StoreFuture<'a, LoginTarget> {
         let answer = self.query(MetaQuery::Login(name.to_owned()));
         Box::pin(async move {
@@ -149,7 +152,7 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Looks up a back end by name.
+    /// Looks up an external back end by name.
     fn backend<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Box<BackendRecord>>> {
         let answer = self.query(MetaQuery::Backend(name.to_owned()));
         Box::pin(async move {
@@ -160,7 +163,7 @@ pub trait AccountDirectory: Send + Sync + 'static {
         })
     }
 
-    /// Lists all back ends, ascending by name.
+    /// Lists all external back ends, sorted by name.
     fn backends(&self) -> StoreFuture<'_, Vec<BackendRecord>> {
         Box::pin(async move {
             let mut all: Vec<BackendRecord> = Vec::new();

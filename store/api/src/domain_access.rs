@@ -19,7 +19,7 @@ impl RevokedDomainAccess {
     /// Revokes the rights that all users of the domain have.
     ///
     /// # Errors
-    /// The store cannot be reached; some of the rights may be revoked by then.
+    /// The store cannot be reached; some of the rights may already have been revoked.
     pub async fn revoke(
         store: &dyn Mailstore,
         owner: AccountId,

@@ -1,5 +1,5 @@
 //! A user's rights to the mailboxes of other accounts, from their ACLs (RFC 4314) and from the
-//! grants in the directory. IMAP and JMAP both decide by these.
+//! grants in the directory. IMAP and JMAP both use them for access checks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,8 +19,8 @@ use crate::{
 /// Namespace prefix for other users' mailboxes, as in the examples of RFC 2342 and in Cyrus.
 pub const OTHER_USERS: &str = "Other Users/";
 
-/// Number of owners whose shared mailboxes are read in parallel. Each takes two calls, and the
-/// client waits for all.
+/// Number of owners whose shared mailboxes are read in parallel. Each owner takes two store calls,
+/// and the client waits for all of them.
 const OWNERS_AT_ONCE: usize = 16;
 
 /// Time after which [`SharedByOwner::list_available`] skips an owner. The store would take 20 seconds
@@ -39,7 +39,7 @@ pub struct GuestGrants {
     pub subjects: Vec<AclGrantee>,
     /// Rights to every mailbox of the owner.
     pub account_rights: Rights,
-    /// Grants in the directory, as they were read.
+    /// Directory grants from which these rights were derived.
     pub delegated: DelegatedAccess,
 }
 
@@ -109,7 +109,7 @@ pub struct SharedByOwner {
 
 impl SharedByOwner {
     /// Reads all accounts that share mailboxes with a user, ascending by id. Also removes owners
-    /// that no longer share anything from the index.
+    /// that no longer share anything from the sharing index.
     pub async fn list(
         directory: &dyn AccountDirectory,
         store: &dyn Mailstore,

@@ -27,9 +27,9 @@ pub struct OutgoingMessage {
 }
 
 impl OutgoingMessage {
-    /// Creates a delivery status notification to the sender of the message with log ID `of`. Its
-    /// reverse-path is empty, so that its own failure causes no further notification (RFC 5321
-    /// §4.5.5).
+    /// Creates a delivery status notification to the sender of the message whose log ID is `of`.
+    /// Its reverse-path is empty, so that its own failure causes no further notification
+    /// (RFC 5321 §4.5.5).
     pub fn new_dsn(
         to: Address,
         message: Arc<PreparedMessage>,
@@ -119,9 +119,9 @@ pub trait MailQueue: Send + Sync + 'static {
     /// True if all nodes support the queue. Until then nothing can be queued.
     fn is_ready(&self) -> StoreFuture<'_, bool>;
 
-    /// Queues a message, which is committed when this returns. Retransmissions with the same key
-    /// are not queued again until the acknowledgement is confirmed. With `claim`, the message's
-    /// jobs are claimed for a queue runner atomically.
+    /// Queues a message, which is committed when this returns. Until the acknowledgement is
+    /// confirmed, a retransmission with the same key counts as a duplicate and is not queued. With
+    /// `claim`, the message's jobs are claimed for a queue runner atomically.
     fn enqueue(
         &self,
         mail: OutgoingMessage,
@@ -162,7 +162,7 @@ pub trait MailQueue: Send + Sync + 'static {
     ) -> StoreFuture<'_, Option<Vec<BodyChunk>>>;
 
     /// Sends a command to a shard's queue. The command must be idempotent. The methods below are
-    /// built on this one.
+    /// wrappers around it.
     fn queue_command(&self, shard: ShardId, command: QueueCommand) -> StoreFuture<'_, QueueReply>;
 
     /// Sends a query to a shard's queue.

@@ -66,9 +66,10 @@ pub trait Mailstore: Send + Sync + 'static {
         restore: RestoreRequest,
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
-    /// Adopts the messages that a mailbox does not have yet, and replies as to
+    /// Adopts the messages that a mailbox does not have yet, and returns the same reply as
     /// [`AdoptionChange::AddMessages`](mailrook_mailbox::AdoptionChange::AddMessages). By default,
-    /// all bodies are sent in the command, which suits only a store without a size limit for that.
+    /// all bodies are sent in the command, which suits only a store that does not limit the size of
+    /// commands.
     fn adopt_messages<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
@@ -136,8 +137,8 @@ pub trait Mailstore: Send + Sync + 'static {
     /// Subscribes to changes of an account.
     fn watch_account(&self, account: AccountId) -> StoreFuture<'_, AccountWatch>;
 
-    /// True if all nodes support a feature level. Its features may be used only then. The level
-    /// never decreases.
+    /// True if all nodes support a feature level. The level's features must not be used before
+    /// that. The level never decreases.
     fn has_feature_level(&self, level: u32) -> StoreFuture<'_, bool>;
 
     /// Like [`Mailstore::has_feature_level`], but uses the cached level and makes no call to
@@ -402,9 +403,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the messages among `uids`, or of the whole mailbox, that have all flags `with` and none
-    /// of `without`. Since feature level
-    /// [`LEVEL_SHORT_READS`].
+    /// Returns the messages, optionally restricted to `uids`, that have all the flags in `with` and
+    /// none in `without`. Requires feature level [`LEVEL_SHORT_READS`].
     pub async fn uids_by_flags(
         &self,
         account: AccountId,
@@ -425,7 +425,7 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns a superset of the messages that have a keyword. Since feature level
+    /// Returns a superset of the messages that have a keyword. Requires feature level
     /// [`LEVEL_KEYWORD_SEARCH`](mailrook_mailbox::LEVEL_KEYWORD_SEARCH).
     pub async fn keyword_candidates(
         &self,
@@ -522,8 +522,8 @@ impl dyn Mailstore {
             .await
     }
 
-    /// Returns the changes after `since`, for about `limit` messages, starting where the previous
-    /// page ended.
+    /// Returns one page of the changes after `since`, for about `limit` messages, starting where
+    /// the previous page ended.
     pub async fn changes(
         &self,
         account: AccountId,
@@ -600,7 +600,7 @@ impl dyn Mailstore {
             .await
     }
 
-    /// Returns the access list of a mailbox.
+    /// Returns the ACL of a mailbox.
     pub async fn access_list(
         &self,
         account: AccountId,
@@ -626,8 +626,9 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the annotations of a mailbox, of the server
-    /// ([`SERVER_MAILBOX_ID`](mailrook_mailbox::SERVER_MAILBOX_ID)), or of both and all mailboxes.
+    /// Returns the annotations of one mailbox or of the server
+    /// ([`SERVER_MAILBOX_ID`](mailrook_mailbox::SERVER_MAILBOX_ID)), or all of the account's
+    /// annotations.
     pub async fn annotations(
         &self,
         account: AccountId,
@@ -737,8 +738,9 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the changes of emails and threads after `since`, with at most `limit` changed emails.
-    /// `None` if they are not known, so that the client has to read all emails.
+    /// Returns the changes of emails and threads after `since`, with at most `limit` changed
+    /// emails. `None` if the changes cannot be determined, in which case the client must reread all
+    /// emails.
     pub async fn email_changes(
         &self,
         account: AccountId,
@@ -756,8 +758,8 @@ impl dyn Mailstore {
         }
     }
 
-    /// Returns the changes of the mailboxes themselves after `since`. `None` if they are not known, so
-    /// that the client has to read all mailboxes.
+    /// Returns the changes of the mailboxes themselves after `since`. `None` if the changes cannot
+    /// be determined, in which case the client must reread all mailboxes.
     pub async fn mailbox_list_changes(
         &self,
         account: AccountId,

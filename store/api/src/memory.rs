@@ -1,7 +1,7 @@
-//! In-memory implementation of the store: one shard and the directory, each the real state machine
-//! over a map.
+//! In-memory implementation of the store: one shard and the directory, each running its real state
+//! machine on an in-memory map.
 //!
-//! Tests can make it unreachable or let it lose replies, without RocksDB and Raft.
+//! Tests can make it unreachable or make it drop replies, without RocksDB and Raft.
 
 mod queue;
 

@@ -16,7 +16,7 @@ pub struct OperationFingerprint {
 }
 
 impl OperationFingerprint {
-    /// Fingerprint of an operation that is not idempotent. `None` for those that may simply be
+    /// Fingerprint of an operation that is not idempotent. `None` for operations that may simply be
     /// repeated, such as setting flags or expunging messages.
     pub fn from_operation(
         account: AccountId,

@@ -1,4 +1,5 @@
-//! Numbering of operations, so that each takes effect once however often it is sent.
+//! Operation numbering, which makes each operation take effect only once, however often it is
+//! retried.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub struct Stored<P> {
     pub key: PolicyKey,
     /// Value of the record.
     pub value: P,
-    /// Version for [`PolicyChange::version_before`].
+    /// Version to pass as [`PolicyChange::version_before`].
     pub version: u64,
     /// Log time of the last change.
     pub modified: Timestamp,
@@ -69,7 +69,7 @@ pub fn delete(key: PolicyKey) -> PolicyChange {
 }
 
 /// Applies all changes or none, and reports for each whether it had an effect. Every node sees the
-/// result when this returns. A version mismatch is [`MetaRefusal::EpochChanged`].
+/// result when this returns. A version mismatch is refused with [`MetaRefusal::EpochChanged`].
 pub async fn change(
     directory: &dyn AccountDirectory,
     changes: Vec<PolicyChange>,
@@ -133,10 +133,10 @@ async fn page(
     }
 }
 
-/// Index `T` over all records of the kind `P`, rebuilt when one of them changes.
+/// Cached index `T` over all policy records of kind `P`, rebuilt when any of them changes.
 ///
 /// A read costs one lookup of the kind's version, which is local under a directory lease, and
-/// reflects every change that has returned on any node.
+/// reflects every change that has completed on any node.
 pub struct PolicyCache<P, T> {
     build: fn(Vec<Stored<P>>) -> T,
     setting: String,

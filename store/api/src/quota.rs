@@ -1,7 +1,8 @@
 //! Default quotas, and the limits that result for an account.
 //!
 //! Storage and message limits are inherited separately: from the account's record, or else its
-//! domain's default, or else the site's. At each level, `None` inherits and [`UNLIMITED`] does not.
+//! domain's default, or else the site's. At each level, `None` inherits from the next level,
+//! whereas [`UNLIMITED`] means no limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 

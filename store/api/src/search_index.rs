@@ -1,7 +1,7 @@
 //! The process's search index: a cache of [`IndexSegment`]s, filled by the searches that use it.
 //!
-//! Nothing invalidates a segment. A mailbox ID and a UID name the same text forever, on any shard,
-//! and the caller supplies the messages that exist.
+//! Nothing invalidates a segment. A mailbox ID and a UID always identify the same message text, on
+//! any shard, and the caller supplies the set of existing messages.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -15,11 +15,12 @@ use crate::{Mailstore, StoreError};
 /// Default capacity: 250,000 messages with signatures of 1 KiB.
 const CAPACITY_BYTES: usize = 256 << 20;
 
-/// Idle time after which a segment is evicted. It spans a night.
+/// Idle time after which a segment is evicted. It is long enough for a segment to survive the
+/// night.
 const IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Minimum number of messages added to a segment at once, which copies it. Fewer are left to the
-/// scan, which takes about 0.1 ms for them.
+/// Minimum number of messages added to a segment at once, because each addition copies the segment.
+/// A smaller number is scanned instead, which takes about 0.1 ms.
 const ADDED_MIN: u32 = 32;
 
 /// Maximum number of segments under construction, each of which holds its signatures twice.
@@ -28,7 +29,8 @@ const BUILDS_MAX: usize = 4;
 /// Number of signatures or details per read.
 const READ_PAGE: u32 = 512;
 
-/// Number of lookups of a text in a segment before yielding to other tasks: about a millisecond.
+/// Number of text lookups in segments (about a millisecond) before the search yields to other
+/// tasks.
 const LOOKUPS_PER_TURN: usize = 256;
 
 type SegmentKey = (AccountId, MailboxId, u32);
@@ -37,8 +39,8 @@ type SegmentKey = (AccountId, MailboxId, u32);
 #[derive(Debug)]
 pub struct SearchIndex {
     segments: Cache<SegmentKey, Arc<IndexSegment>>,
-    /// Size of the segments used by one search at which it builds no more. A search of a larger
-    /// mailbox would otherwise evict its own segments, and rebuild all of them every time.
+    /// A search stops building segments once those that it has used reach this size. A search of a
+    /// larger mailbox would otherwise evict its own segments, and rebuild all of them every time.
     search_bytes_max: usize,
     builds: Semaphore,
 }
@@ -73,7 +75,7 @@ impl Default for SearchIndex {
     }
 }
 
-/// Filter that removes the candidates of one search that the index excludes.
+/// Filter for one search, which drops the candidate messages that the index rules out.
 pub struct CandidateFilter<'s> {
     store: &'s dyn Mailstore,
     account: AccountId,
@@ -188,7 +190,8 @@ impl<'s> CandidateFilter<'s> {
         Ok(cached)
     }
 
-    /// Reads the signatures of those messages that still exist. `uids` ascend.
+    /// Reads the signatures of the messages in `uids` that still exist. `uids` must be in ascending
+    /// order.
     async fn read_signatures(
         &self,
         mailbox: MailboxId,

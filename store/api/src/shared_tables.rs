@@ -30,8 +30,8 @@ pub trait SharedTables: Send + Sync + 'static {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>>;
 
-    /// Returns the entries with the greatest keys in `keys`, at most `limit`, with the guarantees of
-    /// [`SharedTables::scan`]. The page may be shorter although more follow.
+    /// Returns the entries with the greatest keys in `keys`, at most `limit`, with the guarantees
+    /// of [`SharedTables::scan`]. A page may have fewer entries even if more follow.
     fn scan_descending(
         &self,
         table: SharedTableId,

@@ -1,10 +1,10 @@
 //! Index of the accounts that share mailboxes with a user or a domain, so that LIST need not query
 //! every account.
 //!
-//! Each user, and each domain whose users all have a right, has an entry in a cluster-wide table.
-//! Only the access lists are authoritative: an owner is added to the index before the access list
-//! is written, and removed by any reader that finds nothing shared. The index may therefore list
-//! extra owners, but never misses one.
+//! A cluster-wide table has an entry for each user who was granted rights, and for each domain
+//! whose users were all granted rights. Only the access lists are authoritative: an owner is added
+//! to the index before the access list is written, and removed by any reader that finds nothing
+//! shared. The index may therefore list extra owners, but never misses one.
 
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::{SharedTableOp, SharedTableReply};
@@ -102,7 +102,7 @@ impl SharingOwners {
     /// already.
     ///
     /// # Errors
-    /// The tables cannot be reached. The access list must not be written then.
+    /// The tables cannot be reached. The caller must then not write the ACL.
     pub async fn record_owner(
         shared: &dyn SharedTables,
         audience: &ShareAudience,

@@ -1,5 +1,5 @@
-//! IDs of the cluster-wide tables. The IDs are stored, so they are never reused. The crate named
-//! with each table defines its content.
+//! IDs of the cluster-wide tables. The IDs are stored, so they are never reused. Each table's
+//! comment names the crate that defines its content.
 
 use mailrook_mailbox::SharedTableId;
 
@@ -7,7 +7,7 @@ use mailrook_mailbox::SharedTableId;
 /// has received the acknowledgement. Written by the shards; other code only reads the table.
 pub const TRANSMISSIONS: SharedTableId = SharedTableId(1);
 
-/// Greylisted senders, and those that have passed: `filter/inbound`.
+/// Greylisted senders, and senders that have passed greylisting: `filter/inbound`.
 pub const GREYLIST: SharedTableId = SharedTableId(2);
 /// Results of earlier mail by sender domain and network: `filter/inbound`.
 pub const REPUTATION: SharedTableId = SharedTableId(3);
@@ -51,11 +51,11 @@ pub const TRACE_SEGMENTS: SharedTableId = SharedTableId(22);
 pub const TRACE_INDEX: SharedTableId = SharedTableId(23);
 /// Last logins and recent failed logins of accounts: `auth`.
 pub const LOGIN_HISTORY: SharedTableId = SharedTableId(24);
-/// Commands of administrators: `store/trace`.
+/// Audit log of administrative commands: `store/trace`.
 pub const AUDIT_LOG: SharedTableId = SharedTableId(25);
 /// Hit counts of access rules: `filter/rules`.
 pub const RULE_HITS: SharedTableId = SharedTableId(26);
-/// Quota warnings that users have been sent: `admin/server`.
+/// Quota warnings that have been sent to users: `admin/server`.
 pub const QUOTA_WARNINGS: SharedTableId = SharedTableId(27);
 /// Progress of the quota sweep, and the clock of autoexpunge: `admin/server`.
 pub const QUOTA_SWEEP: SharedTableId = SharedTableId(28);
@@ -65,17 +65,18 @@ pub const RECEIVED_REPORTS: SharedTableId = SharedTableId(31);
 pub const REPORT_CURSORS: SharedTableId = SharedTableId(32);
 /// Lease and results of the LDAP sync: `accounts/sync`.
 pub const LDAP_SYNC: SharedTableId = SharedTableId(33);
-/// Login names of synced accounts that are not their address: `auth`.
+/// Login names of synced accounts that differ from the account's address: `auth`.
 pub const LDAP_LOGIN_NAMES: SharedTableId = SharedTableId(34);
 /// Hashes of the passwords that LDAP last accepted or refused: `auth`.
 pub const LDAP_PASSWORDS: SharedTableId = SharedTableId::LDAP_PASSWORDS;
 /// OpenID Connect sign-ins: `auth`.
 pub const OIDC_SIGN_INS: SharedTableId = SharedTableId::OIDC_SIGN_INS;
-/// JMAP push subscriptions, the VAPID key, and the lease of the node that sends: `web/server`.
+/// JMAP push subscriptions, the VAPID key, and the lease of the node that sends push messages:
+/// `web/server`.
 pub const PUSH: SharedTableId = SharedTableId(40);
 /// Tickets with which browsers open a JMAP WebSocket: `web/server`.
 pub const WEBSOCKET_TICKETS: SharedTableId = SharedTableId(41);
 /// Time series for the admin console's graphs: `admin/health`.
 pub const METRIC_HISTORY: SharedTableId = SharedTableId(42);
-/// Progress of folder restores, and the lease of the one that runs: `admin/server`.
+/// Progress of folder restores, and the lease of the running restore: `admin/server`.
 pub const FOLDER_RESTORES: SharedTableId = SharedTableId(45);

@@ -8,7 +8,7 @@ use mailrook_mime::{extract_base_subject, fold_case, parse_message_ids};
 use mailrook_types::Envelope;
 
 /// Number of nearest ancestors whose message IDs are used, in addition to the thread's root. Few
-/// replies lack all of them, and each costs a lookup at delivery.
+/// replies lack all of these ancestors, and each one costs a lookup at delivery.
 const NEAREST_ANCESTORS: usize = 3;
 
 /// Returns the thread keys of a message, given its ancestors, oldest first. The message's own key

@@ -1,4 +1,4 @@
-//! Load that each account causes, counted on the node whose sessions and deliveries cause it.
+//! Per-account request load, counted on the node that runs the sessions and deliveries.
 //!
 //! Load is counted per account, whichever shard and leader serve it; an account's total load is the
 //! sum over all nodes. The counts are kept only in memory, and are lost when the process exits.
@@ -27,7 +27,7 @@ const RECORD_BYTES: usize = REQUEST_BYTES / 16;
 /// Maximum number of counted accounts, which take 2 MB. The least active are evicted first.
 const ACCOUNTS_MAX: usize = 32_768;
 
-/// One in this many tracked accounts is evicted at a time, so that eviction scans are rare.
+/// Each eviction removes 1/N of the tracked accounts, so that eviction scans are rare.
 const FORGOTTEN_PARTS: usize = 4;
 
 /// Recent load of one account.
@@ -37,7 +37,8 @@ pub struct AccountLoad {
     pub account: AccountId,
     /// Shard that served its last request.
     pub shard: ShardId,
-    /// Requests per hour, weighted by [`LOAD_HALF_LIFE`]. Each 64 KiB transferred count as another request.
+    /// Requests per hour, weighted by [`LOAD_HALF_LIFE`]. Every 64 KiB transferred counts as
+    /// another request.
     pub requests_per_hour: u64,
 }
 
@@ -88,7 +89,7 @@ impl AccountLoadTracker {
         };
     }
 
-    /// Load of all accounts, in no order, without those near zero.
+    /// Load of all accounts, unordered, omitting accounts whose load is near zero.
     fn all(&self) -> Vec<AccountLoad> {
         let now = Instant::now();
         // At a steady rate the decaying count is the hourly rate times this.
@@ -139,7 +140,7 @@ pub(crate) fn answer_bytes(answer: &ShardAnswer) -> usize {
 }
 
 impl StoreClient {
-    /// Load that this process causes for each account, in no order.
+    /// Load that this process causes for each account, unordered.
     pub fn account_loads(&self) -> Vec<AccountLoad> {
         self.inner.loads.all()
     }

@@ -145,9 +145,9 @@ impl StoreClient {
         }
     }
 
-    /// Applies the account's quota, or else the default, to its shard, and creates the account there
-    /// if it is missing. With concurrent changes, the last writer finds newer limits and sets the
-    /// quota again.
+    /// Sets the account's quota, or the default quota if it has none, on its shard, and creates the
+    /// account there if it is missing. With concurrent changes, the last writer finds newer limits
+    /// and sets the quota again.
     pub(crate) async fn set_quota_on_shard(
         &self,
         record: &AccountRecord,
@@ -166,19 +166,20 @@ impl StoreClient {
         }
     }
 
-    /// Applies the default quota of a renamed account's new domain. The rename has taken effect, so
-    /// a failure is left to the quota sweep.
+    /// Applies the default quota of a renamed account's new domain. The rename has already taken
+    /// effect, so a failure is not returned: the quota sweep repairs it later.
     pub(crate) async fn follow_domain_quota(&self, old_domain: &Domain, record: &AccountRecord) {
         if *old_domain != record.address.domain
             && let Err(error) = self.set_quota_on_shard(record).await
         {
             let user = &record.address;
-            tracing::warn!(%user, %error, "the new domain's default quota is applied later");
+            tracing::warn!(%user, %error, "cannot apply the new domain's default quota, will retry");
         }
     }
 
-    /// Replaces an explicit "unlimited" below the level of default quotas, where no value means the
-    /// same, and older nodes would take it for a limit.
+    /// Replaces an explicit "unlimited" with no value if the cluster's feature level predates
+    /// default quotas. At those levels both mean the same, and older nodes would treat the explicit
+    /// value as a limit.
     pub(crate) async fn downgrade_quota(
         &self,
         mut command: MetaCommand,
@@ -225,7 +226,8 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Removes the account with all mail from its shard, which never accepts its id again.
+    /// Removes the account and all its mail from its shard. The shard never accepts that account ID
+    /// again.
     pub(crate) async fn delete_on_shard(
         &self,
         account: AccountId,

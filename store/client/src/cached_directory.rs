@@ -42,7 +42,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 512;
 
 /// Directory that serves most reads of domains, accounts and settings locally.
 ///
-/// Reads reflect every command that has returned on any node. Only an account's shard and the
+/// Reads reflect every command that has completed on any node. Only an account's shard and the
 /// trusted CAs may be up to two seconds stale.
 #[derive(Clone)]
 pub struct CachedDirectory(StoreClient);
@@ -59,7 +59,8 @@ pub(crate) struct HeldLease {
     /// Cached responses at `revision`, keyed by encoded query.
     answers: HashMap<Vec<u8>, MetaAnswer>,
     answer_bytes: usize,
-    /// Until this reports a change, the local replica is not ahead of `revision`.
+    /// Subscription to the local replica's changes. Until it reports one, the replica is not ahead
+    /// of `revision`.
     watch: Option<ReplicaWatch>,
 }
 
@@ -237,7 +238,7 @@ impl CachedDirectory {
         Some(revision)
     }
 
-    /// Queries the local replica, or else one of those that the lease names.
+    /// Queries the local replica or, if there is none, one of the replicas listed in the lease.
     async fn read_at_replica(
         &self,
         local: Option<Arc<dyn ConsensusGroup>>,

@@ -1,13 +1,13 @@
 //! Stream of a shard's changes, from the node that leads it to a front end without a replica.
 //!
-//! The front end subscribes to the accounts that its sessions watch, and is notified of those only.
-//! The cost on both sides therefore scales with the sessions, not with the number of front ends.
-//! The front end also checks periodically that the other node is still the leader, because silence
-//! may mean a network partition.
+//! The front end subscribes to the accounts that its sessions watch, and is notified only of
+//! changes to those accounts. The cost on both sides therefore scales with the sessions, not with
+//! the number of front ends. The front end also checks periodically that the other node is still
+//! the leader, because silence may mean a network partition.
 //!
 //! Front ends of older versions open the stream with an empty request. They receive all changes,
-//! and a heartbeat every [`HEARTBEAT`]. Leaders of older versions ignore the request and send the
-//! same.
+//! and a heartbeat every [`HEARTBEAT`]. Leaders of older versions ignore the request's content, and
+//! also send all changes and heartbeats.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -58,8 +58,8 @@ pub(crate) enum ChangeEvent {
     Keys(Vec<(u64, u64)>),
     /// Any account may have changed.
     Everything,
-    /// First item of a stream for [`ChangeStreamRequest::WatchedAccounts`]: any account may have changed, and from here
-    /// on only watched ones are reported.
+    /// First item of a stream for [`ChangeStreamRequest::WatchedAccounts`]: any account may have
+    /// changed, and subsequent items report only watched accounts.
     NameAccounts,
     /// Acknowledges the subscription to these accounts, which may have changed before it took
     /// effect.

@@ -103,7 +103,8 @@ impl DirectoryLeases {
         }
     }
 
-    /// Sends a request to one node, once; `None` if it has not answered by the deadline.
+    /// Sends a request to one node, without retries; `None` if the node has not answered by the
+    /// deadline.
     pub(crate) async fn call(
         &self,
         node: NodeId,
@@ -305,7 +306,7 @@ fn answer_with_revision(
     })
 }
 
-/// True if the directory knows a node besides `own`; only such nodes get leases.
+/// True if the directory lists any node other than `own`; only other nodes get leases.
 fn has_other_nodes(state: &dyn ReadView, own: NodeId) -> Result<bool, KvError> {
     let query = MetaQuery::Nodes {
         after: None,

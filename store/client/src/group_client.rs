@@ -345,7 +345,8 @@ impl GroupClient {
         }
     }
 
-    /// Updates the known leader after a failure. Returns true if the failure names another one.
+    /// Updates the known leader after a failure. Returns true if the error names a different
+    /// leader.
     fn learn_leader(&self, shard: ShardId, failed: &AttemptError, here: bool) -> bool {
         match failed {
             AttemptError::Group(GroupFailure::NotLeader { leader })

@@ -1,5 +1,5 @@
-//! Recovery from a mailbox's keyword limit, which also counts keywords that no message uses any
-//! more.
+//! Reclaiming of unused keywords when a mailbox hits its keyword limit, which also counts keywords
+//! that no message has any more.
 
 use mailrook_mailbox::{
     AccountOperation, AccountOperationReply, CommandRefusal, LEVEL_KEYWORD_RECLAIM,
@@ -11,8 +11,8 @@ use crate::StoreClient;
 
 impl StoreClient {
     /// Makes the shard drop unused keywords if `outcome` hit the keyword limit. Returns true if the
-    /// operation changed nothing and should be retried. A failure here leaves the outcome
-    /// unchanged.
+    /// operation changed nothing and should be retried. If reclaiming fails, the original outcome
+    /// stands.
     pub(crate) async fn reclaim_keywords(
         &self,
         sequence: &mut OperationTracker,

@@ -13,7 +13,8 @@ use crate::{
 };
 
 impl StoreClient {
-    /// Sends a lock command to the account's shard. It needs no operation id, as the command names its holder.
+    /// Sends a lock command to the account's shard. It needs no operation id, because the command
+    /// identifies the lock holder.
     pub(crate) async fn maildrop_now(
         &self,
         command: MaildropLockCommand,

@@ -31,7 +31,7 @@ const _: () =
 const ADOPTION_NEEDS: &str = "import and migration need";
 
 impl StoreClient {
-    /// Carries out an operation on the account's shard.
+    /// Executes an operation on the account's shard.
     async fn change_now(
         &self,
         sequence: &mut OperationTracker,
@@ -289,7 +289,7 @@ impl StoreClient {
             .await
     }
 
-    /// Adopts messages. The operation is idempotent, so each attempt is a new one.
+    /// Adopts messages. The operation is idempotent, so each attempt is sent as a new operation.
     async fn adopt_now(
         &self,
         sequence: &mut OperationTracker,
@@ -319,7 +319,7 @@ impl StoreClient {
                 outcome => return Ok(outcome),
             }
         }
-        let text = "the upload of the messages was lost repeatedly";
+        let text = "the shard repeatedly reported the uploaded messages as missing";
         Err(StoreError::Unavailable(text.to_owned()))
     }
 

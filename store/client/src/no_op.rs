@@ -8,7 +8,8 @@ use mailrook_types::AccountId;
 
 use crate::StoreClient;
 
-/// Timeout of the read barrier. A proposal follows, which handles failover and reports the delay.
+/// Timeout of the read barrier. After a timeout the operation is proposed normally, which handles
+/// failover and reports the delay.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl StoreClient {

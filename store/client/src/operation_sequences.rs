@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use crate::StoreClient;
 
-/// Pool of idle sequences. Each call needs its own: on a shared sequence, a later operation could
-/// make a group treat an earlier one as abandoned.
+/// Pool of idle sequences. Each concurrent call needs its own sequence: on a shared sequence, a
+/// later operation could make a group treat an earlier one as abandoned.
 #[derive(Default)]
 pub(crate) struct OperationSequencePool(Mutex<Vec<OperationTracker>>);
 

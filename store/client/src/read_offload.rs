@@ -1,5 +1,5 @@
-//! Division of reads into short ones, done on the calling thread, and long ones, moved off the threads that serve
-//! sockets.
+//! Offloading of long reads from the threads that serve sockets. Short reads run on the calling
+//! thread.
 //!
 //! Most reads concern one message or mailbox and take microseconds, less than a thread switch.
 //! Others scan a whole index, and would block the thread's other tasks for milliseconds. The cost
@@ -46,7 +46,8 @@ impl Default for SlowReadPool {
 }
 
 impl SlowReadPool {
-    /// Runs `read` on the group's state. It runs to its end even if the caller is dropped.
+    /// Runs `read` on the group's state. The read runs to completion even if the caller's future is
+    /// dropped.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         group: &Arc<dyn ConsensusGroup>,

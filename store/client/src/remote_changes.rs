@@ -55,7 +55,7 @@ pub(crate) async fn follow_remote_changes(
     }
 }
 
-/// Wakes the watchers that an event concerns. Returns the accounts of the event that nobody watches.
+/// Wakes the watchers of the accounts in an event. Returns those accounts that have no watchers.
 fn apply_event(watches: &AccountWatches, shard: ShardId, event: &ChangeEvent) -> Vec<u64> {
     match event {
         ChangeEvent::Nothing => {}

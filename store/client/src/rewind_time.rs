@@ -31,8 +31,8 @@ impl StoreClient {
         announced.map(|_| rewound)
     }
 
-    /// Makes a shard distrust future timestamps, which accounts and slots may bring from a rewound
-    /// shard. Adjusts no deadlines.
+    /// Tells a shard to distrust future timestamps, which may arrive with accounts and table slots
+    /// that move from a rewound shard. Does not adjust any deadlines.
     async fn announce_rewind(&self, shard: ShardId) -> Result<u32, StoreError> {
         let rewind = ShardCommand::RewindTime { from: Timestamp(0) };
         self.shard_command(shard, rewind).await.map(|_| 0)

@@ -1,4 +1,4 @@
-//! Access to single shards for the cluster's controller.
+//! Access to individual shards for the cluster's controller.
 
 use futures::FutureExt;
 use mailrook_mailbox::{ShardAnswer, ShardCommand, ShardQuery, ShardReply};

@@ -23,7 +23,8 @@ use crate::{StoreClient, client::unexpected_reply};
 /// Number of shards that a range scan queries concurrently. Each answers with up to 4 MiB.
 const SHARDS_AT_ONCE: usize = 8;
 
-/// Number of entries per prefix scan. Even the largest fit in the 8 MiB of a message between nodes.
+/// Number of entries per prefix scan. Even a page of maximum-size entries fits in the 8 MiB limit
+/// of a message between nodes.
 const PREFIX_PAGE_ENTRIES: u32 = 16;
 
 /// Table, key and change of one entry.
@@ -284,7 +285,8 @@ impl RangeScan<'_> {
         }
     }
 
-    /// Reads all entries with the range's common prefix, which older versions support too.
+    /// Reads all entries with the range's common prefix. Older versions also support this kind of
+    /// scan.
     async fn by_prefix(self) -> Result<(TablePage, Vec<u16>), StoreError> {
         let (mut page, mut moved) = (TablePageBuilder::new(self.limit), BTreeSet::new());
         let mut after = None;
@@ -320,7 +322,7 @@ impl RangeScan<'_> {
     }
 }
 
-/// Longest prefix of both ends of a range, and hence of all its keys.
+/// Longest common prefix of a range's two ends, and hence of all keys in the range.
 fn common_prefix(keys: &Range<Vec<u8>>) -> Vec<u8> {
     let pairs = keys.start.iter().zip(&keys.end);
     let common = pairs.take_while(|(start, end)| start == end).count();

@@ -37,7 +37,7 @@ impl StoreClient {
                 outcome => return Ok(outcome),
             }
         }
-        let text = "the upload of the script was lost repeatedly";
+        let text = "the shard repeatedly reported the uploaded script as missing";
         Err(StoreError::Unavailable(text.to_owned()))
     }
 

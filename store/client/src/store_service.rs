@@ -55,7 +55,7 @@ impl StoreClient {
                 Ok(answer.map_err(internal)?.encode().into())
             }
             StoreRequestKind::Watch => Err(GroupFailure::Internal(
-                "changes must be requested on a stream".into(),
+                "a change subscription must be sent as a stream request".into(),
             )),
             StoreRequestKind::Lease => self.handle_lease_request(Some(group), &body).await,
         }

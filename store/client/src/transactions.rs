@@ -1,16 +1,18 @@
-//! Updates of the shards after transactions in the directory.
+//! Follow-up updates on the shards after directory transactions.
 
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_meta::{MetaRefusal, TransactionEffects};
 
 use crate::StoreClient;
 
-/// Number of shard commands in progress. They share log writes, and leave room for deliveries.
+/// Number of concurrent shard commands: enough to batch log writes, and few enough to leave room
+/// for deliveries.
 const CONCURRENCY: usize = 32;
 
 impl StoreClient {
     /// Creates new accounts on their shards, and sets changed quotas there. The transactions have
-    /// taken effect, so a failure is left to each account's first use and to the quota sweep.
+    /// already taken effect, so a failure is not returned: each account's first use, or the quota
+    /// sweep, repairs it later.
     pub(crate) async fn follow_transactions(
         &self,
         outcomes: &[Result<TransactionEffects, MetaRefusal>],
@@ -28,7 +30,7 @@ impl StoreClient {
         let mut results = stream::iter(updates).buffer_unordered(CONCURRENCY);
         while let Some(result) = results.next().await {
             if let Err(error) = result {
-                tracing::warn!(%error, "new accounts and quotas reach their shards later");
+                tracing::warn!(%error, "cannot apply new accounts and quotas to shards, will retry");
                 return;
             }
         }

@@ -16,7 +16,7 @@ use crate::{StoreClient, client::unexpected_reply};
 
 impl StoreClient {
     /// Requests a move that corrects the directory, if the directory has no record of the move that
-    /// took the account from `shard`.
+    /// took the account off `shard`.
     pub(crate) async fn recover_unrecorded_move(&self, account: AccountId, shard: ShardId) {
         match self.request_recovery_move(account, shard).await {
             Ok(None) => {}
@@ -101,7 +101,7 @@ impl StoreClient {
         Ok(serves.map(|(_, shard)| shard).or(any))
     }
 
-    /// Last move of the account that the directory knows.
+    /// Last move of the account that is recorded in the directory.
     async fn last_move(&self, account: AccountId) -> Result<Option<Box<AccountMove>>, StoreError> {
         let query = MetaQuery::LastAccountMove(account);
         match self.inner.groups.meta_query(&query).await? {

@@ -31,7 +31,8 @@ const APPEND_INLINE_MAX: usize = 384 << 10;
 /// bodies are uploaded separately.
 const UPLOADED_BODIES_MAX: usize = 1 << 20;
 
-/// Maximum total size of a recipient's edited and generated messages in the command.
+/// Maximum total size of the messages that one recipient's Sieve scripts edited or generated, for
+/// them to be sent inline.
 const SIEVE_INLINE_MAX: usize = 32 << 10;
 
 /// Maximum chunks in flight per upload: 4 MiB per round trip to the leader and its followers. This

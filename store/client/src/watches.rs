@@ -1,4 +1,4 @@
-//! Watches on accounts: notification of sessions about changes, from whichever shard has the account.
+//! Account watches, which notify sessions of changes, whichever shard holds the account.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -102,7 +102,8 @@ impl StoreClient {
     }
 }
 
-/// Passes on a shard's changes, from the local replica or from the leader, until the client is dropped.
+/// Forwards a shard's changes, from the local replica or from the leader, until the client is
+/// dropped.
 async fn follow_shard_changes(
     client: Weak<Inner>,
     shard: ShardId,

@@ -105,12 +105,12 @@ pub(crate) fn decode_request(
     mut bytes: Bytes,
 ) -> Result<(ShardId, StoreRequestKind, Bytes), String> {
     if bytes.len() < HEAD_BYTES {
-        return Err("a request is too short".to_owned());
+        return Err("the store request is truncated".to_owned());
     }
     let version = bytes.get_u8();
     if version != VERSION {
         return Err(format!(
-            "version {version} of a request is not supported by this node"
+            "request format version {version} is not supported by this node"
         ));
     }
     let shard = ShardId(bytes.get_u32_le());
@@ -121,8 +121,8 @@ pub(crate) fn decode_request(
     Ok((shard, *request_kind, bytes))
 }
 
-/// Encodes a reply. One that is too long becomes a [`GroupFailure`] here: the transport's own error would look like
-/// that of a busy node, and cause retries.
+/// Encodes a reply. An oversized reply is replaced with a [`GroupFailure`], because the transport's
+/// own error would look like a busy node and cause retries.
 pub(crate) fn encode_reply(result: Result<Bytes, GroupFailure>) -> Bytes {
     let bytes = encode_unchecked_reply(result);
     match check_message_size("reply", &bytes) {
@@ -145,7 +145,7 @@ fn encode_unchecked_reply(result: Result<Bytes, GroupFailure>) -> Bytes {
 
 pub(crate) fn decode_reply(mut bytes: Bytes) -> Result<Bytes, GroupFailure> {
     if bytes.len() < 2 || bytes.get_u8() != VERSION {
-        return Err(GroupFailure::Internal("the reply cannot be read".into()));
+        return Err(GroupFailure::Internal("cannot decode the reply".into()));
     }
     match bytes.get_u8() {
         ANSWERED => Ok(bytes),
@@ -157,7 +157,8 @@ pub(crate) fn decode_reply(mut bytes: Bytes) -> Result<Bytes, GroupFailure> {
 }
 
 impl GroupFailure {
-    /// Cause of a [`GroupError::AwaitsRepair`], which is sent as the text of [`GroupFailure::Stopped`].
+    /// Error text for a [`GroupError::AwaitsRepair`], which is sent as the text of
+    /// [`GroupFailure::Stopped`].
     pub(crate) fn unrepaired_damage(&self) -> Option<&str> {
         let GroupFailure::Stopped { cause } = self else {
             return None;

@@ -51,8 +51,8 @@ pub enum AccountMoveStep {
     /// On the target shard: stores a batch of key-value pairs, at most
     /// [`MOVED_BYTES_MAX`](crate::limits::MOVED_BYTES_MAX).
     Install(Vec<MovedKeyValue>),
-    /// Target: stores pairs that are too large for a log entry, such as a cache of long replies.
-    /// They were uploaded as [`MovedKeyValues`], in at most
+    /// On the target shard: stores pairs that are too large for a log entry, such as a cache of
+    /// long replies. They were uploaded as [`MovedKeyValues`], in at most
     /// [`MOVED_CHUNKS_MAX`](crate::limits::MOVED_CHUNKS_MAX) chunks.
     InstallUploaded {
         /// ID of the upload.
@@ -73,12 +73,13 @@ pub enum AccountMoveStep {
     /// On the target shard, after the meta group has assigned the account to it: starts serving the
     /// account.
     Open,
-    /// Source, after the meta group has assigned the account to the target: deletes a batch of the
-    /// account's data.
+    /// On the source shard, after the meta group has assigned the account to the target: deletes a
+    /// batch of the account's data.
     Drop,
-    /// Source, after the meta group has abandoned the move: serves the account again.
+    /// On the source shard, after the meta group has abandoned the move: serves the account again.
     Return,
-    /// Target, after the meta group has abandoned the move: deletes a batch of the account's data.
+    /// On the target shard, after the meta group has abandoned the move: deletes a batch of the
+    /// account's data.
     Discard,
 }
 
@@ -106,7 +107,8 @@ impl MovedKeyValue {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedKeyValues(pub Vec<MovedKeyValue>);
 
-/// Message data that is stored under other keys than the message record, and moves with it.
+/// Message data that is stored separately from the message record, and moves together with that
+/// record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedMessageDetail {
     /// Hash of the body.
@@ -178,11 +180,11 @@ pub enum AccountMoveStage {
     Clearing,
     /// The account's data is being received.
     Incoming,
-    /// All data is here, but the account is not served yet.
+    /// All data has arrived on this shard, but the account is not served yet.
     Complete,
-    /// The account is served here.
+    /// The account is served by this shard.
     Served,
-    /// The account is on another shard, and its data here is being deleted.
+    /// The account is on another shard, and its data on this shard is being deleted.
     Dropping,
     /// The account is on another shard.
     Gone,

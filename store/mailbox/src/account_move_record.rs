@@ -18,8 +18,8 @@ pub(crate) enum MoveStepStatus {
     ToDo,
     /// The step was executed before.
     Done,
-    /// The step belongs to a move that has finished or did not start here, or to a mover that has
-    /// been replaced.
+    /// The step belongs to a move that has finished or did not start on this shard, or to a mover
+    /// that has been replaced.
     Stale,
 }
 
@@ -36,7 +36,7 @@ impl AccountMoveRecord {
         self.0.stage
     }
 
-    /// True if the account is served here.
+    /// True if the account is served by this shard.
     pub(crate) fn is_served(self) -> bool {
         matches!(
             self.stage(),
@@ -44,7 +44,7 @@ impl AccountMoveRecord {
         )
     }
 
-    /// True if only a part of the account's data may be here.
+    /// True if this shard may hold only part of the account's data.
     pub(crate) fn is_partial(self) -> bool {
         matches!(
             self.stage(),
@@ -69,7 +69,8 @@ impl AccountMoveRecord {
     }
 }
 
-/// Checks whether a step may follow the last one. `lives` says whether the account exists here.
+/// Checks whether a step may follow the last one. `lives` is true if the account exists on this
+/// shard.
 pub(crate) fn check_step(
     known: Option<AccountMoveRecord>,
     lives: bool,
@@ -119,8 +120,8 @@ pub(crate) fn check_step(
 }
 
 /// Checks the first step of a later move, which implies that the earlier move is over. If the
-/// earlier move appears unfinished here, the directory was restored from a replica that lacked it,
-/// and the mover has located the account.
+/// earlier move appears unfinished on this shard, the directory was restored from a replica that
+/// lacked it, and the mover has located the account.
 fn check_step_of_later_move(step: &AccountMoveStep, stage: AccountMoveStage) -> MoveStepStatus {
     use AccountMoveStage::{Clearing, Complete, Copying, Dropping, Fenced, Gone, Incoming, Served};
     match (step, stage) {

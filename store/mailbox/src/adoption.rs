@@ -15,13 +15,13 @@ use crate::{AclEntry, AclGrantee, MailboxStatus, ReplacementMessage};
 /// Feature level since which mail can be adopted.
 pub const LEVEL_ADOPTION: u32 = 13;
 
-/// Claim of a migration's worker on an account.
+/// Fence with which a migration worker claims an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationFence {
-    /// Fencing token. Only the worker with the highest one may write.
+    /// Fencing token. Only the worker with the highest token may write.
     pub token: u64,
-    /// True while the account's home is elsewhere: nobody else changes its mailboxes, and other
-    /// users do not see them.
+    /// True while the account is still served by an external back end. Only the migration may then
+    /// change its mailboxes, and other users cannot see them.
     pub is_exclusive: bool,
 }
 
@@ -38,41 +38,42 @@ pub struct AdoptionOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptionChange {
     /// Stores the operation's token as the account's fence. Refused if the stored token is higher,
-    /// or is the same and has given up exclusivity that this claim would take again.
+    /// or if it is equal and this claim would restore exclusivity that was already given up.
     Claim {
         /// See [`MigrationFence::is_exclusive`].
         is_exclusive: bool,
     },
-    /// Creates a mailbox if it is missing, and adopts the source's numbers if no UID can then name
-    /// two messages. Answered by [`AdoptionReply::Opened`].
+    /// Creates a mailbox if it is missing, and adopts the source's UIDVALIDITY, UIDNEXT and
+    /// HIGHESTMODSEQ, unless a UID could then refer to two messages. Answered by
+    /// [`AdoptionReply::Opened`].
     OpenMailbox {
         /// Name of the mailbox.
         name: MailboxName,
-        /// Special use to take over; `None` leaves the mailbox's use as it is.
+        /// Special use to adopt; `None` leaves the mailbox's special use unchanged.
         special_use: Option<SpecialUse>,
-        /// Numbers of the source's mailbox, if it has any.
+        /// UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ of the source mailbox, if it has them.
         numbers: Option<ForeignNumbers>,
     },
     /// Raises UIDNEXT to the adopted value.
     FinishMailbox(MailboxId),
     /// Replaces a mailbox, even INBOX, with a new one. Requires an exclusive fence.
     ResetMailbox(MailboxName, MailboxId),
-    /// Deletes a mailbox, if the name still has this ID.
+    /// Deletes a mailbox, provided that the name still refers to this mailbox ID.
     DeleteMailbox(MailboxName, MailboxId),
     /// Renames the first mailbox to the second name.
     RenameMailbox(MailboxName, MailboxName),
-    /// Subscribes to a name, or with `false` unsubscribes.
+    /// Subscribes to a mailbox name, or unsubscribes if the flag is `false`.
     Subscribe(MailboxName, bool),
     /// Replaces a grantee's rights to a mailbox.
     SetAcl(MailboxId, AclGrantee, Rights),
-    /// Adds the messages that are not there yet, regardless of the quota. Answered by
+    /// Adds the messages that the mailbox does not have yet, regardless of the quota. Answered by
     /// [`AdoptionReply::Added`].
     AddMessages {
         /// The messages and their mailbox.
         messages: ReplacementMessage,
         /// UIDVALIDITY that the mailbox must have.
         uid_validity: UidValidity,
-        /// Choice for each message, in order.
+        /// UID to assign to each message, in order.
         uids: Vec<UidChoice>,
     },
     /// Replaces the flags of each set of messages. Answered by [`AdoptionReply::FlagsSet`].
@@ -83,7 +84,7 @@ pub enum AdoptionChange {
     SetUidls(MailboxId, Vec<StoredUidl>),
 }
 
-/// Numbers of a mailbox on another server.
+/// UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ of a mailbox on another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignNumbers {
     /// UIDVALIDITY.
@@ -94,15 +95,15 @@ pub struct ForeignNumbers {
     pub highest_modseq: ModSeq,
 }
 
-/// Digest of a message's identity in its source. A mailbox remembers the origins of the messages
-/// that it gave new UIDs for as long as it exists.
+/// Digest of a message's identity in its source. If a mailbox assigns a new UID to a message, it
+/// keeps the message's origin for as long as the mailbox exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageOrigin(pub [u8; 16]);
 
 impl MessageOrigin {
     /// Hashes an identity that is the same in every run and differs between the messages that go to
     /// one mailbox, even identical ones: the source's UIDVALIDITY and UID, the unique part of a
-    /// Maildir file name, or a digest of the content with the number of its occurrence.
+    /// Maildir file name, or a digest of the content plus its occurrence count.
     pub fn new(identity: &[u8]) -> MessageOrigin {
         let mut hasher = blake3::Hasher::new_derive_key("mailrook message origin 1");
         let mut digest = [0; 16];
@@ -111,14 +112,14 @@ impl MessageOrigin {
     }
 }
 
-/// UID that an adopted message is to get.
+/// Rule for choosing the UID of an adopted message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UidChoice {
-    /// This UID, or the message fails.
+    /// Use this UID; if it is unavailable, the message is not added.
     Keep(Uid),
-    /// This UID if it is available, otherwise a new one.
+    /// Use this UID if it is available, and otherwise a new UID.
     Prefer(Uid, MessageOrigin),
-    /// A new UID.
+    /// Assign a new UID.
     New(MessageOrigin),
 }
 
@@ -138,7 +139,7 @@ impl Uidl {
         is_valid.then(|| Uidl(String::from_utf8_lossy(text).into()))
     }
 
-    /// Returns the UIDL of a message without a stored one. Its parts are never reused.
+    /// Derives the UIDL of a message that has no stored UIDL, from numbers that are never reused.
     pub fn derived(uid_validity: UidValidity, uid: Uid) -> Uidl {
         Uidl(format!("{:08x}{:08x}", uid_validity.get(), uid.get()).into())
     }
@@ -171,7 +172,7 @@ impl From<Uidl> for String {
 /// UIDL that a message had on another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredUidl {
-    /// UID of the message here.
+    /// UID of the message on this cluster.
     pub uid: Uid,
     /// Position in the maildrop. POP3 lists the messages with stored UIDLs first, by this number and
     /// then by UID.
@@ -180,7 +181,7 @@ pub struct StoredUidl {
     pub uidl: Uidl,
 }
 
-/// Reply to an [`AdoptionOperation`] that returns more than its success.
+/// Reply to an [`AdoptionOperation`] that returns data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdoptionReply {
     /// The mailbox is ready for messages.
@@ -189,7 +190,7 @@ pub enum AdoptionReply {
         status: MailboxStatus,
         /// Special use of the mailbox.
         special_use: Option<SpecialUse>,
-        /// True if the mailbox has the source's numbers.
+        /// True if the mailbox has the source's UIDVALIDITY, and thus keeps the source's UIDs.
         keeps_uids: bool,
     },
     /// Messages were added.
@@ -212,7 +213,7 @@ pub struct AdoptedMessages {
 pub enum AdoptionOutcome {
     /// The message was added under this UID.
     Added(Uid),
-    /// The message was added under this UID before.
+    /// The message had already been added under this UID.
     Present(Uid),
     /// The UID belongs to another message, or a client may have seen that it does not exist.
     UidUnavailable,
@@ -227,7 +228,8 @@ pub enum AdoptionQuery {
     Maildrop,
     /// Next page of a mailbox's stored UIDLs after a UID. Answered by [`AdoptionAnswer::Uidls`].
     Uidls(MailboxId, Option<Uid>),
-    /// New UIDs that a mailbox gave to messages. Answered by [`AdoptionAnswer::Origins`].
+    /// New UIDs that a mailbox assigned to adopted messages, looked up by origin. Answered by
+    /// [`AdoptionAnswer::Origins`].
     Origins(MailboxId, Vec<MessageOrigin>),
     /// ACL of a mailbox, even under an exclusive fence. Answered by [`AdoptionAnswer::Acl`].
     Acl(MailboxId),
@@ -245,8 +247,8 @@ pub enum AdoptionAnswer {
         /// MODSEQ of the last change of a stored UIDL; zero if the account never had one.
         uidls_modseq: ModSeq,
     },
-    /// UIDLs by ascending UID; empty after the last page. Messages that were expunged moments ago
-    /// may be among them.
+    /// UIDLs by ascending UID; empty after the last page. A page may include recently expunged
+    /// messages.
     Uidls(Vec<StoredUidl>),
     /// UID for each origin, in order.
     Origins(Vec<Option<Uid>>),

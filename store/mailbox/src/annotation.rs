@@ -1,6 +1,7 @@
-//! Storage of mailbox annotations (RFC 5464): one record each, and one that counts them.
+//! Storage of mailbox annotations (RFC 5464): one record per annotation, plus a usage record per
+//! account.
 //!
-//! They are stored under the mailbox's ID, so that RENAME leaves them alone, and are purged with
+//! They are stored under the mailbox's ID, so that RENAME does not affect them, and are purged with
 //! the rest of a deleted mailbox.
 
 use std::ops::ControlFlow;

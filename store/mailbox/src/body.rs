@@ -15,8 +15,8 @@ use crate::{
     transaction::{HandlerResult, WriteView},
 };
 
-/// Encodes a chunk: the bytes, followed by one byte for the codec, which can thus be removed
-/// without copying.
+/// Encodes a chunk: the bytes, followed by one byte for the codec, so that the codec byte can be
+/// stripped without copying.
 fn encode_chunk(chunk: &BodyChunk) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(chunk.bytes.len() + 1);
     bytes.extend_from_slice(&chunk.bytes);

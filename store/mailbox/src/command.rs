@@ -43,7 +43,8 @@ pub enum ShardCommand {
     /// Command to the queue of outgoing mail. Since feature level 8.
     Queue(QueueCommand),
     /// Removes the bodies of deleted mail early because the disk is nearly full, one batch per
-    /// command: those that would expire from this time on, or all. Since feature level 10.
+    /// command, starting with the bodies that would expire at the given time, or with the earliest
+    /// if no time is given. Since feature level 10.
     FreeBodies(Option<Timestamp>),
     /// Delivery of a message that a client transmits. Unlike with [`ShardCommand::Deliver`], a
     /// duplicate is detected even if it arrives after the client has retransmitted the message and
@@ -62,8 +63,8 @@ pub enum ShardCommand {
         /// Log time before the command.
         from: Timestamp,
     },
-    /// Like [`ShardCommand::DeliverTransmission`], after Sieve scripts have run. Both refuse a
-    /// recipient whose scripts did not run in their current state. Since
+    /// Like [`ShardCommand::DeliverTransmission`], after Sieve scripts have run. Both commands
+    /// refuse a recipient whose current scripts have not been run. Since
     /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
     DeliverWithSieve {
         /// The delivery.
@@ -78,8 +79,8 @@ pub enum ShardCommand {
 }
 
 impl ShardCommand {
-    /// Creates the command for incoming mail. Without any actions, it is one that releases before
-    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE) know.
+    /// Creates the command for incoming mail. If there are no Sieve actions, it uses the variant
+    /// that versions before [`LEVEL_SIEVE`](crate::LEVEL_SIEVE) can decode.
     pub fn transmission(
         delivery: DeliverCommand,
         begun: Option<Timestamp>,
@@ -96,8 +97,9 @@ impl ShardCommand {
         }
     }
 
-    /// Adapts a delivery for a replay across a gap in the log. Changes of scripts and mailboxes may
-    /// be lost in the gap, so it checks no assumptions; and it sends no mail again.
+    /// Adapts a delivery for a replay across a gap in the log. The gap may have contained changes
+    /// to scripts and mailboxes, so the adapted command does not check the scripts' assumptions. It
+    /// also does not resend outgoing mail.
     #[must_use]
     pub fn into_salvage(self) -> ShardCommand {
         let (delivery, begun, actions) = match self {
@@ -354,7 +356,7 @@ pub enum AccountOperation {
         /// Values from the backup.
         numbers: RestoredNumbers,
     },
-    /// Changes emails by their IDs, each all or nothing (RFC 8621 §4.6). Answered by
+    /// Changes emails by their IDs, atomically for each email (RFC 8621 §4.6). Answered by
     /// [`AccountOperationReply::EmailsUpdated`](crate::AccountOperationReply::EmailsUpdated). Since
     /// [`LEVEL_EMAILS`](crate::LEVEL_EMAILS).
     UpdateEmails(Vec<EmailUpdate>),
@@ -374,8 +376,8 @@ pub enum AccountOperation {
         /// False to refuse if the mailbox has messages. Messages marked as deleted do not count.
         removes_messages: bool,
     },
-    /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that had this use
-    /// loses it. Since [`LEVEL_SPECIAL_USE`].
+    /// Assigns or removes the special use of a mailbox (RFC 6154 §4). A mailbox that previously had
+    /// this special use loses it. Since [`LEVEL_SPECIAL_USE`].
     SetSpecialUse {
         /// Mailbox to change. INBOX cannot have a special use.
         mailbox: MailboxId,
@@ -400,7 +402,7 @@ pub enum AccountOperation {
     /// Drops the keywords that no message has any more from mailboxes that are near their limit. Since
     /// [`LEVEL_KEYWORD_RECLAIM`].
     ReclaimKeywords,
-    /// Changes the Sieve scripts, the vacation or the forwarding. Answered by
+    /// Changes the Sieve scripts, the vacation response or the forwarding settings. Answered by
     /// [`AccountOperationReply::Sieve`](crate::AccountOperationReply::Sieve). Since
     /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE).
     Sieve(SieveOperation),
@@ -422,8 +424,8 @@ pub enum RestoredNumbers {
         /// HIGHESTMODSEQ from the backup. The mailbox's new MODSEQs start far above it.
         highest_modseq: ModSeq,
     },
-    /// Sent after the messages. The mailbox continues far above this UIDNEXT, because clients may
-    /// know later messages that the backup lacks.
+    /// Sent after the messages. The mailbox's new UIDs start far above this UIDNEXT, because
+    /// clients may know later messages that the backup lacks.
     End {
         /// UIDNEXT.
         uid_next: Uid,
@@ -573,8 +575,8 @@ pub struct QuotaLimit {
 }
 
 impl QuotaLimit {
-    /// Limits that apply to copies into the trash: one tenth more, but at least 64 MiB, which holds
-    /// the largest message, and 1,000 messages.
+    /// Limits for copies into the trash: the quota plus 10 %. The extra room is at least 64 MiB
+    /// (enough for the largest message) and 1,000 messages.
     pub(crate) fn with_trash_room(self) -> QuotaLimit {
         let more = |limit: u64, least: u64| limit.saturating_add((limit / 10).max(least));
         QuotaLimit {

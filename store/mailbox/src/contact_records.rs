@@ -1,5 +1,5 @@
-//! Storage of an account's contact cards: a record with counters, one for each card, and two indexes
-//! by version, of existing cards and of recently destroyed ones.
+//! Storage of an account's contact cards: a counters record, one record per card, and two indexes
+//! ordered by version, one for existing cards and one for recently destroyed cards.
 
 use mailrook_kv::{KeySpace, KvError, ReadView, prefix_end};
 use mailrook_types::AccountId;
@@ -19,7 +19,7 @@ use crate::{
 pub(crate) struct ContactsRecord {
     /// Version of the last change.
     pub version: u64,
-    /// Version up to which destroyed cards are forgotten.
+    /// Version up to which the records of destroyed cards have been pruned.
     pub floor: u64,
     pub cards: u32,
     /// Total size of the cards' contents.

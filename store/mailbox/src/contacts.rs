@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Feature level since which accounts have contact cards.
 pub const LEVEL_CONTACTS: u32 = 13;
 
-/// ID of a card within its account. A card that is destroyed and created again gets another one.
+/// ID of a card within its account. A card that is destroyed and created again gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CardId {
     /// Key that the proposer derives from the card's UID. No two existing cards share a key.
@@ -33,11 +33,11 @@ pub struct StoredCard {
 pub struct ContactsState {
     /// Number of recoveries that may have lost changes. Versions are comparable only within an epoch.
     pub epoch: u32,
-    /// Version of the last change; zero before the first.
+    /// Version of the last change; zero before the first change.
     pub version: u64,
 }
 
-/// Changes of cards, each of which succeeds or fails by itself.
+/// Batch of card changes, each of which succeeds or fails independently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContactsOperation {
     /// State that the account must be in.
@@ -57,7 +57,7 @@ impl ContactsOperation {
 /// Change of one card.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CardWrite {
-    /// Creates a card unless one has its key.
+    /// Creates a card unless a card with its key exists.
     Create {
         /// Key of the card.
         key: u64,
@@ -89,7 +89,7 @@ impl CardWrite {
 pub enum CardOutcome {
     /// This card was created, updated or destroyed.
     Done(CardId),
-    /// This card already has the key.
+    /// This existing card already has the requested key.
     Exists(CardId),
     /// The card does not exist.
     NotFound,
@@ -116,7 +116,8 @@ pub struct ContactsChanged {
 pub enum ContactsQuery {
     /// Cards with these keys, in this order; unknown keys are omitted.
     Cards(Vec<u64>),
-    /// Cards whose last change is after a version, oldest change first. From zero, these are all.
+    /// Cards whose last change is after a version, oldest change first. Version zero selects all
+    /// cards.
     Changes {
         /// Version after which changes are returned.
         since: u64,
@@ -132,7 +133,7 @@ pub enum ContactsQuery {
 pub struct ContactsPage {
     /// Current state.
     pub state: ContactsState,
-    /// Version up to which destroyed cards are forgotten.
+    /// Version up to which the records of destroyed cards have been pruned.
     pub floor: u64,
     /// Existing cards.
     pub cards: Vec<StoredCard>,

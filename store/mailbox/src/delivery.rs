@@ -44,7 +44,7 @@ pub struct DeliverCommandRecipient {
 }
 
 /// Digest of the reverse-path and the received bytes. Together with the mailbox it identifies a
-/// transmission, so that a retry of the sender is not delivered twice.
+/// transmission, so that a message that the sender retries is not delivered twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DeduplicationKey(pub [u8; 32]);
 

@@ -100,7 +100,7 @@ pub struct MailboxListChanges {
 pub struct EmailUpdate {
     /// Email to change.
     pub message: MessageId,
-    /// Operations on the flags of every copy, in order; `None` leaves them alone.
+    /// Operations on the flags of every copy, in order; `None` leaves the flags unchanged.
     pub flags: Option<Vec<(FlagUpdate, Flags)>>,
     /// Change to the set of mailboxes that contain the email; `None` for no change.
     pub mailboxes: Option<MailboxesUpdate>,
@@ -124,7 +124,7 @@ impl EmailUpdate {
 pub enum MailboxesUpdate {
     /// Puts the email into these mailboxes and no others.
     Set(Vec<MailboxId>),
-    /// Adds and removes mailboxes. One that is in both lists is removed.
+    /// Adds and removes mailboxes. A mailbox that is in both lists is removed.
     Change {
         /// Mailboxes to add.
         add: Vec<MailboxId>,

@@ -1,8 +1,8 @@
 //! Removal of expired entries, a bounded amount with each command.
 //!
-//! Nothing depends on when this happens, as expired entries count as absent. New entries always
-//! have a time in the future, so that the processed part of the expiry queue stays empty and is not
-//! read again.
+//! The timing of the removal does not matter, because expired entries count as absent. New entries
+//! always have a time in the future, so that the processed part of the expiry queue stays empty and
+//! is not read again.
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -238,7 +238,7 @@ fn expire_of_account(
 /// blocks an account.
 const RETRY_WHILE_MOVING_AFTER: Duration = Duration::from_secs(60);
 
-/// Removes an entry of an account if it has really expired.
+/// Removes an entry of an account if it has actually expired.
 fn expire_in_account(
     account: &mut AccountEdit<'_>,
     expiring: &ExpiringEntry,

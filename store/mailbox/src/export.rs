@@ -1,5 +1,5 @@
-//! Listing of the keys of all stored chunks from the records that refer to them. A scan of the body
-//! space would read every body.
+//! Lists the keys of all stored chunks by reading the records that refer to them, because a scan of
+//! the body key space would read every body.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +13,8 @@ use crate::{
     record::{BodyRecord, DetailRecord},
 };
 
-/// Calls `visit` with the key in [`KeySpace::Body`] of each chunk of a body or an unfinished upload, until it breaks.
+/// Calls `visit` with the key in [`KeySpace::Body`] of each chunk of a body or an unfinished
+/// upload, until `visit` breaks.
 ///
 /// The content under a key never changes: bodies are keyed by their hash, and uploads by a random
 /// ID. The chunks of one body are visited in order.
@@ -42,8 +43,9 @@ pub fn visit_chunk_keys(
     damage.map_or(Ok(()), Err)
 }
 
-/// Key in [`KeySpace::Body`] of the text of a message, from a record in [`KeySpace::Detail`]. `None` for other records,
-/// and for bodies of several chunks. If the body was uploaded, nothing is under that key.
+/// Returns the [`KeySpace::Body`] key of a message's text, given the message's record in
+/// [`KeySpace::Detail`]. `None` for other records, and for bodies of several chunks. If the body
+/// was uploaded, nothing is stored under that key.
 pub fn message_chunk_key(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     let [ACCOUNT, rest @ ..] = key else {
         return None;

@@ -1,7 +1,7 @@
 //! Layout of a shard's keys. Numbers are big-endian, so that keys sort as numbers do.
 //!
 //! Every key starts with a tag. All data of an account has one prefix in each of two spaces, so
-//! that moving an account copies two ranges and nothing else of the shard has to be searched:
+//! that moving an account copies two ranges without searching the rest of the shard:
 //!
 //! | space | key | value |
 //! |---|---|---|
@@ -60,10 +60,10 @@
 //! | Index | `4f` | last rewind of the log time, and its progress |
 //!
 //! The tables `40`, `41` and `42` are only queues of work. For an account that was moved here, the
-//! entries of the first two are derived from `0a`, `0b`, `0d`, `0e` and `0f`. Skipped numbers are
-//! counted in `01`, and in the records of accounts and mailboxes as far as these have skipped them.
-//! An account that moves brings its count along, and the count of its new shard is raised to at
-//! least that.
+//! entries of the first two are derived from `0a`, `0b`, `0d`, `0e` and `0f`. `01` counts the shard
+//! restores, each of which skips UIDs, MODSEQs and IDs. Account and mailbox records count the skips
+//! that they have applied so far. A moving account keeps its count, and its new shard's count is
+//! raised to at least that value.
 
 use mailrook_types::{AccountId, BlobHash, MailboxId, MailboxName, StoreClientId, UploadId};
 
@@ -307,7 +307,7 @@ pub(crate) fn uidl(account: AccountId, mailbox: MailboxId, uid: u32) -> Vec<u8> 
         .0
 }
 
-/// Key of the new UID that an adopted message was given.
+/// Key of the record with the new UID that was assigned to an adopted message.
 pub(crate) fn origin(account: AccountId, mailbox: MailboxId, origin: MessageOrigin) -> Vec<u8> {
     KeyBuilder::of_account(account, account_table::ORIGIN)
         .u64(mailbox.0)

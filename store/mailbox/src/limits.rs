@@ -36,26 +36,28 @@ pub const ANNOTATION_LEN_MAX: usize = 64 << 10;
 /// same limit.
 pub const ANNOTATION_NAME_MAX: usize = 1_000;
 
-/// 500 Sieve scripts in an account, twice as many as one script may include.
+/// Maximum Sieve scripts per account: twice as many as one script may include.
 pub const SCRIPTS_MAX: u32 = 500;
 
-/// 3 MiB of Sieve scripts in an account, so that all of them fit into one answer.
+/// Maximum total size of an account's Sieve scripts (3 MiB), so that all of them fit in one
+/// response.
 pub const SCRIPTS_BYTES_MAX: u64 = 3 << 20;
 
-/// 4 chunks in an uploaded Sieve script: 1 MiB, as in Dovecot's Pigeonhole.
+/// Maximum chunks in an uploaded Sieve script: 1 MiB, as in Dovecot's Pigeonhole.
 pub const SCRIPT_CHUNKS_MAX: usize = 4;
 
-/// 512 KiB of script names, vacation and forwarding in an account: more than proposers allow, and
-/// small enough to fit into one answer with the scripts.
+/// Maximum size of an account's script names, vacation and forwarding settings (512 KiB): more than
+/// proposers allow, and small enough to fit in one response together with the scripts.
 pub const SIEVE_RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// Maximum contact cards per account: twice the 25,000 of Google Contacts.
 pub const CARDS_MAX: u32 = 50_000;
 
-/// Maximum total size of an account's cards: 25,000 usual ones and 2,000 small photos.
+/// Maximum total size of an account's cards: enough for 25,000 typical cards and 2,000 small
+/// photos.
 pub const CARDS_BYTES_MAX: u64 = 64 << 20;
 
-/// Maximum size of a card: a photo of 180 KB, or a group of 5,000.
+/// Maximum size of a card: enough for a 180 KB photo, or a group with 5,000 members.
 pub const CARD_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum cards that one operation writes, or one query reads by key.
@@ -65,7 +67,7 @@ pub const CARD_BATCH_MAX: usize = 1_000;
 /// leaves room for their keys.
 pub const CARD_BATCH_BYTES_MAX: usize = 384 << 10;
 
-/// Maximum changes of cards in one answer.
+/// Maximum card changes in one response.
 pub const CARD_CHANGES_MAX: u32 = 5_000;
 
 /// Number of destroyed cards that are remembered. A client that has missed more resynchronises fully.
@@ -83,8 +85,8 @@ pub const MESSAGES_PER_COMMAND_MAX: u64 = 250_000;
 /// costs more.
 pub const COPIES_MAX: u64 = 1_000;
 
-/// Tracking IDs in each of an account's 256 buckets: 16,384 in all, for senders that got a vacation
-/// reply and messages that `duplicate` has seen.
+/// Maximum tracking IDs in each of an account's 256 buckets (16,384 in total). They record the
+/// senders that got a vacation reply, and the messages that the Sieve `duplicate` test has seen.
 pub const TRACKING_IDS_PER_BUCKET: usize = 64;
 
 /// Maximum emails per update: twice the limit that is advertised to JMAP clients.
@@ -99,10 +101,10 @@ pub const EMAIL_UPDATE_STEPS_MAX: usize = 10_000;
 /// than the messages.
 pub const KEYWORDS_MAX: usize = 512;
 
-/// Maximum keywords that one reply names as left out: 8 KB, which the reply cache stores.
+/// Maximum keywords that one reply lists as dropped: 8 KB, which the reply cache stores.
 pub const DROPPED_KEYWORDS_MAX: usize = 32;
 
-/// Number of stored UIDLs in one answer: 1 MB at their greatest length.
+/// Number of stored UIDLs in one response: at most 1 MB.
 pub const UIDLS_PER_PAGE: u32 = 4_096;
 
 /// Maximum unanswered operations per sequence: as many as a pipelining client has in flight. A
@@ -188,13 +190,13 @@ pub const SKIPPED_MODSEQS: u64 = 1 << 40;
 /// Number of mailbox and message IDs that each account skips when its shard is restored.
 pub const SKIPPED_IDS: u64 = 1 << 32;
 
-/// Number of UIDVALIDITY values that each account skips when its shard is restored. They are mostly
-/// seconds, so this is a day and a half.
+/// Number of UIDVALIDITY values that each account skips when its shard is restored. UIDVALIDITY is
+/// usually a timestamp in seconds, so this skips a day and a half.
 pub const SKIPPED_UID_VALIDITIES: u64 = 1 << 17;
 
-/// Number of records of 1,024 UIDs in the history of expunged messages. One command expunges at
-/// most [`MESSAGES_MAX`], which makes 9,767 records, so the history always includes the last one
-/// completely.
+/// Maximum records in the expunge history, each covering 1,024 UIDs. One command expunges at most
+/// [`MESSAGES_MAX`], which makes 9,767 records, so the history always includes all of the last
+/// command's records.
 pub const HISTORY_RECORDS_MAX: u32 = 16_384;
 
 /// Maximum history records of removed emails, each holding the emails that one command purged. JMAP

@@ -145,7 +145,7 @@ impl MailboxEdit {
     }
 
     /// Prepares the mailbox to assign UIDs to `count` more messages, or refuses. UIDs that an
-    /// unfinished import has reserved are skipped: clients know them as other messages.
+    /// unfinished import has reserved are skipped: clients associate them with other messages.
     pub(crate) fn make_room(&mut self, count: u64) -> HandlerResult<()> {
         self.require_message_room(count)?;
         if count > 0 {
@@ -163,7 +163,7 @@ impl MailboxEdit {
         Ok(())
     }
 
-    /// Returns the UIDs that [`MailboxEdit::add_with_uids`] gives to `count` messages.
+    /// Returns the UIDs that [`MailboxEdit::add_with_uids`] assigns to `count` messages.
     pub(crate) fn plan_uids(&self, count: usize, wanted: &UidSet) -> UidSet {
         if self.can_give(wanted, count) {
             return wanted.clone();

@@ -22,8 +22,8 @@ use crate::{
 /// Number of messages per block up to which point lookups are cheaper than a scan.
 const SINGLE_READS_MAX: u32 = 4;
 
-/// Average distance between wanted records from which they are looked up rather than scanned, like
-/// the candidates of a search. It is well above the break-even point, as a mailbox may have gaps.
+/// Minimum average distance between wanted records, such as search candidates, at which point
+/// lookups replace a scan. It is well above the break-even point, as a mailbox may have gaps.
 const SPARSE_DISTANCE: u32 = 32;
 
 /// Number of blocks that a bidirectional search reads at one end of the mailbox before it switches

@@ -8,8 +8,8 @@
 //!
 //! The takeover delay is longer than a live holder takes to renew
 //! (`limits::MAILDROP_TAKEOVER_DELAY`), so that it keeps its lock even if log time jumps over the
-//! lease. If log time was ahead when a lease was written, a waiting session shortens it to the
-//! length of its own.
+//! lease. If log time was ahead when a lease was written, a waiting session shortens that lease to
+//! its own lease duration.
 //!
 //! Each request identifies its session, so it can be retried without an operation ID. A request
 //! that arrives after its session has ended locks the maildrop for one lease.
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Feature level since which maildrops are locked by their shard. Sessions that started earlier
-/// continue with the lock of their process.
+/// keep using their process-local lock.
 pub const LEVEL_POP3_LOCK: u32 = 6;
 
 /// Operation on an account's maildrop lock.

@@ -157,9 +157,8 @@ pub enum ShardQuery {
         /// Maximum number of entries.
         limit: u32,
     },
-    /// Entries of slots, to move them or to see how many there are. Answered by
-    /// [`ShardAnswer::SlotEntries`] with at most
-    /// [`SLOT_ENTRIES_MAX`](crate::limits::SLOT_ENTRIES_MAX) entries and
+    /// Entries of slots, for moving or counting them. Answered by [`ShardAnswer::SlotEntries`] with
+    /// at most [`SLOT_ENTRIES_MAX`](crate::limits::SLOT_ENTRIES_MAX) entries and
     /// [`SLOT_BYTES_MAX`](crate::limits::SLOT_BYTES_MAX), or one entry that is larger. Since
     /// feature level 3.
     SlotEntries {

@@ -3,7 +3,7 @@
 //! A message is queued in one shard, with one *job* for each destination. A *runner*, the part of a
 //! front end that sends mail, claims jobs under a lease, sends them, and reports the results. The
 //! claim ID is a fencing token: a report under an expired claim changes nothing, except that
-//! recipients who have the message are recorded in any case.
+//! successful deliveries are always recorded.
 //!
 //! A claim whose lease has expired keeps its jobs for a short delay. Log time may have jumped over
 //! the lease while there was no leader, and a runner that is alive renews within the delay.
@@ -12,8 +12,8 @@
 //! claim is lost, nobody renews the claim, and its jobs are released when the lease expires.
 //!
 //! After a failure to connect, the runner sets a backoff time for the destination, which applies to
-//! all of its jobs ([`DeliveryJobReport::destination_backoff_until`]). Claims take turns between
-//! destinations, so that one with many jobs does not delay the others.
+//! all of its jobs ([`DeliveryJobReport::destination_backoff_until`]). Claims go round-robin across
+//! destinations, so that a destination with many jobs does not delay the others.
 
 use mailrook_kv::RecordError;
 use mailrook_types::{
@@ -147,7 +147,8 @@ pub struct EnqueueCommand {
     /// Random ID that distinguishes transmissions with the same deduplication key.
     pub transmission_id: u128,
     /// Claims the due jobs of the message in the same step, except those of destinations that are
-    /// in backoff or have too many claimed jobs. A repeated command does not return them again.
+    /// in backoff or have too many claimed jobs. A retry of the command does not return the claimed
+    /// jobs again.
     pub claim: Option<JobClaimRequest>,
 }
 
@@ -217,8 +218,8 @@ pub enum QueuedMessageOrigin {
     Dsn,
     /// Report to another domain (DMARC, TLSRPT).
     Report,
-    /// Like `Inbound`, with the findings that the account's scripts need. Since
-    /// [`LEVEL_SIEVE`](crate::LEVEL_SIEVE), as are the following ones.
+    /// Like `Inbound`, with the results of the inbound checks that the account's Sieve scripts
+    /// need. Since [`LEVEL_SIEVE`](crate::LEVEL_SIEVE), as are the following variants.
     Deferred(DeduplicationKey, MessageProvenance),
     /// Redirected to local accounts by a Sieve script.
     LocalRedirect(MessageProvenance),
@@ -251,8 +252,8 @@ pub struct NewDeliveryJob {
 }
 
 impl NewDeliveryJob {
-    /// Value of `due` for a job that starts on hold, and is due when it is released. Needs feature
-    /// level 13.
+    /// Value of `due` for a job that starts on hold, and becomes due when it is released. Needs
+    /// feature level 13.
     pub const ON_HOLD: Timestamp = Timestamp(i64::MAX);
 }
 

@@ -96,8 +96,8 @@ impl<T> WithSkips<T> {
 }
 
 /// Stored form of an account. The third version adds the state of its last move, and is written
-/// only if there was one; the fourth adds the index of emails; the fifth is written only for an
-/// account that was migrated or has stored UIDLs.
+/// only if the account has had a move; the fourth adds the index of emails; the fifth is written
+/// only for an account that was migrated or has stored UIDLs.
 #[derive(Serialize, Deserialize)]
 enum StoredAccount<T, I> {
     V1(T),
@@ -161,7 +161,7 @@ impl AccountRecord {
     }
 
     /// True if the account is on another shard or being moved, so that it is neither read nor
-    /// changed here.
+    /// changed on this shard.
     pub(crate) fn is_moved_or_moving(&self) -> bool {
         self.last_move
             .is_some_and(|last_move| !last_move.is_served())
@@ -175,8 +175,9 @@ impl AccountRecord {
 pub(crate) struct Skips(pub u32);
 
 impl Skips {
-    /// Lowest MODSEQ that a record of a history with this floor can have. A scan that starts there
-    /// avoids the tombstones of pruned records. A skip raises the floor without pruning.
+    /// Returns the lowest MODSEQ that a history record can have, given the history's floor. A scan
+    /// that starts there avoids the tombstones of pruned records. A skip raises the floor without
+    /// pruning.
     pub(crate) fn history_start(self, floor: ModSeq) -> u64 {
         if self == Skips::default() { floor.0 } else { 0 }
     }
@@ -255,7 +256,7 @@ pub(crate) struct AccountRecord {
     pub modseq: ModSeq,
     pub next_mailbox: u64,
     pub next_message: u64,
-    /// Largest assigned UIDVALIDITY; zero before the first.
+    /// Largest assigned UIDVALIDITY; zero if none has been assigned.
     pub last_uid_validity: u32,
     pub limit: QuotaLimit,
     pub storage_bytes: u64,
@@ -370,7 +371,8 @@ impl MailboxRecord {
         })
     }
 
-    /// Next UID that the mailbox may assign itself. During an import it is above UIDNEXT.
+    /// Next UID that the mailbox may assign to a new message, as opposed to an imported one. During
+    /// an import it is above UIDNEXT.
     pub(crate) fn first_own_uid(&self) -> u32 {
         let reserved_until = self.adoption.map_or(0, |adoption| adoption.reserved_until);
         self.uid_next.max(reserved_until)
@@ -511,10 +513,10 @@ pub(crate) struct SlotRecord {
 pub(crate) enum SlotState {
     /// The slot's entries are arriving.
     Incoming,
-    /// The slot has arrived and is served here.
+    /// The slot has arrived and is served by this shard.
     Here,
-    /// The slot is leaving or has left. Its entries are still here, but are neither read nor
-    /// changed.
+    /// The slot is leaving or has left. Its entries are still stored on this shard, but are neither
+    /// read nor changed.
     Fenced,
     /// The slot has left, and its entries are deleted.
     Gone,

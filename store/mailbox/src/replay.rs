@@ -19,7 +19,7 @@ use crate::{
     record::ShardRecord,
 };
 
-/// Far-future time that cleanup is marked as having reached. It leaves headroom against overflow.
+/// Far-future timestamp that marks cleanup as already done. It leaves headroom against overflow.
 pub(crate) const CLEANED_UNTIL_MS: i64 = i64::MAX / 4;
 
 /// Prefix of all keys of an account, in [`KeySpace::Index`] and in [`KeySpace::Detail`].
@@ -27,7 +27,7 @@ pub fn account_keys(account: AccountId) -> Vec<u8> {
     key::account_prefix(account)
 }
 
-/// Key in [`KeySpace::Body`] of a body that came with its command and has one chunk, as most have.
+/// Key in [`KeySpace::Body`] of a single-chunk body that was sent inline, as most bodies are.
 pub fn single_chunk_key(hash: &BlobHash) -> Vec<u8> {
     key::chunk(hash, None, 0)
 }

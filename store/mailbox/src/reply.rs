@@ -187,14 +187,15 @@ pub enum CommandRefusal {
     /// The mailbox has messages, and the command may only remove an empty one.
     #[error("the mailbox is not empty")]
     MailboxHasMessages,
-    /// The actions of a recipient's Sieve scripts were not carried out.
+    /// The actions of a recipient's Sieve scripts were not executed.
     #[error("{0}")]
     SieveDelivery(SieveDeliveryRefusal),
-    /// The account's home is another server, and only its migration may change its mailboxes. The
-    /// command may succeed after the cutover.
+    /// The account is still served by an external back end, and only its migration may change its
+    /// mailboxes. The command may succeed after the cutover.
     #[error("the account is being migrated from another server")]
     AccountMigrating,
-    /// The operation's fencing token is not the account's, or lacks the exclusivity that it needs.
+    /// The operation's fencing token is not the account's current token, or the operation needs an
+    /// exclusive fence and the fence is not exclusive.
     #[error("another worker has taken over the account's migration")]
     StaleMigration,
 }

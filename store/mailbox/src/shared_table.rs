@@ -111,7 +111,7 @@ pub struct SlotMoveCommand {
 /// Steps of a slot move, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SlotMoveStep {
-    /// Target shard: deletes remains of the slots and accepts entries from then on.
+    /// Target shard: deletes any leftover entries of the slots, and starts to accept new entries.
     Begin,
     /// Source shard: refuses all reads and writes of the slots' entries, which freezes them.
     Fence,

@@ -1,20 +1,20 @@
 //! Sieve scripts, vacation and forwarding of an account: operations, replies and answers. The shard
 //! stores scripts as opaque bytes.
 //!
-//! Each of the three has a state number: the MODSEQ of its last change, or zero. MODSEQs never
-//! repeat, not even after a recovery, so a state number identifies the content.
+//! Scripts, vacation and forwarding each have a state number: the MODSEQ of its last change, or
+//! zero. MODSEQs never repeat, not even after a recovery, so a state number identifies the content.
 
 use mailrook_types::{Address, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 
-/// Feature level since which accounts have Sieve scripts, a vacation and forwarding.
+/// Feature level since which accounts have Sieve scripts, a vacation response and forwarding.
 pub const LEVEL_SIEVE: u32 = 13;
 
 /// ID of a script within its account. It survives renames and edits, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScriptId(pub u64);
 
-/// Script by ID, or by the name it has when the operation is applied.
+/// Reference to a script, by ID or by the name that it has when the operation is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScriptRef {
     /// By ID.
@@ -91,7 +91,7 @@ pub struct AccountSieve {
 }
 
 impl AccountSieve {
-    /// State number that a delivery must have been evaluated with. Zero if nothing runs at
+    /// State number against which a delivery's scripts must have been run. Zero if nothing runs at
     /// delivery: no script is active, and vacation and forwarding are off.
     pub fn delivery_state(&self) -> u64 {
         let is_in_use = self.active.is_some()
@@ -229,7 +229,7 @@ impl SieveChange {
 /// Location of a script's text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScriptText {
-    /// Sent with the command. The store client uploads a text that is too large for that.
+    /// Sent with the command. The store client uploads a text that is too large to send inline.
     Inline(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Uploaded before, in uncompressed chunks.
     Uploaded {
@@ -260,7 +260,7 @@ pub enum SieveRefusal {
     NoSuchScript,
     /// The active script cannot be deleted.
     ScriptIsActive,
-    /// This script already has the name.
+    /// This existing script already has the requested name.
     NameTaken(ScriptId),
     /// The account would have too many scripts.
     TooManyScripts,

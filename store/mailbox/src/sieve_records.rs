@@ -1,5 +1,6 @@
 //! Storage of an account's Sieve data: one record with the script list, vacation and forwarding,
-//! one for each script's text, and a tiny one with the state number that every delivery checks.
+//! one record for each script's text, and a small record with the state number that every delivery
+//! checks.
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use mailrook_types::AccountId;

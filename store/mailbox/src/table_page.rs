@@ -1,14 +1,15 @@
 //! One page of a key range of a cluster-wide table, in descending order.
 //!
-//! Keys are spread over slots and shards by hash, so each level collects the greatest keys of the
-//! level below.
+//! Keys are spread over slots and shards by hash, so a shard merges the greatest keys of its slots,
+//! and the client merges those of the shards.
 
 use std::collections::BTreeMap;
 
 use mailrook_kv::ANSWER_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-/// The entries with the greatest keys of a range. It has at least one, unless the range is empty.
+/// The entries with the greatest keys of a range. A page has at least one entry, unless the range
+/// is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePage {
     /// Keys and values, descending by key.
@@ -64,7 +65,7 @@ impl TablePageBuilder {
         }
     }
 
-    /// Adds the page of other slots.
+    /// Merges in a page that was read from other slots.
     pub fn merge(&mut self, page: TablePage) {
         // Below its next key, the other page has gaps.
         if let Some(next) = page.next_key.filter(|next| self.accepts(next)) {

@@ -1,9 +1,9 @@
 //! Assignment of table slots to this shard.
 //!
 //! A slot without a record still has the meta group's initial assignment, so any client that
-//! requests it here has read that this shard owns it. After a move, a record states whether the
-//! slot is here. The record is permanent, so that a client with a stale slot map is refused and
-//! refreshes it.
+//! requests it from this shard has read in the slot map that this shard owns it. After a move, a
+//! record states whether the slot is on this shard. The record is permanent, so that a client with
+//! a stale slot map is refused and refreshes it.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 

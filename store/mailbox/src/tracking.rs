@@ -1,8 +1,8 @@
 //! Tracking IDs of an account, for Sieve's `vacation` and `duplicate`.
 //!
-//! They are stored as delivery keys of [`SERVER_MAILBOX_ID`], so they expire and move as those do.
-//! The first byte of an ID is its bucket. A full bucket drops the ID that would expire first, which
-//! bounds an account's records without a counter.
+//! They are stored as deduplication keys of [`SERVER_MAILBOX_ID`], so they expire and move like any
+//! other deduplication key. The first byte of an ID is its bucket. A full bucket drops the ID that
+//! would expire first, which bounds an account's records without a counter.
 
 use mailrook_kv::{KeySpace, KvError};
 

@@ -177,7 +177,7 @@ impl AccountEdit<'_> {
         self.view.delete(KeySpace::Index, key);
     }
 
-    /// Sets or deletes a key of the account in the index space, whatever its value was.
+    /// Sets or deletes a key of the account in the index space, regardless of its previous value.
     pub(crate) fn set(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Result<(), KvError> {
         match (value, self.get(&key)?) {
             (Some(value), old) => self.put(key, old.as_deref(), value),

@@ -26,8 +26,8 @@ impl AcceptedTransmission {
     /// True if the record was dated by a clock that ran ahead. It then counts as absent; otherwise
     /// every transmission would look like an earlier one and be dropped.
     ///
-    /// Only a shard that has been rewound applies this rule. A move can bring a future time to any
-    /// other shard, where versions below the rewind's feature level honour the record.
+    /// Only a shard that has been rewound applies this rule. A move can carry a future timestamp to
+    /// any other shard, where versions below the rewind's feature level honour the record.
     pub(crate) fn is_stale(
         known: Option<AcceptedTransmission>,
         view: &dyn ReadView,

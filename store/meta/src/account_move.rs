@@ -18,13 +18,15 @@ pub const MOVES_PER_COMMAND_MAX: usize = 1_000;
 /// enough to list.
 pub const PENDING_MOVES_MAX: u64 = 100_000;
 
-/// Setting with the speed limit of all moves together, in bytes per second, as decimal digits.
+/// Name of the setting that limits the combined rate of all moves, in bytes per second, as a
+/// decimal number.
 pub const SETTING_MOVE_RATE: &str = "move-rate";
 
-/// Setting that pauses all moves while it is present, as `1`.
+/// Name of the setting that pauses all moves while it is set. Its value is `1`.
 pub const SETTING_MOVES_PAUSED: &str = "moves-paused";
 
-/// Number of finished moves that are kept for queries. Newer ones are kept for ten minutes in any case.
+/// Number of finished moves that are kept for queries. Every finished move is kept for at least ten
+/// minutes, regardless of this limit.
 pub const FINISHED_MOVES_KEPT: u64 = 10_000;
 
 /// Move of an account from one shard to another.

@@ -5,10 +5,10 @@ use std::fmt;
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-/// Minimum feature level for back ends, and for homes other than this cluster.
+/// Minimum feature level for external back ends, and for accounts whose mail is on one.
 pub const LEVEL_BACKENDS: u32 = 13;
 
-/// Maximum number of back ends: enough for a relay with one per customer.
+/// Maximum number of external back ends: enough for a relay with one back end per customer.
 pub const BACKENDS_MAX: u64 = 1000;
 
 /// Maximum encoded size of a back end, with its CA certificates and credentials.
@@ -20,20 +20,21 @@ pub const BACKEND_NAME_BYTES_MAX: usize = 64;
 /// Maximum length of a login name at a back end: that of an address (RFC 5321 §4.5.3.1).
 pub const BACKEND_LOGIN_BYTES_MAX: usize = 320;
 
-/// Back end as the directory stores it.
+/// External back end, as stored in the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendRecord {
     /// The administrator's settings.
     pub backend: Backend,
     /// Version of the settings. It increases with every change, and is never reused.
     pub epoch: u64,
-    /// Number of accounts whose home names this back end, including those that are switching.
+    /// Number of accounts whose mail is on this back end, including accounts that are switching to
+    /// or from it.
     pub accounts: u64,
-    /// Number of domains whose unknown users live at this back end.
+    /// Number of domains whose unknown users are routed to this back end.
     pub domains: u64,
 }
 
-/// Settings of a back end.
+/// Settings of an external back end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     /// Unique name, of lower-case ASCII letters, digits, `.`, `-` and `_`.
@@ -44,13 +45,13 @@ pub struct Backend {
     pub pop3: Option<BackendEndpoint>,
     /// ManageSieve server.
     pub managesieve: Option<BackendEndpoint>,
-    /// Server that takes the users' mail.
+    /// Server that accepts mail for the back end's users.
     pub delivery: Option<BackendDelivery>,
-    /// Trusted certificates in PEM, in place of the system's CAs.
+    /// Trusted CA certificates in PEM, used instead of the system's CAs.
     pub ca_pem: Option<String>,
-    /// Name that the servers' certificates must have, in place of each endpoint's host.
+    /// Name that the servers' certificates must match, instead of each endpoint's host name.
     pub tls_name: Option<String>,
-    /// Method of passing on the client's address.
+    /// Method of forwarding the client's IP address.
     pub client_address: ClientAddressForwarding,
     /// Template of login names: `%u` is the address, `%n` its local part, `%d` its domain and `%%`
     /// a percent sign.
@@ -73,7 +74,7 @@ pub struct BackendEndpoint {
 /// Encryption of connections to a back end. With TLS, the certificate is always verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackendTls {
-    /// The handshake precedes the greeting (RFC 8314 §3).
+    /// Implicit TLS: the handshake precedes the greeting (RFC 8314 §3).
     Implicit,
     /// STARTTLS or STLS is required.
     StartTls,
@@ -81,7 +82,7 @@ pub enum BackendTls {
     Plaintext,
 }
 
-/// Server that takes the mail of a back end's users.
+/// Server that accepts mail for a back end's users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendDelivery {
     /// Protocol of the server.
@@ -100,19 +101,20 @@ pub enum DeliveryProtocol {
     /// SMTP (RFC 5321).
     Smtp,
     /// SMTP as a backup MX (RFC 5321 §5.1). The endpoint's host is a mail domain, and the servers
-    /// are those of its MX hosts that are preferred to this cluster. TLS follows the domain's DANE
-    /// and MTA-STS policies, not the endpoint.
+    /// are those of its MX hosts that are more preferred than this cluster. TLS follows the
+    /// domain's DANE and MTA-STS policies, not the endpoint.
     BackupMx,
 }
 
-/// Method of telling a back end the address of the client.
+/// Method of forwarding the client's IP address to a back end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientAddressForwarding {
     /// IMAP `ID` or `XCLIENT`, if the server announces it.
     InBand,
-    /// Every connection begins with a PROXY protocol header, also those without a client.
+    /// Every connection begins with a PROXY protocol header, including connections that have no
+    /// client.
     ProxyProtocol,
-    /// The address is not passed on.
+    /// The address is not forwarded.
     Off,
 }
 
@@ -125,7 +127,7 @@ pub enum BackendCredentials {
         user: String,
         /// Password of the master user.
         password: BackendSecret,
-        /// Way of naming the user on whose behalf the master logs in.
+        /// Syntax for specifying the user on whose behalf the master logs in.
         style: MasterLoginStyle,
     },
     /// XOAUTH2 with the client credentials grant (RFC 6749 §4.4), as for Microsoft 365.
@@ -148,7 +150,7 @@ pub enum BackendCredentials {
     },
 }
 
-/// Way in which a master user names the user on whose behalf it logs in.
+/// Syntax with which a master user specifies the user on whose behalf it logs in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MasterLoginStyle {
     /// SASL PLAIN with the user as authorization identity (RFC 4616 §2): Dovecot and Cyrus.
@@ -201,7 +203,7 @@ impl Backend {
         parts.join("%")
     }
 
-    /// Name that the certificate of `endpoint` must have.
+    /// Name that the certificate of `endpoint` must match.
     pub fn tls_name_of<'a>(&'a self, endpoint: &'a BackendEndpoint) -> &'a str {
         self.tls_name.as_deref().unwrap_or(&endpoint.host)
     }
@@ -213,7 +215,7 @@ impl Backend {
 }
 
 impl BackendRecord {
-    /// True if an account or a domain names this back end.
+    /// True if an account or a domain refers to this back end.
     pub fn is_in_use(&self) -> bool {
         self.accounts + self.domains > 0
     }

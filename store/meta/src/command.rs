@@ -62,14 +62,15 @@ pub enum MetaCommand {
     /// reused. A [`PendingAccountRemoval`] is recorded atomically, because the mail is still on the
     /// account's shard.
     RemoveAccount(Address),
-    /// Changes an account's address. Its id and mail stay, and aliases and catch-alls follow.
+    /// Changes an account's address. It keeps its ID and mail, and aliases and catch-alls that
+    /// point to it are updated.
     RenameAccount {
-        /// Present address.
+        /// Current address.
         from: Address,
         /// New address.
         to: Address,
     },
-    /// Enables or disables an account's logins. Mail is delivered in any case.
+    /// Enables or disables an account's logins. Mail is delivered either way.
     SetEnabled {
         /// Address of the account.
         address: Address,
@@ -125,7 +126,7 @@ pub enum MetaCommand {
     /// Registers a node's description at every startup. This makes the first node of a cluster a
     /// member; any other node must have joined. A draining node keeps draining.
     AnnounceNode(NodeDescription),
-    /// Makes a node a member, and uses up its join token.
+    /// Makes a node a member, and consumes its join token.
     JoinNode {
         /// Hash of the token's secret.
         secret_hash: [u8; 32],
@@ -136,7 +137,7 @@ pub enum MetaCommand {
     SetNodeDraining {
         /// The node.
         node: NodeId,
-        /// False puts the node back into use.
+        /// False stops draining, and returns the node to service.
         draining: bool,
     },
     /// Removes a node without replicas. Its id is never reused.
@@ -148,11 +149,12 @@ pub enum MetaCommand {
         /// Log time at which the token expires, at most [`JOIN_TOKEN_LIFE_MAX`](crate::JOIN_TOKEN_LIFE_MAX) from now.
         expires: Timestamp,
     },
-    /// Assigns a group to nodes, if its record is unchanged. See [`ShardPlacement`](crate::ShardPlacement).
+    /// Assigns a group to nodes, provided that its placement record has not changed since it was
+    /// read. See [`ShardPlacement`](crate::ShardPlacement).
     SetReplicas {
         /// Shard of the group; the meta group is placed like all others.
         shard: ShardId,
-        /// Epoch of the record that was read; 0 before the first.
+        /// Epoch of the record that was read; 0 if there is no record yet.
         epoch_before: u64,
         /// The nodes, in any order.
         replicas: Vec<NodeId>,
@@ -171,14 +173,14 @@ pub enum MetaCommand {
         /// Time in milliseconds.
         ms: u64,
     },
-    /// Raises the feature level, if all nodes support the new one. It never falls.
+    /// Raises the feature level, if all nodes support the new one. The level never decreases.
     RaiseFeatureLevel {
         /// New level.
         to: u32,
     },
-    /// Replaces the cluster's CAs, if they are unchanged.
+    /// Replaces the cluster's CAs, provided that they have not changed since they were read.
     PutClusterCa {
-        /// Epoch of the record that was read; 0 before the first.
+        /// Epoch of the record that was read; 0 if there is no record yet.
         epoch_before: u64,
         /// Trusted certificates in PEM, including the signer's.
         trusted: Vec<String>,
@@ -345,8 +347,8 @@ pub enum MetaCommand {
         /// Text; `None` removes the script.
         text: Option<Vec<u8>>,
     },
-    /// Adds a back end, or replaces its settings if they are unchanged. Answered by
-    /// [`MetaReply::Epoch`](crate::MetaReply::Epoch). Needs
+    /// Adds an external back end, or replaces its settings provided that they have not changed
+    /// since they were read. Answered by [`MetaReply::Epoch`](crate::MetaReply::Epoch). Needs
     /// [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS), as do the next four commands.
     PutBackend {
         /// The settings.
@@ -354,32 +356,34 @@ pub enum MetaCommand {
         /// Epoch of the record that was read; 0 to add the back end.
         epoch_before: u64,
     },
-    /// Removes a back end that no account or domain names.
+    /// Removes a back end that no account or domain refers to.
     RemoveBackend(String),
-    /// Sets an account's home, if its [`AccountRecord::home_epoch`] is unchanged. A different home
-    /// ends all of the account's sessions. The same home only renews the epoch, which fences
-    /// whoever read the old one. Answered by [`MetaReply::Account`](crate::MetaReply::Account).
+    /// Sets an account's home (this cluster or an external back end), if its
+    /// [`AccountRecord::home_epoch`] is unchanged. Changing the home ends all of the account's
+    /// sessions. Setting the same home only advances the epoch, which fences any writer that read
+    /// the old epoch. Answered by [`MetaReply::Account`](crate::MetaReply::Account).
     SetHome {
         /// The account.
         account: AccountId,
-        /// Home epoch of the record that was read.
+        /// Value of [`AccountRecord::home_epoch`] in the record that was read.
         epoch_before: u64,
-        /// New home.
+        /// Server that is to hold the account's mail.
         home: AccountHome,
     },
-    /// Sets the back end of a domain's unknown users. Refused if the domain has a catch-all.
+    /// Sets the external back end to which a domain's unknown users are routed. Refused if the
+    /// domain has a catch-all.
     SetDomainBackend {
         /// The domain.
         domain: Domain,
         /// Name of the back end; `None` rejects unknown users.
         backend: Option<String>,
     },
-    /// Like [`AddAccount`](MetaCommand::AddAccount), with a home from the start, so that no mail is
-    /// delivered here in between.
+    /// Like [`AddAccount`](MetaCommand::AddAccount), but also sets the server that holds the
+    /// account's mail, so that no mail is delivered to this cluster in the meantime.
     AddAccountWithHome {
         /// The account.
         account: NewAccount,
-        /// Its home.
+        /// Server that holds the account's mail.
         home: AccountHome,
     },
     /// Replaces the verifier of a password, unless it has changed since it was read. The password
@@ -395,7 +399,7 @@ pub enum MetaCommand {
         /// New verifier.
         verifier: Vec<u8>,
     },
-    /// Applies all changes of policy records, or none. Answered by
+    /// Applies all changes to policy records, or none. Answered by
     /// [`MetaReply::PoliciesChanged`](crate::MetaReply::PoliciesChanged). Needs
     /// [`LEVEL_POLICIES`](crate::LEVEL_POLICIES).
     ChangePolicies(Vec<PolicyChange>),
@@ -404,13 +408,13 @@ pub enum MetaCommand {
     AddDomainAlias {
         /// The alias domain.
         alias: Domain,
-        /// Domain whose addresses it gets.
+        /// Primary domain, whose addresses the alias domain mirrors.
         primary: Domain,
     },
     /// Begins or continues the rename of a domain, whose old name stays as an alias. Answered by
     /// [`MetaReply::DomainRenamed`](crate::MetaReply::DomainRenamed).
     RenameDomain {
-        /// Present name.
+        /// Current name.
         from: Domain,
         /// New name: a new or empty domain, or an alias of `from`.
         to: Domain,
@@ -418,11 +422,11 @@ pub enum MetaCommand {
     /// Like [`RenameAccount`](MetaCommand::RenameAccount), but the new address may be an alias
     /// whose only target is the account.
     RenameAccountWithAlias {
-        /// Present address.
+        /// Current address.
         from: Address,
         /// New address.
         to: Address,
-        /// True makes the present address an alias of the new one.
+        /// True keeps the current address as an alias of the new address.
         keep_old_address: bool,
     },
     /// Applies transactions in order, unless another command of this kind was applied since the
@@ -545,8 +549,8 @@ pub struct Credential {
     pub name: String,
     /// Protocols that accept the password; empty for all.
     pub scopes: Vec<CredentialScope>,
-    /// SCRAM verifier and password hash in a versioned format of their own, opaque here; or a
-    /// [`ForeignPassword`](crate::ForeignPassword).
+    /// SCRAM verifier and password hash in a versioned format of their own, opaque to this crate;
+    /// or a [`ForeignPassword`](crate::ForeignPassword).
     pub verifier: Vec<u8>,
     /// Value of [`AccountRecord::credentials_version`] when this password was set, or when the
     /// account was later disabled or its sessions were revoked. Sessions end when it changes.
@@ -599,7 +603,8 @@ pub struct DomainRecord {
     pub catch_all: Option<Address>,
     /// Log time at which the domain was added.
     pub created: Timestamp,
-    /// Back end for all addresses that are neither account nor alias, `postmaster` included.
+    /// External back end for all addresses that are neither an account nor an alias, `postmaster`
+    /// included.
     pub backend: Option<String>,
     /// Primary domain, if this is an alias domain.
     pub alias_of: Option<Domain>,
@@ -633,7 +638,8 @@ pub struct AccountRecord {
     pub created: Timestamp,
     /// Server that holds the account's mail.
     pub home: AccountHome,
-    /// Increases with every [`MetaCommand::SetHome`]; 0 if the account has always been here.
+    /// Increases with every [`MetaCommand::SetHome`]; 0 if the account has always been on this
+    /// cluster.
     pub home_epoch: u64,
 }
 

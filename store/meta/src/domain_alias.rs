@@ -1,11 +1,11 @@
 //! Alias domains, and the rename of a domain.
 //!
-//! An alias domain is a local domain without records of its own: each of its addresses stands for
-//! the same local part in its *primary* domain. A primary domain is never an alias itself.
+//! An alias domain is a local domain without records of its own: each of its addresses maps to the
+//! same local part in its *primary* domain. A primary domain is never an alias itself.
 //!
 //! A rename first makes the old domain an alias of the new one, and then moves its records in
 //! bounded steps. Until the last step, a lookup in the new domain falls back on the records that
-//! are still in the old one, so both names resolve alike at every moment.
+//! are still in the old one, so both names resolve identically at all times.
 
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ pub const LEVEL_DOMAIN_ALIASES: u32 = 13;
 /// lists its addresses in each.
 pub const DOMAIN_ALIASES_MAX: usize = 50;
 
-/// Number of records after which a step of a rename ends, so that it does not delay the log.
+/// Number of records after which a rename step stops, so that it does not delay the Raft log.
 pub const RENAME_STEP_RECORDS: usize = 2000;
 
 /// Work done by one [`RenameDomain`](crate::MetaCommand::RenameDomain).
@@ -28,7 +28,7 @@ pub struct DomainRenameStep {
     pub accounts: u64,
     /// Number of aliases that were moved.
     pub aliases: u64,
-    /// Number of alias targets, catch-alls and settings that named the old domain.
+    /// Number of alias targets, catch-alls and settings that referred to the old domain.
     pub targets: u64,
     /// Number of the domain's Sieve scripts that were moved.
     pub scripts: u64,
@@ -62,7 +62,7 @@ pub enum DomainAliasRefusal {
     /// Both names are the same.
     #[error("{0} is named twice: specify two different domains")]
     SameDomain(Domain),
-    /// The domain has a setting that another domain's would replace.
+    /// The domain has a setting that would be overridden by the other domain's setting.
     #[error("{0} has a catch-all, a back end or Sieve scripts of its own: remove them first")]
     HasSettings(Domain),
     /// An alias or a catch-all forwards to an address whose meaning would change.

@@ -2,8 +2,8 @@
 //!
 //! Records are not self-describing, and nodes below [`LEVEL_BACKENDS`](crate::LEVEL_BACKENDS) must
 //! decode all that they are sent. A `bool`, an `Option` and an enum are each encoded as a variant
-//! number, so the new fields are in a further variant of an old field. A value that names no back
-//! end has the same bytes as at lower levels.
+//! number, so the new fields are stored in an additional variant of an existing field. A value that
+//! refers to no back end has the same bytes as at lower levels.
 
 use mailrook_types::{AccountId, Address, Domain, ShardId, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -11,11 +11,11 @@
 //!
 //! The first login turns versions 3 and 4 into version 5
 //! ([`MetaCommand::ReplaceVerifier`](crate::MetaCommand::ReplaceVerifier)). All three are
-//! *inherited*: while the account lives at a back end, they follow password changes there. A
-//! password that was set here does not.
+//! *inherited*: while the account's mail is on an external back end, they track password changes on
+//! that back end. A password that was set on this cluster does not.
 //!
 //! Version 6 is not inherited. It links the account to its entry, and no other password replaces
-//! it: an account is unlinked by removing it.
+//! it: an account is unlinked by removing this password.
 
 use mailrook_types::Timestamp;
 
@@ -33,10 +33,11 @@ const LDAP: &[u8] = b"6 ";
 /// Password that can be checked only against the plaintext, and thus not by SCRAM.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ForeignPassword {
-    /// Imported hash, opaque here.
+    /// Imported hash, opaque to this crate.
     Hash(String),
-    /// Account at a back end, which checks the password. An account without passwords gets this one
-    /// when its home becomes a back end, and keeps it when it moves here.
+    /// Account on an external back end, which checks the password. An account without passwords
+    /// gets this kind when it is assigned to a back end, and keeps it when it migrates to this
+    /// cluster.
     AtBackend(ExternalHome),
     /// Stable ID of the LDAP entry that the account is synced from. A bind checks the password.
     Ldap(String),
@@ -57,7 +58,7 @@ impl ForeignPassword {
     }
 }
 
-/// Marks a verifier of ours as that of an inherited password.
+/// Marks one of Mailrook's own verifiers as inherited.
 pub fn inherited_verifier(verifier: &[u8]) -> Vec<u8> {
     [INHERITED, verifier].concat()
 }
@@ -89,7 +90,7 @@ impl Credential {
         std::str::from_utf8(self.verifier.strip_prefix(LDAP)?).ok()
     }
 
-    /// Returns the foreign password; `None` if the verifier is one of ours.
+    /// Returns the foreign password; `None` if the verifier is in Mailrook's own format.
     pub fn foreign(&self) -> Option<ForeignPassword> {
         match std::str::from_utf8(&self.verifier).ok()?.split_once(' ')? {
             ("3", hash) => Some(ForeignPassword::Hash(hash.to_owned())),
@@ -110,7 +111,7 @@ impl Credential {
         self.verifier.starts_with(INHERITED) || self.foreign().is_some() && self.ldap_id().is_none()
     }
 
-    /// The verifier without the mark of an inherited password.
+    /// The verifier without its "inherited" marker.
     pub fn own_verifier(&self) -> &[u8] {
         let inherited = self.verifier.strip_prefix(INHERITED);
         inherited.unwrap_or(&self.verifier)

@@ -1,4 +1,4 @@
-//! Homes of accounts: this cluster, or an external back end.
+//! Location of an account's mail (its *home*): this cluster, or an external back end.
 
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
@@ -11,23 +11,23 @@ pub enum AccountHome {
     /// This cluster.
     #[default]
     Here,
-    /// A back end, to which logins are proxied and mail is forwarded.
+    /// An external back end, to which logins are proxied and mail is forwarded.
     Backend(ExternalHome),
-    /// The account is changing between this cluster and the back end, in either direction. Logins
-    /// wait, and deliveries are deferred.
+    /// The account is being cut over between this cluster and the back end, in either direction.
+    /// Logins wait, and deliveries are deferred.
     Switching(ExternalHome),
 }
 
-/// Account at a back end.
+/// Account on an external back end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalHome {
     /// Name of the back end.
     pub backend: String,
-    /// Login name there; `None` to form it from [`Backend::login_format`].
+    /// Login name on the back end; `None` to derive it from [`Backend::login_format`].
     pub login: Option<String>,
 }
 
-/// Recipient whose mail must not be stored here.
+/// Recipient whose mail must not be stored on this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalRecipient {
     /// Address for the back end, with any subaddress. It resolves to this recipient alone.
@@ -46,7 +46,8 @@ impl AccountHome {
         matches!(self, AccountHome::Here)
     }
 
-    /// The back end at which the account lives, or from or to which it is switching.
+    /// The external back end that holds the account's mail, or that the account is switching to or
+    /// from.
     pub fn external(&self) -> Option<&ExternalHome> {
         match self {
             AccountHome::Here => None,
@@ -56,7 +57,7 @@ impl AccountHome {
 }
 
 impl ExternalHome {
-    /// Login name at `backend` of the account with `address`.
+    /// Returns the login name on `backend` for the account with `address`.
     pub fn login_name(&self, backend: &Backend, address: &Address) -> String {
         let formed = || backend.login_name(address);
         self.login.clone().unwrap_or_else(formed)

@@ -299,12 +299,12 @@ pub(crate) fn backend(name: &str) -> Vec<u8> {
     tagged(BACKEND, name.as_bytes())
 }
 
-/// Name of the counter of a kind's policy records.
+/// Name of the counter for the policy records of a given kind.
 pub(crate) fn policy_count(kind: PolicyKind) -> String {
     format!("policies-{}", kind.0)
 }
 
-/// Returns a subject's canonical form in storage keys. None is a prefix of another.
+/// Returns a subject's canonical form in storage keys. No subject's form is a prefix of another's.
 pub(crate) fn policy_subject(subject: &PolicySubject) -> Vec<u8> {
     match subject {
         PolicySubject::Site => vec![1],

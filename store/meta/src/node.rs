@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Minimum feature level for nodes without the store role.
 pub const LEVEL_STORELESS_NODES: u32 = 7;
 
-/// Present or former member of the cluster.
+/// Current or former member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Id, also stored in the node's data directory. It is never reused, not even after a removal.

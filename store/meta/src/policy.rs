@@ -1,7 +1,8 @@
-//! Policy records: what an administrator sets for the site, a domain, an account or an alias.
+//! Policy records: rules, grants, limits and similar settings for the site, a domain, an account or
+//! an alias.
 //!
-//! Values are opaque here. The directory keeps the references: a record is deleted together with
-//! its owner or its target, and follows them through a rename.
+//! Values are opaque to this crate. The directory maintains referential integrity: a record is
+//! deleted together with its owner or its target, and is updated when either is renamed.
 
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ pub struct PolicyKind(pub u8);
 impl PolicyKind {
     /// Access rule for mail.
     pub const RULE: PolicyKind = PolicyKind(1);
-    /// Restriction on the senders who may write to an alias.
+    /// Restriction on the senders who may send mail to an alias.
     pub const ALIAS_SENDERS: PolicyKind = PolicyKind(2);
     /// Relay host for a sender's outbound mail.
     pub const SENDER_RELAY: PolicyKind = PolicyKind(3);
@@ -87,7 +88,7 @@ pub struct PolicyKey {
     pub owner: PolicySubject,
     /// Second subject that the record depends on, such as the other party of a grant.
     pub target: Option<PolicySubject>,
-    /// Distinguishes records that agree in all else; may be empty.
+    /// Distinguishes records whose keys are otherwise equal; may be empty.
     pub name: String,
 }
 

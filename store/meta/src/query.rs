@@ -71,7 +71,7 @@ pub enum MetaQuery {
     },
     /// Member node by name, case-insensitively. Answered by [`MetaAnswer::Node`].
     Node(String),
-    /// Present or removed node by id. Answered by [`MetaAnswer::Node`].
+    /// Current or removed node by id. Answered by [`MetaAnswer::Node`].
     NodeById(NodeId),
     /// Nodes assigned to one group or to all, including groups that were never placed. Answered by
     /// [`MetaAnswer::Placement`].
@@ -129,7 +129,7 @@ pub enum MetaQuery {
         /// Last name of the previous answer.
         after: Option<String>,
     },
-    /// Existence of logins that cannot use SCRAM. Answered by
+    /// Checks whether any login cannot use SCRAM. Answered by
     /// [`MetaAnswer::NeedsPlaintextPasswords`]. Needs
     /// [`LEVEL_FOREIGN_PASSWORDS`](crate::LEVEL_FOREIGN_PASSWORDS).
     NeedsPlaintextPasswords,
@@ -146,7 +146,8 @@ pub enum MetaQuery {
     /// Address under which the account or alias for an address in an alias domain is stored.
     /// Answered by [`MetaAnswer::Address`].
     CanonicalAddress(Address),
-    /// Aliases that mail for an address passes. Answered by [`MetaAnswer::Addresses`].
+    /// Aliases through which mail for an address is expanded. Answered by
+    /// [`MetaAnswer::Addresses`].
     TraversedAliases(Address),
 }
 
@@ -181,11 +182,12 @@ pub enum MetaAnswer {
     ClusterSettings(ClusterSettings),
     /// The slot map; `None` while there are no shards.
     SlotMap(Option<Box<ShardSlotMap>>),
-    /// The CAs; `None` before the first was stored.
+    /// The CAs; `None` if none has been stored yet.
     ClusterCa(Option<Box<ClusterCaRecord>>),
-    /// Expiry of each token, ascending. Some may be past, as expired tokens are removed only when another is added.
+    /// Expiry of each token, ascending. Some times may be in the past, as expired tokens are
+    /// removed only when another is added.
     JoinTokens(Vec<Timestamp>),
-    /// Trusted CAs; `None` before the first was stored.
+    /// Trusted CAs; `None` if none has been stored yet.
     ClusterTrust(Option<Box<ClusterTrust>>),
     /// The move, if there is one.
     SlotMove(Option<Box<SlotMove>>),
@@ -233,11 +235,12 @@ pub enum MetaAnswer {
 pub enum RecipientResolution {
     /// Recipients without duplicates. At least one of the lists is not empty.
     Local {
-        /// Accounts whose home is this cluster.
+        /// Accounts whose mail is stored on this cluster.
         accounts: Vec<LocalRecipient>,
         /// Remote addresses to which aliases forward.
         elsewhere: Vec<Address>,
-        /// Users of local domains who live at back ends, or are switching.
+        /// Users of local domains whose mail is on an external back end, or who are switching to or
+        /// from one.
         external: Vec<ExternalRecipient>,
     },
     /// The domain is local, and the user is unknown.
@@ -264,7 +267,7 @@ pub struct LocalRecipient {
 /// Account data for a login. The login name is the account's address, compared case-insensitively.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginAccount {
-    /// The account with its credentials and its home.
+    /// The account with its credentials and the server that holds its mail.
     pub record: AccountRecord,
     /// Addresses that the user may send from: the account's own address, aliases that resolve to
     /// this account only, and addresses granted to the account or to one of its groups; then
@@ -272,10 +275,10 @@ pub struct LoginAccount {
     pub senders: Vec<Address>,
 }
 
-/// Meaning of a login name.
+/// Result of looking up a login name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginTarget {
-    /// An account, whose [home](AccountRecord::home) may be a back end.
+    /// An account, whose [home](AccountRecord::home) may be an external back end.
     Account(Box<LoginAccount>),
     /// No account: only the domain's back end knows whether the user exists.
     Backend {

@@ -97,7 +97,7 @@ pub enum MetaRefusal {
     /// The node is a member already, and has joined with another token.
     #[error("node {0} is already a member of this cluster")]
     NodeAlreadyMember(NodeId),
-    /// The node was removed. Its data may be older than what was acknowledged since.
+    /// The node was removed. Its data may lack changes that have been acknowledged since.
     #[error(
         "node {0} was removed from this cluster and cannot come back with its old data: start it \
          with an empty data directory and join it again"
@@ -125,7 +125,7 @@ pub enum MetaRefusal {
         /// The first few of the Raft groups with a replica on the node.
         groups: Vec<ShardId>,
     },
-    /// No other node has a store.
+    /// No other node has the store role.
     #[error("node {0} is the last node with the store role")]
     LastStoreNode(String),
     /// The token is unknown, used or expired.
@@ -209,7 +209,7 @@ pub enum MetaRefusal {
     /// Another back end has the name.
     #[error("back end {0} already exists")]
     BackendExists(String),
-    /// Accounts or domains still name the back end.
+    /// Accounts or domains still refer to the back end.
     #[error("back end {name} is still the home of {accounts} accounts and {domains} domains")]
     BackendInUse {
         /// Name of the back end.
@@ -225,7 +225,7 @@ pub enum MetaRefusal {
     /// No account has the id.
     #[error("account {0} was removed")]
     AccountRemoved(AccountId),
-    /// An alias domain or a rename stands in the way.
+    /// An alias domain or a rename prevents the command.
     #[error(transparent)]
     DomainAlias(crate::DomainAliasRefusal),
 }

@@ -1,11 +1,12 @@
 //! Resolution of an address to its recipients.
 //!
-//! An address in an alias domain stands for the same local part in the primary domain. Then
-//! the first match counts: an account or alias with exactly this address; `user` for `user+mailbox`; the domain's
-//! back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1, RFC 2142); the domain's
-//! catch-all. Mail for a `postmaster`
-//! that is neither account nor alias goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's
-//! oldest account, else to the oldest of all. `abuse` has a setting of its own, and otherwise goes to `postmaster`.
+//! An address in an alias domain maps to the same local part in the primary domain. Then the first
+//! match wins: an account or alias with exactly this address; `user` for `user+mailbox`; the
+//! domain's back end; `postmaster` and `abuse`, which exist in every domain (RFC 5321 §4.5.1,
+//! RFC 2142); the domain's catch-all. Mail for a `postmaster` that is neither account nor alias
+//! goes to the address in the setting [`SETTING_POSTMASTER`], else to the domain's oldest account,
+//! else to the cluster's oldest account. `abuse` has a setting of its own, and otherwise goes to
+//! `postmaster`.
 //!
 //! Each address is visited once, so that loops of aliases and catch-alls end, and after [`VISITED_MAX`] addresses the
 //! resolution fails.
@@ -26,13 +27,13 @@ pub const SETTING_POSTMASTER: &str = "postmaster";
 /// Setting with the recipient for every `abuse` that is neither account nor alias.
 pub const SETTING_ABUSE: &str = "abuse";
 
-/// Maximum number of addresses that one address expands to. An alias may use a tenth of this when
-/// it is written ([`ALIAS_EXPANSION_MAX`](crate::ALIAS_EXPANSION_MAX)), and later catch-alls the
-/// rest. Catch-alls can exceed the limit, because the aliases that resolve to them are unknown when
-/// they are set.
+/// Maximum number of addresses that one address expands to. An alias may use a tenth of this limit
+/// when it is stored ([`ALIAS_EXPANSION_MAX`](crate::ALIAS_EXPANSION_MAX)), which leaves the rest
+/// for catch-alls that are set later. Catch-alls can exceed the limit, because the aliases that
+/// resolve to them are unknown when they are set.
 pub(crate) const VISITED_MAX: usize = 10_000;
 
-/// Characters with which a local part names a further host: `user%host`, `host!user` and
+/// Characters that make a local part route to another host: `user%host`, `host!user` and
 /// `"user@host"`. A back end that trusts this cluster would relay such mail for anyone; compare
 /// Postfix's `allow_untrusted_routing`.
 const ROUTING_OPERATORS: [char; 3] = ['%', '!', '@'];
@@ -97,7 +98,8 @@ pub(crate) fn resolve(
     }
 }
 
-/// Returns the domain's back end, if `address` is one of the unknown users who live there.
+/// Returns the domain's back end, if `address` is one of the unknown users who are routed to that
+/// back end.
 pub(crate) fn domain_backend_of(
     tables: Tables<'_>,
     address: &Address,
@@ -116,7 +118,7 @@ pub(crate) fn domain_backend_of(
     })
 }
 
-/// Returns the aliases that mail for `address` passes, outermost first.
+/// Returns the aliases through which mail for `address` is expanded, outermost first.
 pub(crate) fn traversed_aliases(
     tables: Tables<'_>,
     address: &Address,

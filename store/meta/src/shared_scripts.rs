@@ -1,9 +1,9 @@
-//! Sieve scripts of the site and of domains. Their text is opaque here.
+//! Sieve scripts of the site and of domains. Their text is opaque to this crate.
 
 use serde::{Deserialize, Serialize};
 
 /// Setting whose value changes with every change of a shared script. It is absent until the first
-/// one is stored. Nodes read it under their lease, and cache the scripts by it.
+/// one is stored. Nodes read it under their lease, and use it to invalidate their cached scripts.
 pub const SETTING_SHARED_SCRIPTS_VERSION: &str = "sieve-version";
 
 /// Maximum size of a shared script, so that it fits a Raft log entry.

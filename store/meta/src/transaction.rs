@@ -1,8 +1,8 @@
 //! Transactions: groups of edits to the directory that take effect together or not at all.
 //!
 //! They serve a writer that reads the whole directory and then changes much of it, such as the LDAP
-//! sync. One log entry carries many transactions, and edits name accounts by ID, so that they never
-//! affect an account that has taken an address since it was read.
+//! sync. One log entry carries many transactions, and edits identify accounts by ID, so that they
+//! never affect a different account that has taken over the address since the directory was read.
 
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
@@ -54,14 +54,14 @@ pub enum DirectoryEdit {
     AddAccount {
         /// The account.
         account: NewAccount,
-        /// Its home.
+        /// Server that holds the account's mail.
         home: AccountHome,
         /// False refuses logins from the start.
         enabled: bool,
         /// Kinds and values of policy records that the account owns from the start.
         policies: Vec<(PolicyKind, Vec<u8>)>,
     },
-    /// Changes an account's address. Aliases and catch-alls follow.
+    /// Changes an account's address. Aliases and catch-alls that point to it are updated.
     RenameAccount {
         /// The account.
         account: AccountId,
@@ -111,9 +111,10 @@ pub enum DirectoryEdit {
         /// Targets, as for [`AddAlias`](DirectoryEdit::AddAlias).
         targets: Vec<AliasTarget>,
     },
-    /// Changes the address of an alias. Policy records, other aliases and catch-alls follow.
+    /// Changes the address of an alias. Policy records, other aliases and catch-alls that refer to
+    /// it are updated.
     RenameAlias {
-        /// Present address.
+        /// Current address.
         from: Address,
         /// A free address, or an alias whose only target is `from`. That alias keeps its own policy
         /// records.
@@ -131,18 +132,19 @@ pub enum DirectoryEdit {
 /// Local recipient of an alias.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AliasTarget {
-    /// An account under its present address. It is left out if it was removed.
+    /// An account, under its current address. The target is omitted if the account was removed.
     Account(AccountId),
     /// The account or alias with this address, which must exist.
     Address(Address),
 }
 
-/// Accounts whose shards must follow a transaction.
+/// Accounts whose shards must be updated after a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionEffects {
     /// Accounts that were added.
     pub added: Vec<AccountRecord>,
-    /// Accounts with another quota, or in another domain and thus under another default.
+    /// Accounts whose quota changed, or that moved to another domain and thus have a different
+    /// default quota.
     pub quota_changed: Vec<AccountRecord>,
 }
 

@@ -116,7 +116,7 @@ impl<'v> ClusterIndex<'v> {
         self.can_keep_replicas(id) && self.is_reachable(id) && !self.is_full(id)
     }
 
-    /// True if the node can host one more group beside the planned ones.
+    /// True if the node can host one more group in addition to those already planned.
     pub(crate) fn has_replica_capacity(&self, id: NodeId, planned: &CountsByNode) -> bool {
         count_of(&self.replicas_hosted, id) + count_of(planned, id) < self.input.groups_per_node_max
     }

@@ -60,7 +60,7 @@ pub struct PlacementGroup {
     pub shard: ShardId,
     /// Reachable leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Time for which the current leader has been in office, in milliseconds.
+    /// Time for which the current leader has led the group, in milliseconds.
     pub led_for_ms: u64,
     /// Voters of the last committed membership; empty if no replica reported them.
     pub voters: Vec<NodeId>,

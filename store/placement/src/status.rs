@@ -142,7 +142,7 @@ fn format_duration(ms: u64) -> String {
     }
 }
 
-/// A replica that should leave its node, but has nowhere to go.
+/// A replica that should leave its node, but that no other node can take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckReplica {
     /// Shard of the group.

@@ -277,8 +277,8 @@ fn trigram_hash(trigram: u32) -> u16 {
     (trigram.wrapping_mul(0x9e37_79b1) >> HASH_SHIFT) as u16
 }
 
-/// Hash with another odd factor than that of trigrams (L'Ecuyer 1999), so that a trigram says nothing about the
-/// tetragrams.
+/// Hashes a tetragram. The odd multiplier (L'Ecuyer 1999) differs from the trigram multiplier, so
+/// that the two kinds of hash are independent.
 fn tetragram_hash(tetragram: u32) -> u16 {
     (tetragram.wrapping_mul(0xadb4_a92d) >> HASH_SHIFT) as u16
 }
@@ -393,7 +393,8 @@ impl BitmapBuilder {
         self.marks.add(&self.short[start..]);
     }
 
-    /// Appends the bitmap, in the smallest size in which it is sparse. Returns the byte that stands for its size.
+    /// Appends the bitmap, in the smallest size in which it is sparse. Returns the byte that
+    /// encodes its size.
     fn append_to(mut self, out: &mut Vec<u8>) -> u8 {
         if self.is_full() {
             // All ones, in the smallest size.
@@ -447,7 +448,8 @@ impl ByteBitmap {
         }
     }
 
-    /// Appends the bits, folded in halves as long as they stay sparse. Returns the byte that stands for the size.
+    /// Appends the bits, folded in halves as long as they stay sparse. Returns the byte that
+    /// encodes the size.
     fn append_to(mut self, out: &mut Vec<u8>) -> u8 {
         let mut marks = &mut self.marks[..];
         if !marks.contains(&1) {

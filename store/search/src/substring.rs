@@ -60,7 +60,7 @@ impl TextMatcher {
             || read_bodies(raw, root, &mut search).is_break()
     }
 
-    /// True if `text` has the search text in it.
+    /// True if `text` contains the search text.
     pub fn matches_str(&self, text: &str) -> bool {
         self.matches_folded(&fold_for_search(text))
     }

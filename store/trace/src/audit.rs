@@ -32,22 +32,23 @@ use crate::{
 };
 
 /// Time for which an entry is kept: two years, so that an annual audit sees its whole period. It is
-/// no setting, which an intruder could lower.
+/// not configurable, because an intruder could lower it.
 pub const AUDIT_RETENTION: Duration = Duration::from_secs(731 * 86_400);
 
-/// Maximum number of entries that wait for the store, at 3 KB each at most.
+/// Maximum number of entries waiting to be stored, each at most 3 KB.
 const UNWRITTEN_MAX: usize = 50_000;
 
-/// Maximum number of entries in one request, which then fits in a Raft log entry.
+/// Maximum number of entries in one request, so that the request fits in a Raft log entry.
 const BATCH_MAX: usize = 100;
 
 /// Maximum length of an entry's subject, and of its error.
 const TEXT_BYTES_MAX: usize = 1_200;
 
-/// Maximum time that a command waits for its entry. A command must also work without a quorum.
+/// Maximum time that a command waits for its entry to be stored. A command must also work without a
+/// quorum.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Time after which an unwritten entry is a problem; longer than a failover.
+/// Time after which an unwritten entry is reported as overdue; longer than a failover.
 const OVERDUE_AFTER: Duration = Duration::from_secs(10);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -55,7 +56,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Number of entries in the first scan, which fills an unfiltered page.
 const FIRST_SCAN_ENTRIES: u32 = 128;
 
-/// Number of table scans after which a page ends.
+/// Maximum number of table scans per page.
 const SCANS_PER_PAGE_MAX: u32 = 100;
 
 /// Allowance for entries from a node whose clock is ahead.
@@ -68,7 +69,7 @@ pub struct AuditEntry {
     pub at: Timestamp,
     /// Name of the node that received the command.
     pub node: String,
-    /// Orders a node's entries of the same millisecond.
+    /// Serial number that orders a node's entries within the same millisecond.
     serial: u64,
     /// Originator of the command.
     pub actor: Actor,
@@ -80,7 +81,7 @@ pub struct AuditEntry {
     pub outcome: AuditOutcome,
 }
 
-/// Originator of a command. Append-only.
+/// Originator of a command. Variants are only ever appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Actor {
     /// A process on the Unix socket.
@@ -89,12 +90,12 @@ pub enum Actor {
         user: String,
         /// User who logged in and then became `user`, for example with sudo.
         login: Option<String>,
-        /// True if `login` is known from the kernel, false if the process named it.
+        /// True if `login` was obtained from the kernel, false if the process itself supplied it.
         is_login_verified: bool,
     },
     /// A client with the admin token, at this address.
     Token(IpAddr),
-    /// A person in the console. From feature level 13.
+    /// An administrator signed in to the console. From feature level 13.
     Administrator {
         /// Address of the account at that time.
         name: String,
@@ -112,7 +113,7 @@ pub enum Actor {
     Anonymous(IpAddr),
 }
 
-/// Result of a command. Append-only.
+/// Result of a command. Variants are only ever appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditOutcome {
     /// The command is still running, or its client or node went away. It may have taken effect.
@@ -130,12 +131,12 @@ enum Row {
     V1(AuditEntry),
 }
 
-/// Entries of a span of time.
+/// Page of audit entries from a time range.
 #[derive(Debug, Default)]
 pub struct AuditPage {
     /// Entries, the newest first.
     pub entries: Vec<AuditEntry>,
-    /// End of the span that is yet to be read; `None` on the last page.
+    /// End of the time range that has not been read yet; `None` on the last page.
     pub unread_until: Option<Timestamp>,
 }
 
@@ -146,7 +147,8 @@ pub struct AuditLog(Arc<Shared>);
 struct Shared {
     node: String,
     serial: AtomicU64,
-    /// Entries that wait for the store, by serial number, each with the time since when.
+    /// Entries waiting to be stored, by serial number, each with the time at which it started
+    /// waiting.
     unwritten: Mutex<BTreeMap<u64, (AuditEntry, Instant)>>,
     added: Notify,
     written: Notify,
@@ -181,8 +183,8 @@ impl AuditLog {
         entry
     }
 
-    /// Records the outcome of a command, and waits briefly until it is stored. After that, it is
-    /// stored in the background.
+    /// Records the outcome of a command, and waits briefly until it is stored. If the wait times
+    /// out, the entry is stored in the background.
     pub async fn finish(&self, entry: AuditEntry, mut outcome: AuditOutcome) {
         if let AuditOutcome::Refused(text) | AuditOutcome::Failed(text) = &mut outcome {
             shorten(text, TEXT_BYTES_MAX);
@@ -225,14 +227,14 @@ impl AuditLog {
         let mut unwritten = self.0.unwritten.lock();
         let since = unwritten.get(&entry.serial).map(|(_, since)| *since);
         if since.is_none() && unwritten.len() >= UNWRITTEN_MAX {
-            error!("an audit entry is lost: too many are waiting for the store");
+            error!("dropped an audit entry: too many entries are waiting to be stored");
             return;
         }
         unwritten.insert(entry.serial, (entry, since.unwrap_or_else(Instant::now)));
         self.0.added.notify_one();
     }
 
-    /// Writes entries as they come, until it is cancelled.
+    /// Writes entries as they arrive, until the future is cancelled.
     pub(crate) async fn run(&self, tables: &dyn SharedTables) {
         loop {
             self.0.added.notified().await;

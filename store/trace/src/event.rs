@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt::Display, net::IpAddr};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Maximum length of a step's text: a long reply, or all the rules that a spam matches.
+/// Maximum length of a step's text: a long reply, or all the rules that a spam message matches.
 const TEXT_BYTES_MAX: usize = 1_000;
 
 /// Maximum length of any other field; longer than a valid address (RFC 5321 §4.5.3.1).
@@ -14,7 +14,8 @@ const FIELD_BYTES_MAX: usize = 320;
 /// Memory that an event or a step takes besides its text.
 const OVERHEAD_BYTES: usize = 128;
 
-/// Something that happened to a message at one node: its reception, a refusal, a delivery attempt.
+/// Event in a message's handling on one node, such as its receipt, a rejection or a delivery
+/// attempt.
 ///
 /// This is a stored format: a change needs a new variant of the segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,13 +104,14 @@ impl TraceEvent {
         }
     }
 
-    /// Log id of the message that caused this one. A bounce or an automatic reply has that id with a
-    /// suffix, as in `5kx0c2m9rt.1-r`.
+    /// Log id of the message that caused this one. A bounce or an automatic reply has the
+    /// original's ID plus a suffix, as in `5kx0c2m9rt.1-r`.
     pub(crate) fn original_id(&self) -> &str {
         original_id(&self.id)
     }
 
-    /// Truncates the fields that hold a client's text, and returns the memory that the event takes.
+    /// Truncates the fields that hold client-supplied text, and returns the memory that the event
+    /// takes.
     pub(crate) fn bound(&mut self) -> usize {
         let client = self.client.iter_mut();
         let fields = [

@@ -37,7 +37,7 @@ const BUCKETS: u16 = 512;
 /// Maximum time between the first and the last event of a segment.
 pub(crate) const SEGMENT_SPAN_MAX: Duration = Duration::from_secs(60);
 
-/// Bound on the decompressed size of a segment, against damaged data.
+/// Maximum decompressed size of a segment, as a guard against corrupt data.
 const DECOMPRESSED_BYTES_MAX: usize = 4 << 20;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -71,7 +71,7 @@ pub(crate) enum Pending {
     V1 {
         segment: SegmentId,
         expires: Timestamp,
-        /// Ascending.
+        /// Hashes of the segment's terms, in ascending order.
         terms: Vec<TermHash>,
     },
 }

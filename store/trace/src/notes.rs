@@ -6,8 +6,8 @@ use mailrook_types::Address;
 
 use crate::{TraceStep, Tracer};
 
-/// Maximum number of notes that wait for their event: two for each of the 10,000 accounts that a
-/// message can reach, and some for the message.
+/// Maximum number of notes waiting to be attached to an event: two for each of the 10,000 accounts
+/// that a message can reach, and some for the message.
 const NOTES_MAX: usize = 21_000;
 
 tokio::task_local! {

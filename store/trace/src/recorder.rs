@@ -48,13 +48,13 @@ impl Recorder {
                 timeout(LAST_WRITE_TIMEOUT, log.write(&*tables)),
             );
             if !matches!(traced, Ok(Ok(()))) {
-                warn!("the last trace events are lost: the store is unavailable");
+                warn!("dropped the remaining trace events at shutdown: the store is unavailable");
             }
             if !matches!(audited, Ok(Ok(()))) {
                 let entries = log.unwritten();
                 warn!(
                     entries,
-                    "the last audit entries are only in this log: the store is unavailable"
+                    "store unavailable at shutdown: the last audit entries are only in this log"
                 );
             }
         });

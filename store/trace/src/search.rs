@@ -40,7 +40,8 @@ const TIME_MARGIN: Duration = Duration::from_secs(2 * 3_600);
 /// Request for the traces of messages.
 #[derive(Clone, Debug, Default)]
 pub struct TraceQuery {
-    /// Addresses, domains, IP addresses or ids, in any letter case. A message needs one of them.
+    /// Addresses, domains, IP addresses or ids, in any letter case. A message matches if it has any
+    /// of these terms.
     pub terms: Vec<String>,
     /// Earliest time of the event that has the term.
     pub since: Option<Timestamp>,
@@ -57,7 +58,7 @@ pub struct SearchResult {
     pub messages: Vec<TracedMessage>,
     /// True if more messages match than the limit allows.
     pub has_more: bool,
-    /// True if the search reached one of its own limits, or met an unreadable segment.
+    /// True if the search reached one of its own limits, or encountered an unreadable segment.
     pub is_incomplete: bool,
     /// Numbers of events that were dropped in the hours searched, indexed by
     /// [`EventClass`](crate::EventClass).
@@ -69,7 +70,7 @@ pub struct SearchResult {
 pub struct TracedMessage {
     /// Log id.
     pub id: String,
-    /// Events in the order of time, each with the name of its node.
+    /// Events in chronological order, each with the name of its node.
     pub events: Vec<(String, TraceEvent)>,
 }
 
@@ -93,8 +94,9 @@ pub async fn search(
     search_visible(tables, query, &Some).await
 }
 
-/// Like [`search()`], but matches only the part of each event that `visible` returns, so that hidden
-/// events neither select a message nor count toward the limit. The traces in the result are whole.
+/// Like [`search()`], but matches only the part of each event that `visible` returns, so that
+/// hidden events neither select a message nor count toward the limit. The traces in the result are
+/// complete, not filtered.
 ///
 /// # Errors
 /// Fails if any part of the tables is unavailable.
@@ -226,8 +228,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Returns the segments between these times that may have the term, and true if older ones are
-    /// left out.
+    /// Returns the segments between these times that may have the term, and a flag that is true if
+    /// older segments were omitted.
     async fn look_up(
         &self,
         term: &str,

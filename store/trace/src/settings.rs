@@ -1,4 +1,4 @@
-//! The cluster-wide setting of the trace.
+//! Cluster-wide settings for message tracing.
 
 use std::time::Duration;
 

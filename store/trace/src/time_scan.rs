@@ -5,7 +5,7 @@ use std::ops::Range;
 use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableId};
 use mailrook_types::Timestamp;
 
-/// Number of hexadecimal digits of a time in milliseconds. They last until the year 2527.
+/// Number of hexadecimal digits of a time in milliseconds. This is enough until the year 2527.
 const DIGITS: usize = 11;
 
 const TIME_MAX: i64 = (1 << (4 * DIGITS)) - 1;
@@ -78,7 +78,8 @@ impl<'a> TimeScan<'a> {
         self.scans
     }
 
-    /// Time of the newest unread entry; `None` at the end. Others of that time may have been read.
+    /// Time of the newest unread entry; `None` at the end. Other entries with the same time may
+    /// have been read.
     pub(crate) fn unread_until(&self) -> Option<Timestamp> {
         self.unread_until
     }

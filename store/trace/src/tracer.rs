@@ -21,18 +21,18 @@ pub(crate) const MAIL_BYTES_MAX: usize = 32 << 20;
 /// Memory for refusals. It is separate, so that a flood of them displaces nothing else.
 const REFUSAL_BYTES_MAX: usize = 8 << 20;
 
-/// Sustained rate at which refusals are recorded. They cost their sender nothing, so only this
-/// bounds their disk space.
+/// Sustained rate at which refusals are recorded. Refusals cost the sender nothing, so only this
+/// rate limits the disk space that they use.
 const REFUSALS_PER_SECOND: f64 = 50.0;
 
-/// Number of refusals that are recorded at any rate.
+/// Number of refusals that may be recorded in a burst, above the sustained rate.
 pub(crate) const REFUSAL_BURST: u32 = 10_000;
 
 /// Maximum number of steps in a stored event, so that it fits in a segment. Further steps continue
 /// in another event.
 const STEPS_MAX: usize = 100;
 
-/// Handle through which events are recorded. It never waits. The default one records nothing.
+/// Handle through which events are recorded. It never blocks. The default handle records nothing.
 #[derive(Clone, Default)]
 pub struct Tracer(Arc<Shared>);
 
@@ -66,7 +66,7 @@ struct Buffer {
     backlog: Backlog,
     bytes: [usize; 2],
     counts: TracerCounts,
-    /// Part of [`REFUSAL_BURST`] that was in use at that time.
+    /// Used part of [`REFUSAL_BURST`], with the time at which it was last updated.
     refusals: Option<(f64, Instant)>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Backlog {
 }
 
 impl Tracer {
-    /// True if events are recorded. Callers check it before they build one.
+    /// True if events are recorded. Callers check it before they build an event.
     pub fn is_enabled(&self) -> bool {
         self.0.is_enabled.load(Ordering::Relaxed)
     }

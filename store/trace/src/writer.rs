@@ -35,10 +35,11 @@ const SEGMENT_BYTES_MAX: usize = 256 << 10;
 /// Maximum size of the changes in one request; half of a Raft log entry.
 const UPDATE_BYTES_MAX: usize = 256 << 10;
 
-/// Number of pending segments at which they are indexed. Every search reads their terms.
+/// Number of pending segments that triggers indexing. Every search reads the terms of all pending
+/// segments.
 pub(crate) const PENDING_SEGMENTS_MAX: usize = 128;
 
-/// Number of pending terms at which they are indexed: those of about 10,000 messages.
+/// Number of pending terms that triggers indexing: the terms of about 10,000 messages.
 const PENDING_TERMS_MAX: usize = 32_768;
 
 /// Maximum number of postings in one table entry, which keeps it below 3 KB.
@@ -86,7 +87,7 @@ impl TraceWriter {
         }
     }
 
-    /// Writes events as they come, until it is cancelled.
+    /// Writes events as they arrive, until the future is cancelled.
     pub(crate) async fn run(&mut self) {
         let mut is_failing = false;
         loop {
@@ -97,7 +98,7 @@ impl TraceWriter {
             let result = self.flush().await;
             match (&result, is_failing) {
                 (Err(error), false) => warn!(%error, "cannot store trace events, will retry"),
-                (Ok(()), true) => info!("trace events are stored again"),
+                (Ok(()), true) => info!("resumed storing trace events"),
                 _ => {}
             }
             is_failing = result.is_err();
@@ -120,7 +121,7 @@ impl TraceWriter {
         self.write().await
     }
 
-    /// Stores what is left at shutdown, without a request if there is nothing.
+    /// Stores the remaining events at shutdown. Sends no request if there are none.
     pub(crate) async fn finish(&mut self) -> Result<(), StoreError> {
         match self.unwritten.is_empty() && self.tracer.is_empty() {
             true => Ok(()),
@@ -221,7 +222,7 @@ impl TraceWriter {
         }
     }
 
-    /// Replaces the pending entries by postings.
+    /// Replaces the pending entries with postings.
     fn index_pending(&mut self) {
         let mut buckets: BTreeMap<u16, Vec<(TermHash, Timestamp)>> = BTreeMap::new();
         let (mut deletions, mut last_expiry) = (Vec::new(), Timestamp(0));

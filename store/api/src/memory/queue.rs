@@ -1,4 +1,4 @@
-//! Mail queue of the in-memory cluster, all in its one shard.
+//! Mail queue of the in-memory cluster, which has only one shard.
 
 use std::sync::atomic::Ordering;
 

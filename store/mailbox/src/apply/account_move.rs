@@ -108,7 +108,7 @@ fn start_copy_round(
     delete_change_notes(account, noted_from.min(round), cursor)
 }
 
-/// Deletes a batch of the change records of copy rounds before `round`.
+/// Deletes a batch of change records that belong to copy rounds before `round`.
 fn delete_change_notes(
     account: &mut AccountEdit<'_>,
     round: u32,

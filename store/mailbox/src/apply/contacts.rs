@@ -122,7 +122,8 @@ impl ContactsEdit<'_, '_> {
         Ok(CardOutcome::Done(id))
     }
 
-    /// Forgets the oldest destroyed cards, writes the counters, and wakes the account's watchers.
+    /// Prunes the oldest records of destroyed cards, writes the counters, and wakes the account's
+    /// watchers.
     fn commit(mut self) -> Result<(), KvError> {
         let excess = self.counters.destroyed.saturating_sub(DESTROYED_CARDS_MAX);
         if excess > 0 {

@@ -27,12 +27,12 @@ use crate::{
     transmission::{AcceptedTransmission, TransmissionTime},
 };
 
-/// Role of Sieve in a delivery. The slices have the actions by recipient.
+/// Role of Sieve in a delivery. The slices hold the actions for each recipient.
 #[derive(Clone, Copy)]
 pub(crate) enum SieveCheck<'a> {
     /// The message is not incoming mail, so scripts do not apply.
     Bypassed,
-    /// Scripts must have run in the account's current Sieve state.
+    /// Scripts must have been run against the account's current Sieve state.
     Checked(&'a [Option<SieveActions>]),
     /// See [`ShardCommand::into_salvage`](crate::ShardCommand::into_salvage).
     Salvaged(&'a [Option<SieveActions>]),

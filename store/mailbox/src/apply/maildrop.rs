@@ -42,8 +42,8 @@ pub(crate) fn apply(
     Ok(reply)
 }
 
-/// Executes QUIT: expunges messages whatever their flags, and releases the lock. Does neither if
-/// the session has lost the lock.
+/// Executes QUIT: expunges messages regardless of their flags, and releases the lock. Does neither
+/// if the session has lost the lock.
 pub(crate) fn close(
     account: &mut AccountEdit<'_>,
     holder: MaildropLockHolder,

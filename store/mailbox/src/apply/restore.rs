@@ -21,8 +21,9 @@ use crate::{
 /// support (RFC 7162 §3.1.1) is left for later changes.
 pub(super) const RESTORED_MODSEQ_MAX: u64 = 1 << 62;
 
-/// Largest foreign UIDVALIDITY that the account's own later ones exceed. Some servers choose theirs
-/// at random, and one near the end of the range would leave none for new mailboxes.
+/// Largest adopted UIDVALIDITY that the account's later UIDVALIDITY values are made to exceed. Some
+/// servers choose UIDVALIDITY at random, and continuing from a value near the end of the range
+/// would leave no values for new mailboxes.
 const FOLLOWED_UID_VALIDITY_MAX: u32 = u32::MAX - (1 << 24);
 
 pub(crate) fn add_messages(
@@ -82,7 +83,7 @@ pub(crate) fn take_over_numbers(
     Ok(AccountOperationReply::Appended(reply))
 }
 
-/// Gives an unused mailbox a UIDVALIDITY that clients know.
+/// Gives an unused mailbox a UIDVALIDITY that clients have already cached.
 pub(super) fn take_uid_validity(
     account: &mut AccountEdit<'_>,
     mailbox: &mut MailboxEdit,
@@ -95,9 +96,9 @@ pub(super) fn take_uid_validity(
     }
 }
 
-/// Continues a mailbox's MODSEQs far above one that clients know. Such a client asks for what
-/// changed after that MODSEQ, or after a later one of the backed-up or the other server, and must
-/// learn of all flags and of every missing UID.
+/// Advances a mailbox's MODSEQs far beyond a value that clients have cached. Such a client requests
+/// the changes since that MODSEQ, or since a later MODSEQ of the backed-up server or the migration
+/// source, and must be sent all flags and every missing UID.
 pub(super) fn start_above_modseq(
     account: &mut AccountEdit<'_>,
     mailbox: &mut MailboxEdit,

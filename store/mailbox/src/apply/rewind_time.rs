@@ -6,7 +6,7 @@
 //! correct, and at worst its remaining time doubles. This also keeps adjusted entries out of the
 //! range that is still to be scanned.
 //!
-//! Cached replies, uploads and maildrop locks are left alone. The first two are few and only take
+//! Cached replies, uploads and maildrop locks are not adjusted. The first two are few and only take
 //! space, and locks limit their own leases.
 
 use std::time::Duration;
@@ -158,7 +158,7 @@ fn step(tx: &mut ShardTransaction<'_>, mut rewind: TimeRewindRecord) -> Result<(
     Ok(())
 }
 
-/// Changes the deadline in the record of `expiring`. Returns false if the record is left alone.
+/// Changes the deadline in the record of `expiring`. Returns false if the record is not changed.
 fn set_deadline(
     tx: &mut ShardTransaction<'_>,
     expiring: &ExpiringEntry,

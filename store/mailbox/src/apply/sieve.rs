@@ -1,4 +1,4 @@
-//! Changes of Sieve scripts (RFC 5804 §2), vacation and forwarding.
+//! Changes to Sieve scripts (RFC 5804 §2), vacation and forwarding.
 //!
 //! The change is made on a copy of the account's record, and written only if it passes the limits.
 
@@ -68,7 +68,7 @@ fn load_text(account: &AccountEdit<'_>, text: &ScriptText) -> HandlerResult<Vec<
     }
 }
 
-/// State number of the part that `change` affects.
+/// State number of the part (scripts, vacation or forwarding) that `change` affects.
 fn state_of<'a>(sieve: &'a mut AccountSieve, change: &SieveChange) -> &'a mut u64 {
     match change {
         SieveChange::SetVacation(_) => &mut sieve.vacation_state,
@@ -77,7 +77,7 @@ fn state_of<'a>(sieve: &'a mut AccountSieve, change: &SieveChange) -> &'a mut u6
     }
 }
 
-/// Makes the change, and returns the script that it affects.
+/// Applies the change, and returns the script that it affects.
 fn edit(
     sieve: &mut AccountSieve,
     change: &SieveChange,

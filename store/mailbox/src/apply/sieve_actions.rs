@@ -30,7 +30,7 @@ pub(super) struct ScriptedDelivery<'a> {
     pub is_salvage: bool,
 }
 
-/// Copy with its mailbox; `None` if that is still to be created.
+/// Copy to store, with its target mailbox; `None` if the mailbox must be created first.
 type Placement<'a> = (&'a Filing, Option<MailboxId>);
 
 impl<'a> ScriptedDelivery<'a> {
@@ -93,8 +93,8 @@ impl<'a> ScriptedDelivery<'a> {
         }
     }
 
-    /// Finds the mailbox of each copy. A mailbox gets one copy, however it is named (RFC 5228
-    /// §2.10.3).
+    /// Finds the mailbox of each copy. A mailbox gets only one copy, even if several actions refer
+    /// to it (RFC 5228 §2.10.3).
     fn place(&self, account: &AccountEdit<'_>) -> HandlerResult<Vec<Placement<'a>>> {
         let default = final_mailbox(account, self.recipient.mailbox.as_ref())?;
         let (mut placements, mut missing) = (Vec::<Placement<'a>>::new(), Vec::new());
@@ -185,7 +185,7 @@ impl<'a> ScriptedDelivery<'a> {
         }
     }
 
-    /// Stores the copies. Those with the same content are one email in several mailboxes.
+    /// Stores the copies. Copies with the same content become a single email in several mailboxes.
     fn store_copies(
         &self,
         account: &mut AccountEdit<'_>,
@@ -202,7 +202,8 @@ impl<'a> ScriptedDelivery<'a> {
         Ok(())
     }
 
-    /// Adds a new message to a mailbox, or another copy of the `known` one. Returns its ID.
+    /// Adds a new message to a mailbox, or another copy of the already stored message `known`.
+    /// Returns its ID.
     fn add(
         &self,
         account: &mut AccountEdit<'_>,
@@ -245,8 +246,8 @@ impl<'a> ScriptedDelivery<'a> {
     }
 }
 
-/// Returns the mailbox with this name, which an earlier copy may have created as a parent; `None`
-/// if it cannot be created.
+/// Returns the mailbox with this name, which may have been created as a parent mailbox for an
+/// earlier copy; `None` if it cannot be created.
 fn create(
     account: &mut AccountEdit<'_>,
     name: &MailboxName,
@@ -274,7 +275,7 @@ pub(super) fn refuse(refusal: SieveDeliveryRefusal) -> HandlerError {
 }
 
 /// Number that stands in for the UID in confirmations, as scripts may store no copy at all. It
-/// tells this delivery from a later one of the same bytes.
+/// distinguishes this delivery from a later delivery of the same bytes.
 fn receipt(account: AccountId, op: &OperationId) -> Uid {
     let mut hasher = blake3::Hasher::new();
     for number in [account.0, op.client.0, op.sequence, op.number] {

@@ -1,4 +1,4 @@
-//! Changes of the cluster-wide tables.
+//! Changes to entries of the cluster-wide tables.
 
 use std::collections::BTreeSet;
 
@@ -196,7 +196,7 @@ impl TableEntryEdit {
         self.live = Some(SharedTableRecord { value, expires_ms });
     }
 
-    /// Writes the entry. One that has expired already is not written at all.
+    /// Writes the entry. An entry that has already expired is not written.
     fn commit(self, view: &mut dyn WriteView, now: i64) {
         let live = self.live.filter(|record| !record.has_expired(now));
         if live == self.stored {

@@ -16,7 +16,7 @@ use crate::{
     scan::scan_prefix,
 };
 
-/// Point lookups are cheaper than a scan for up to one in this many of an account's mailboxes.
+/// Point lookups are cheaper than a scan for up to 1/N of an account's mailboxes.
 const SINGLE_READS_PART: usize = 8;
 
 /// Lists the mailboxes and subscriptions whose names begin with `prefix`.

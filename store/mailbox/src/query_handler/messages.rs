@@ -98,8 +98,8 @@ pub(super) fn changes(
 }
 
 /// Returns the next changes, for about `limit` messages, and where the following page starts. A
-/// page is shorter if the entries are long, but has at least one change record, as a cursor cannot
-/// point into one.
+/// page is shorter if the entries are long, but has at least one change record, because a cursor
+/// cannot point inside a record.
 fn changed(
     source: &MailboxReader<'_>,
     record: &MailboxRecord,
@@ -273,7 +273,7 @@ fn entry(uid: Uid, stored: IndexRecord, keywords: &[Keyword]) -> Result<MessageI
     })
 }
 
-/// Calls `visit` for the first `limit` messages of a selection, until it breaks.
+/// Calls `visit` for the first `limit` messages of a selection, until `visit` breaks.
 fn for_each_message(
     source: &MailboxReader<'_>,
     selection: &[(u32, UidBitmap)],
@@ -393,7 +393,8 @@ const SCAN_MIN: usize = 4;
 /// UID of a message with its number in the account, under which its details are stored.
 type Numbered = (Uid, u64);
 
-/// Calls `visit` with the record in `table` of each of the first `limit` messages, until it breaks.
+/// Calls `visit` with the record in `table` of each of the first `limit` messages, until `visit`
+/// breaks.
 fn for_each_detail(
     source: &MailboxReader<'_>,
     uids: &UidSet,

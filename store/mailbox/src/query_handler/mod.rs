@@ -65,8 +65,8 @@ impl<E: Into<KvError>> From<E> for QueryFailure {
     }
 }
 
-/// Executes a query. Each has its own arm here, so that the compiler finds a missing one; the modules
-/// below do the work.
+/// Executes a query. Each query has its own match arm, so that the compiler reports a missing one;
+/// the submodules do the work.
 fn try_execute_query(
     view: &dyn ReadView,
     time_ms: i64,

@@ -12,7 +12,7 @@ use crate::{
     uid_bitmap::{UidSetBlocks, block_of},
 };
 
-/// Check of an operation that often changes nothing. It costs at most four lookups.
+/// Check for whether an operation would change nothing. It costs at most four lookups.
 #[derive(Clone, Copy, Debug)]
 pub struct NoOpCheck<'a> {
     mailbox: MailboxId,

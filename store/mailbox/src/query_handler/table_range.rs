@@ -13,8 +13,9 @@ use crate::{
     table_slots,
 };
 
-/// Returns the last entries of `keys` in those of `slots` that are on this shard. It leaves a slot at
-/// the first key that is too small for the page, so a large table costs about one seek per slot.
+/// Returns the last entries of `keys` in those of `slots` that are on this shard. The scan of a
+/// slot stops at the first key that sorts too low for the page, so a large table costs about one
+/// seek per slot.
 pub(super) fn last_entries(
     view: &dyn ReadView,
     now: i64,

@@ -1,7 +1,7 @@
-//! Changes of the mail queue: records with their indexes and counters.
+//! Modification of the mail queue's records, together with their indexes and counters.
 //!
-//! Changes of a destination are collected and written once on commit, as a claim may take a hundred
-//! of its jobs.
+//! Changes to a destination are batched and written once on commit, because one claim may take a
+//! hundred of its jobs.
 
 use std::collections::BTreeMap;
 
@@ -297,7 +297,7 @@ impl<'a> QueueEdit<'a> {
         self.add_claim(id, &record);
     }
 
-    /// Releases all jobs of a claim, which deletes the claim. Their due times stay.
+    /// Releases all jobs of a claim, which deletes the claim. The jobs keep their due times.
     pub(crate) fn release_claim(&mut self, id: JobClaimId) -> Result<(), KvError> {
         let prefix = key::claimed_by(id);
         for key in first_keys(

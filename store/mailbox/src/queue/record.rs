@@ -84,7 +84,7 @@ pub(crate) struct QueueDestinationRecord {
     pub claimed: u64,
     pub backoff_until_ms: Option<i64>,
     /// True if the destination has the maximum number of claimed jobs. It becomes ready again when
-    /// one is released.
+    /// one of them is released.
     pub is_full: bool,
     /// Time under which the destination is listed in the index of ready destinations.
     pub ready_ms: Option<i64>,

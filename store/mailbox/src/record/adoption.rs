@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{MigrationFence, Uidl};
 
-/// Part of an account's record.
+/// Migration and import state of an account, stored in the account's record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AccountAdoption {
     pub fence: Option<MigrationFence>,
@@ -21,20 +21,23 @@ impl AccountAdoption {
         self.fence.is_some_and(|fence| fence.is_exclusive)
     }
 
-    /// Number of the current period of exclusivity, if there is one.
+    /// Sequence number of the current period in which the fence is exclusive; `None` if it is not
+    /// exclusive.
     pub(crate) fn period(&self) -> Option<u64> {
         self.is_exclusive().then_some(self.periods)
     }
 }
 
-/// Part of the record of a mailbox that an import or a migration has opened.
+/// Import or migration state of a mailbox, stored in the mailbox's record once either has opened
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MailboxAdoption {
-    /// UIDNEXT of the source. Lower UIDs belong to the source's messages, so new ones start here.
+    /// UIDNEXT of the source. Lower UIDs belong to the source's messages, so new messages get UIDs
+    /// from this value on.
     pub reserved_until: u32,
     /// True if the mailbox has the source's UIDVALIDITY, and has assigned no UID of its own.
     pub is_mirror: bool,
-    /// Period of exclusivity in which the mailbox was last opened as a mirror.
+    /// Exclusive-fence period in which the mailbox was last opened as a mirror.
     pub period: Option<u64>,
 }
 
@@ -45,6 +48,6 @@ pub(crate) struct UidlRecord {
     pub uidl: Uidl,
 }
 
-/// New UID that a mailbox gave to an adopted message.
+/// New UID that a mailbox assigned to an adopted message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OriginRecord(pub Uid);

@@ -19,7 +19,7 @@ pub(crate) struct MessageRecord {
     pub email: Option<EmailFields>,
 }
 
-/// Fields by which an email is found by its ID.
+/// Fields needed to look up an email by its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EmailFields {
     /// MODSEQ at which the email was added to the account or last undeleted; zero if that predates

@@ -1,4 +1,4 @@
-//! Commands about account moves: see [`AccountMove`].
+//! Commands that move accounts between shards: see [`AccountMove`].
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Commands about accounts.
+//! Commands that add, change and remove accounts.
 
 use mailrook_kv::KvError;
 use mailrook_types::{AccountId, Address, ShardId};
@@ -186,8 +186,8 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Account(Box::new(record)))
     }
 
-    /// Ends the proxied sessions of a user of the domain's back end, whose address now belongs to an
-    /// account with another home.
+    /// Ends the proxied sessions of a user of the domain's back end, whose address now belongs to
+    /// an account whose mail is stored on a different server.
     fn claim_from_backend(&mut self, record: &AccountRecord) -> Result<(), KvError> {
         let domain = self.tables().domain(&record.address.domain)?;
         let home = record.home.external().map(|home| &home.backend);
@@ -205,7 +205,7 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Shard with the fewest accounts, and among several the one with the lowest id.
+    /// Shard with the fewest accounts. Ties go to the lowest ID.
     fn emptiest_shard(&self) -> Result<ShardId, HandlerError> {
         let shards = self.tables().shards()?;
         let emptiest = shards

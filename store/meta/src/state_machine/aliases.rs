@@ -1,4 +1,5 @@
-//! Commands about aliases, and their update when accounts are renamed or removed.
+//! Commands that change aliases, and the alias updates that follow when an account is renamed or
+//! removed.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! Commands about back ends, and about the accounts and domains that live at them.
+//! Commands that manage external back ends, and assign accounts and domains to them.
 
 use mailrook_kv::{KvError, encode};
 use mailrook_types::{AccountId, Domain};
@@ -116,7 +116,7 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Adjusts the number of accounts at the back end of `home`.
+    /// Adjusts the account count of the external back end that `home` refers to.
     pub(super) fn count_home(&mut self, home: &AccountHome, change: i64) -> Result<(), KvError> {
         if let Some(home) = home.external()
             && let Some(mut record) = self.tables().backend(&home.backend)?
@@ -127,7 +127,7 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Adjusts the number of domains at a back end.
+    /// Adjusts the domain count of a back end.
     pub(super) fn count_domain(&mut self, name: Option<&str>, change: i64) -> Result<(), KvError> {
         if let Some(name) = name
             && let Some(mut record) = self.tables().backend(name)?

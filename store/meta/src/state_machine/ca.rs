@@ -1,4 +1,4 @@
-//! Commands about the cluster's CA. Certificates and keys are opaque here.
+//! Commands that manage the cluster's CA. Certificates and keys are opaque to this crate.
 
 use super::{CommandHandler, HandlerError, HandlerResult, invalid, limit};
 use crate::{

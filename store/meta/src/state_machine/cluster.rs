@@ -7,7 +7,8 @@ use crate::{ClusterSettings, MetaRefusal, MetaReply, key, reply::NAMED_MAX, tabl
 
 /// Minimum time before an unreachable node's replicas are replaced: a short network failure must not cause it.
 pub const HEAL_AFTER_MIN: Duration = Duration::from_secs(1);
-/// Maximum time before an unreachable node's replicas are replaced. More than a month would mean never.
+/// Maximum time before an unreachable node's replicas are replaced. More than a month would
+/// effectively disable repair.
 pub const HEAL_AFTER_MAX: Duration = Duration::from_secs(31 * 24 * 3600);
 
 impl CommandHandler<'_, '_> {

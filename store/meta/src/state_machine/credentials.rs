@@ -1,4 +1,4 @@
-//! Commands about the passwords of accounts.
+//! Commands that set and remove account passwords.
 
 use mailrook_types::Address;
 

@@ -1,4 +1,4 @@
-//! Commands about alias domains.
+//! Commands that manage alias domains.
 
 use mailrook_kv::KvError;
 use mailrook_types::Domain;
@@ -53,7 +53,8 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Returns the row of a new or empty domain, whose addresses may be given another meaning.
+    /// Returns the row of a new or empty domain, which can become an alias domain or the target of
+    /// a rename.
     pub(super) fn unused_domain(&self, domain: &Domain) -> Result<DomainRow, HandlerError> {
         if domain.is_literal() {
             return Err(MetaRefusal::NoSuchDomain(domain.clone()).into());
@@ -108,7 +109,8 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Refuses a domain that an alias, a catch-all or a setting points into. The texts are stored.
+    /// Refuses a domain that an alias, a catch-all or a setting points into. The refusal texts are
+    /// stored, so they must not change.
     fn refuse_targets_in(&self, domain: &Domain) -> Result<(), HandlerError> {
         if let Some(first) = self.tables().referrers_into(domain, 1)?.pop() {
             let referrer = match first.from {

@@ -1,6 +1,6 @@
 //! The rename of a domain, in steps of bounded size. See [`crate::domain_alias`].
 //!
-//! A step needs no cursor: it takes whatever still names the old domain.
+//! A step needs no cursor: it processes whatever still refers to the old domain.
 
 use std::collections::HashSet;
 

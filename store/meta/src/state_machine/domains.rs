@@ -1,4 +1,4 @@
-//! Commands about domains and their catch-alls.
+//! Commands that manage domains and their catch-alls.
 
 use mailrook_types::{Address, Domain};
 
@@ -68,7 +68,7 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Done)
     }
 
-    /// Stores a domain with another catch-all, and updates the reference to its target.
+    /// Stores a domain with a new catch-all, and updates the reference to its target.
     pub(super) fn put_catch_all(&mut self, row: &mut DomainRow, target: Option<Address>) {
         self.unlink_catch_all(row);
         if let Some(target) = &target {

@@ -11,7 +11,7 @@ use crate::{
     tables::{delete, put},
 };
 
-/// Refuses to replace the password of a synced account, which would unlink it unnoticed.
+/// Refuses to replace the password of a synced account, which would silently unlink it from LDAP.
 pub(super) fn refuse_if_in_ldap(account: &Address, known: &Credential) -> Result<(), HandlerError> {
     match known.ldap_id() {
         Some(_) => Err(invalid(format!(
@@ -44,7 +44,8 @@ impl CommandHandler<'_, '_> {
         Ok(MetaReply::Account(Box::new(record)))
     }
 
-    /// Lets the back end at which an account now lives check its password, unless it has one here.
+    /// Delegates the account's password check to its new external back end, unless the account has
+    /// a password on this cluster.
     pub(super) fn refer_password_to_home(&self, record: &mut AccountRecord) -> Result<(), KvError> {
         let Some(home) = record.home.external() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Commands about nodes and join tokens.
+//! Commands that manage nodes and join tokens.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::{
     tables::{JoinTokenRow, NodeRow, delete, put},
 };
 
-/// Maximum number of members. All of them exchange messages, which makes a million pairs.
+/// Maximum number of members. Every member exchanges messages with every other, so this limit means
+/// a million pairs.
 pub const NODES_MAX: usize = 1000;
 /// Maximum length of a node's name: that of a label in a host name (RFC 1035 §2.3.4).
 pub const NODE_NAME_BYTES_MAX: usize = 63;
@@ -135,7 +136,7 @@ impl CommandHandler<'_, '_> {
         }
     }
 
-    /// Stores a node's description, and leaves everything else in its record.
+    /// Stores a node's description, and leaves the rest of its record unchanged.
     fn put_node(&mut self, mut row: NodeRow, new: NodeDescription) -> HandlerResult {
         if row.record.name != new.name {
             delete(self.view, key::node_name(&row.record.name));
@@ -196,7 +197,7 @@ impl CommandHandler<'_, '_> {
         Ok(row)
     }
 
-    /// Record of a member with a store.
+    /// Record of a member with the store role.
     pub(super) fn require_member_with_store(&self, id: NodeId) -> Result<NodeRow, HandlerError> {
         let row = self.require_member(id)?;
         if row.record.has_store() {
@@ -242,7 +243,7 @@ impl CommandHandler<'_, '_> {
         .into())
     }
 
-    /// Checks that another member has a store.
+    /// Checks that another member has the store role.
     fn check_not_last_store(&self, record: &NodeRecord) -> Result<(), HandlerError> {
         let members = self.tables().members()?;
         let mut others = members.iter().filter(|other| other.id != record.id);

@@ -1,4 +1,4 @@
-//! Commands about shards and their placement.
+//! Commands that add shards and place them on nodes.
 
 use std::collections::BTreeSet;
 

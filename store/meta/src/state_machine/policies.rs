@@ -1,4 +1,5 @@
-//! Commands about policy records, and their update when a subject is renamed or removed.
+//! Commands that change policy records, and the record updates that follow when a subject is
+//! renamed or removed.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -73,7 +74,8 @@ impl CommandHandler<'_, '_> {
         Ok(())
     }
 
-    /// Checks limits, versions and subjects, and spells each alias as its record does.
+    /// Checks limits, versions and subjects, and normalises each alias to the spelling in its
+    /// record.
     fn check_policy_changes(&self, changes: &mut [PolicyChange]) -> Result<(), HandlerError> {
         if changes.len() > POLICY_CHANGES_MAX {
             return Err(limit(format!(
@@ -157,7 +159,7 @@ impl CommandHandler<'_, '_> {
         self.count_policy(of.kind, -1)
     }
 
-    /// Updates the number of records of a kind, and renews its version.
+    /// Updates the number of records of a kind, and advances the kind's version.
     fn count_policy(&mut self, kind: PolicyKind, by: i64) -> Result<(), KvError> {
         let counter = key::policy_count(kind);
         let count = self.tables().counter(&counter)?.saturating_add_signed(by);

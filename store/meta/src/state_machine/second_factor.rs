@@ -1,4 +1,4 @@
-//! Commands about the second factors of accounts.
+//! Commands that manage the second factors of accounts.
 
 use mailrook_types::{AccountId, Address};
 

@@ -1,4 +1,4 @@
-//! Commands about client ids and settings.
+//! Commands that grant client IDs and change settings.
 
 use mailrook_types::StoreClientId;
 

@@ -1,4 +1,4 @@
-//! Commands about the Sieve scripts of the site and of domains.
+//! Commands that store and remove site-wide and per-domain Sieve scripts.
 
 use mailrook_kv::KvError;
 use mailrook_types::Domain;

@@ -1,4 +1,4 @@
-//! Commands about moves of table slots: see [`ShardSlotMap`].
+//! Commands that move table slots between shards: see [`ShardSlotMap`].
 
 use mailrook_types::ShardId;
 

@@ -189,7 +189,7 @@ impl CommandHandler<'_, '_> {
         Ok(AliasRecord { address, targets })
     }
 
-    /// Stores an alias with other targets, and writes only the references that change.
+    /// Stores an alias with new targets, and writes only the references that change.
     fn retarget(&mut self, mut alias: AliasRecord, mut targets: Vec<Address>) -> HandlerResult {
         let mut wanted = HashSet::new();
         targets.retain(|target| wanted.insert(key::folded(target)));

@@ -1,4 +1,4 @@
-//! Tables about the cluster itself: nodes, join tokens, placement.
+//! Tables that describe the cluster itself: nodes, join tokens, placement.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Group membership, and the policy records that grant something to a member.
 //!
-//! A group is an alias. Its members are the accounts and aliases that it names, directly or through
+//! A group is an alias. Its members are the accounts and aliases that it lists, directly or through
 //! other aliases. Catch-alls and the fallbacks for `postmaster` make nobody a member: a dangling
 //! target would otherwise pass a group's rights to an unrelated account.
 
@@ -12,7 +12,8 @@ use mailrook_types::Address;
 use super::{ReferrerKind, Tables};
 use crate::{LIST_MAX, PolicyKey, PolicyKind, PolicyRecord, PolicySubject, key};
 
-/// Maximum number of groups per member, nested ones included. Grants to further groups do not apply.
+/// Maximum number of groups per member, nested ones included. Grants to groups beyond this limit
+/// are ignored.
 const GROUPS_MAX: usize = 1000;
 
 impl Tables<'_> {

@@ -1,4 +1,4 @@
-//! Lookups that see through alias domains.
+//! Lookups that resolve alias domains to their primary domains.
 
 use mailrook_kv::KvError;
 use mailrook_types::{Address, Domain};
@@ -61,7 +61,7 @@ impl Tables<'_> {
         Ok(self.account_by_address(address)?.is_some() || self.alias(address)?.is_some())
     }
 
-    /// Returns the addresses in other domains that stand for the same recipient as `address`.
+    /// Returns the addresses in other domains that resolve to the same recipient as `address`.
     fn equivalents(&self, address: &Address) -> Result<Vec<Address>, KvError> {
         let Some(primary) = self.primary_domain(&address.domain)? else {
             return Ok(Vec::new());

@@ -222,7 +222,8 @@ impl Tables<'_> {
         self.get(&key::second_factor(account))
     }
 
-    /// True if an enabled account has a foreign password, or if logins are passed on to a back end.
+    /// True if an enabled account has a foreign password, or if logins are proxied to an external
+    /// back end.
     pub(crate) fn needs_plaintext_passwords(&self) -> Result<bool, KvError> {
         let first: Vec<AccountId> = self.list(&key::all_foreign_passwords(), &[], 1)?;
         if !first.is_empty() {

@@ -15,8 +15,8 @@ pub(super) struct BitSlices {
 }
 
 impl BitSlices {
-    /// Returns a copy with further rows, at least one. All bitmaps have `bitmap_bytes`: zero, or a
-    /// power of two from eight on.
+    /// Returns a copy with one or more rows appended. Every bitmap is `bitmap_bytes` long, which is
+    /// zero or a power of two of at least eight.
     pub(super) fn extended(&self, bitmap_bytes: usize, added: &[(u16, &[u8])]) -> BitSlices {
         let offsets = added.iter().map(|(offset, _)| offset);
         let rows: Vec<u16> = self.rows.iter().chain(offsets).copied().collect();

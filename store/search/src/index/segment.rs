@@ -37,7 +37,8 @@ pub struct IndexSegment([SlicedSignatures; 2]);
 struct SlicedSignatures {
     /// Messages whose signatures were added.
     added: SegmentUids,
-    /// Those of them that have rows. The others, of version 1 or unreadable, are left to the scan.
+    /// The added messages that have rows in the slices. Messages with a version 1 or unreadable
+    /// signature have none, and must be scanned.
     sliced: SegmentUids,
     /// Slices by the kind and length of their bitmaps.
     slices: BTreeMap<(BitmapKind, usize), Arc<BitSlices>>,
@@ -87,7 +88,7 @@ impl IndexSegment {
         size_of::<IndexSegment>() + slices.map(|slices| slices.memory_bytes()).sum::<usize>()
     }
 
-    /// Removes the messages whose signatures show that they lack the text.
+    /// Removes the messages whose signatures show that they cannot contain the text.
     pub(super) fn narrow(&self, matcher: &MessageMatcher, uids: &mut SegmentUids) {
         let (mut excluded, mut found) = (uids.clone(), uids.cleared());
         for (source, own) in SignatureSource::ALL.into_iter().zip(&self.0) {

@@ -42,7 +42,7 @@ impl<'m> TextQuery<'m> {
         }
     }
 
-    /// Removes the messages that cannot match. Those that the segment lacks remain.
+    /// Removes the messages that cannot match. Messages that are not in the segment are kept.
     pub fn narrow(&self, segment: &IndexSegment, uids: &mut SegmentUids) {
         match &self.0 {
             QueryNode::Text(matcher) => segment.narrow(matcher, uids),

@@ -140,7 +140,8 @@ impl MessageMatcher {
         }
     }
 
-    /// Continues a test with the header fields that were added to this copy.
+    /// Continues a test with the header fields that were prepended to this recipient's copy at
+    /// delivery.
     pub fn test_prefix(&self, result: MatchResult, prefix: &[u8]) -> MatchResult {
         if result == MatchResult::No || !self.may_be_in_prefix() {
             return result;

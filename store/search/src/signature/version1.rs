@@ -2,9 +2,10 @@
 //!
 //! Version 1 signatures were built from text with only case folding, from unrendered HTML, and with
 //! charsets decoded as web browsers do. A message may therefore match a search text that was not in
-//! the signed text. The search text is looked up in every form that it could have had there, word
-//! by word, because the white space may have differed. As in version 1, words split internally (by
-//! a tag or a soft hyphen) and text in undecoded charsets (UTF-32, ISO-2022-KR) are not found.
+//! the text from which the signature was built. The search text is looked up in every form that it
+//! could have had there, word by word, because the white space may have differed. As in version 1,
+//! words split internally (by a tag or a soft hyphen) and text in undecoded charsets (UTF-32,
+//! ISO-2022-KR) are not found.
 
 use std::iter::once;
 
@@ -63,8 +64,8 @@ impl Version1Ngrams {
     }
 }
 
-/// Splits a search text into the pieces that were contiguous in the signed text: ASCII words, and
-/// words in other scripts.
+/// Splits a search text into the pieces that were contiguous in the text from which the signature
+/// was built: ASCII words, and words in other scripts.
 fn words(needle: &str) -> (Vec<&str>, Vec<&str>) {
     // HTML may have had character references for these, and for accented letters and typographic signs.
     let is_ascii = |c: char| c.is_ascii_graphic() && !"&<>\"'-".contains(c);

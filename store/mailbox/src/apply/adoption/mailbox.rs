@@ -58,8 +58,8 @@ pub(super) fn open(
     Ok(reply)
 }
 
-/// True if the mailbox cannot take these numbers, and can be replaced without losing mail: it is
-/// empty, or this migration filled it before the source changed its UIDVALIDITY.
+/// True if the mailbox cannot adopt the source's UIDVALIDITY and UIDs, but can be replaced without
+/// losing mail: it is empty, or this migration filled it before the source changed its UIDVALIDITY.
 fn is_obsolete(account: &AccountEdit<'_>, mailbox: &MailboxEdit, numbers: ForeignNumbers) -> bool {
     let (record, period) = (&mailbox.record, account.record.adoption.period());
     let adoption = record.adoption.unwrap_or_default();
@@ -69,7 +69,8 @@ fn is_obsolete(account: &AccountEdit<'_>, mailbox: &MailboxEdit, numbers: Foreig
     period.is_some() && !fits && is_expendable
 }
 
-/// Adopts the numbers if the mailbox is unused or has them already. Returns true in these cases.
+/// Adopts the source's UIDVALIDITY, UIDNEXT and HIGHESTMODSEQ if the mailbox is unused or already
+/// mirrors the source. Returns true in both cases.
 fn adopt_numbers(
     account: &mut AccountEdit<'_>,
     mailbox: &mut MailboxEdit,
@@ -141,7 +142,8 @@ pub(super) fn reset(
     Ok(())
 }
 
-/// Gives a mailbox a special use, unless a mailbox that is in use here has it.
+/// Assigns a special use to a mailbox, unless another mailbox that is in use on this cluster has
+/// it.
 fn take_special_use(
     account: &mut AccountEdit<'_>,
     id: MailboxId,

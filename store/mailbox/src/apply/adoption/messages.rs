@@ -82,9 +82,9 @@ fn add_batch(
     }))
 }
 
-/// UIDs that one command gives to its messages, decided before anything is written.
+/// UIDs that one command assigns to its messages, decided before anything is written.
 struct UidPlan<'a> {
-    /// True if a message that the user has expunged must not come back.
+    /// True if a message that the user has expunged must not be added again.
     is_migration: bool,
     uid_next: u32,
     added: BTreeMap<Uid, &'a NewMessage>,
@@ -139,7 +139,7 @@ impl<'a> UidPlan<'a> {
         Ok((self.is_migration || exists(account, mailbox, uid)?).then_some(uid))
     }
 
-    /// Places a message under its own UID; `None` if that is unavailable.
+    /// Assigns a message its original UID; `None` if that UID is unavailable.
     fn keep_uid(
         &mut self,
         account: &AccountEdit<'_>,
@@ -227,8 +227,9 @@ fn exists(account: &AccountEdit<'_>, mailbox: &MailboxEdit, uid: Uid) -> Result<
     Ok(!uid_set(&mailbox.source(account).existing(Some(&uids))?).is_empty())
 }
 
-/// True if a stored message is the new one. An export joins a delivered message's prefix to its
-/// body, and may convert line endings; such a message is recognised by its size and date.
+/// True if a stored message is the same as the message being adopted. An export prepends the
+/// delivery header fields to the body, and may convert line endings; such a message is recognised
+/// by its size and date.
 fn is_same(
     account: &AccountEdit<'_>,
     entry: &IndexRecord,

@@ -14,7 +14,7 @@ use crate::{
     transaction::{AccountEdit, HandlerResult},
 };
 
-/// Refuses another writer's operation while the account's home is elsewhere.
+/// Refuses operations of other writers while a migration holds the account's exclusive fence.
 pub(crate) fn require_unfenced(
     account: &AccountEdit<'_>,
     operation: &AccountOperation,
@@ -90,8 +90,8 @@ pub(crate) fn apply(
     }
 }
 
-/// Stores a fence unless a later one is stored. Claims are ordered by token, and within a token an
-/// exclusive one comes first, so a delayed claim changes nothing.
+/// Stores a fence unless a newer fence is stored. Claims are ordered by token, and within a token
+/// an exclusive claim comes first, so a delayed claim changes nothing.
 fn claim(account: &mut AccountEdit<'_>, fence: MigrationFence) -> HandlerResult<()> {
     let adoption = &mut account.record.adoption;
     let rank = |fence: MigrationFence| (fence.token, !fence.is_exclusive);

@@ -1,6 +1,6 @@
-//! Comparison of the queue with a simple model. Whatever commands arrive in whatever order, no job
-//! is lost, none is claimed by two runners at a time, and no delivered recipient is handed out
-//! again. Every invariant is checked after every step.
+//! Comparison of the queue with a simple model. Whatever commands arrive in any order, no job is
+//! lost, none is claimed by two runners at a time, and no delivered recipient is handed out again.
+//! Every invariant is checked after every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
