@@ -1,4 +1,5 @@
-//! Revocation of proxied sessions whose user has no account, and lives at the domain's back end.
+//! Revocation of proxied sessions whose user has no account and is hosted on the domain's external
+//! back end.
 //!
 //! Such a session ends when its user has an account that the revocation log names, or when the
 //! domain's back end changes, which leaves a gap in the log.
@@ -12,7 +13,7 @@ use mailrook_types::AccountId;
 
 use crate::{REVOKED_SESSION_TIMEOUT, directory_reads::READ_AHEAD};
 
-/// Ends the sessions that the changed `accounts` have outdated; `None` checks all sessions.
+/// Terminates the sessions invalidated by changes to `accounts`; `None` checks all sessions.
 pub(crate) async fn end_outdated(
     accounts: Option<Vec<AccountId>>,
     directory: &dyn AccountDirectory,
@@ -53,7 +54,7 @@ pub(crate) async fn end_outdated(
     let message = message.unwrap_or_default();
     for session in registry.end_sessions_within(REVOKED_SESSION_TIMEOUT, &message, is_outdated) {
         let user = session.user.as_deref().unwrap_or("-");
-        tracing::info!(session = %session.id, user, "session ended: the user's home has changed");
+        tracing::info!(session = %session.id, user, "session ended: the user's mail has moved to another server");
     }
     Ok(())
 }

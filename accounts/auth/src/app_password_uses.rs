@@ -36,8 +36,8 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 const GATHER_FOR: Duration = Duration::from_secs(5);
 /// Retention time of a recorded use. More than a year, to cover devices that send mail once a year.
 const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
-/// Capacity of the cache of app passwords whose use was recently recorded, about 100 bytes each.
-/// When it is full, some uses are written more often.
+/// Capacity of the cache of recently recorded app passwords, about 100 bytes each. When it is full,
+/// some uses are written more than once per interval.
 const RECORDED_MAX: usize = 65_536;
 /// Maximum number of updates in one request to the cluster-wide tables.
 const BATCH_MAX: usize = 500;

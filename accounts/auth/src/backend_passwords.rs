@@ -13,15 +13,15 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{LoginFailure, login::log_unavailable};
 
-/// Number of concurrent checks of one node: below Dovecot's default of 100 login processes.
+/// Maximum concurrent checks per node; below Dovecot's default of 100 login processes.
 const CHECKS_MAX: usize = 64;
-/// Time for a check. Dovecot delays its refusal by up to 15 seconds.
+/// Timeout for a check. Dovecot delays its response to a failed login by up to 15 seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Logs in to a back end, to find out if a password is correct.
+/// Verifies a password by logging in to an external back end.
 pub trait BackendPasswordChecker: Send + Sync + 'static {
     /// Returns false only if the back end refuses the name or the password. The error explains any
-    /// other failure. `client` is the address to pass on.
+    /// other failure. `client` is the client IP address to forward to the back end.
     fn check<'a>(
         &'a self,
         backend: &'a BackendRecord,
@@ -31,7 +31,7 @@ pub trait BackendPasswordChecker: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<bool, String>>;
 }
 
-/// A checker, with limits on time and concurrency.
+/// Back-end password checker with a timeout and a concurrency limit.
 pub(crate) struct BackendPasswords {
     checker: Arc<dyn BackendPasswordChecker>,
     slots: Semaphore,

@@ -39,7 +39,7 @@ pub struct BrowserLogins {
     pub(crate) sessions: BrowserSessions,
 }
 
-/// Facts that decide which credential changes the webmail offers to a user.
+/// Account and session properties that determine which credential changes the webmail offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrowserLoginFacts {
     /// True if the account has a password for the login form.
@@ -86,7 +86,7 @@ pub enum BrowserLoginFailure {
     Wait(Duration),
     /// The password is correct, but this request requires an app password.
     AppPasswordNeeded,
-    /// The user lives at a back end.
+    /// The user's mail is hosted on an external back end.
     HomeElsewhere,
     /// Temporary failure: the login cannot be verified.
     Unavailable,
@@ -131,7 +131,8 @@ impl BrowserLogins {
         })
     }
 
-    /// Counts a token that the caller has refused as a failed login, and waits for the delay.
+    /// Counts a token that the caller has rejected as a failed login, and waits out the throttling
+    /// delay.
     pub async fn throttle_refused_token(&self, address: IpAddr, token: &str) {
         let secret = self.logins.cache.fingerprint(token.as_bytes());
         let attempt = LoginAttemptFacts::at(address).with_secret(secret);
@@ -266,7 +267,9 @@ impl BrowserLogins {
             .await?;
         let record = &known.account.record;
         let Some(old) = &known.password else {
-            return Err(refused("there is no password to change"));
+            return Err(refused(
+                "cannot change the password: this account has none for the web login",
+            ));
         };
         let hashing = &self.logins.hashing;
         let scopes = old.scopes.clone();
@@ -334,7 +337,7 @@ impl BrowserLogins {
         }
     }
 
-    /// Describes the user's password and login.
+    /// Returns the properties of the user's password and session that govern credential changes.
     ///
     /// # Errors
     /// Fails if the store is unavailable.
@@ -633,7 +636,8 @@ impl BrowserLogins {
     }
 }
 
-/// True for a login of the last few minutes, and not for one that a wrong clock dates in the future.
+/// True if the login was in the last few minutes; false if its timestamp is in the future because
+/// of clock skew.
 fn is_recent(logged_in_at: Timestamp) -> bool {
     Timestamp::now().distance(logged_in_at) < LOGIN_FRESH_FOR
 }

@@ -96,7 +96,7 @@ pub struct RequestUser {
     pub session: Option<BrowserSessionId>,
     /// Credentials of a request without a session.
     pub(crate) grant: Option<LoginGrant>,
-    /// End of a session that began at the identity provider.
+    /// Expiry time of a single sign-on session.
     pub(crate) sign_on_ends_at: Option<Timestamp>,
 }
 
@@ -112,14 +112,14 @@ struct TrustedCheck {
     checked_at: Instant,
 }
 
-/// Origin of a session. Stored, and so append-only.
+/// Authentication method that started a session. The variants are stored, so only append to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SessionLogin {
     /// Login form, with the password of this [version](mailrook_store_api::meta::Credential::version).
     Password(u64),
     /// Single sign-on.
     Provider(ProviderGrant),
-    /// Sign-in to the admin console, which does not open the webmail.
+    /// Sign-in to the admin console; not valid for the webmail.
     Console(ConsoleGrant),
 }
 
@@ -137,7 +137,7 @@ struct Row<Login = SessionLogin> {
 enum StoredRow {
     /// Session with the version of its password.
     V1(Row<u64>),
-    /// Any other session, from feature level 13.
+    /// Any other kind of session; requires feature level 13.
     V2(Row),
 }
 
@@ -187,7 +187,7 @@ impl BrowserSessionId {
         Some(BrowserSessionId(id))
     }
 
-    /// Returns the id of the session that a cookie names, whether or not it exists.
+    /// Returns the session id that a cookie refers to, whether or not the session exists.
     pub fn of_cookie(cookie: &str) -> Option<BrowserSessionId> {
         session_key(cookie).map(|(_, id)| id)
     }
@@ -437,7 +437,7 @@ pub(crate) async fn scan(
     Ok(sessions)
 }
 
-/// Returns the origin of a valid session, without recording a use.
+/// Returns how a valid session was authenticated, without updating its last-use time.
 pub(crate) async fn peek(
     tables: &dyn SharedTables,
     record: &AccountRecord,
@@ -454,7 +454,7 @@ async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreE
     tables.update(vec![delete]).await.map(|_| ())
 }
 
-/// True if the account still allows a session of this origin.
+/// True if the account still allows a session that was authenticated this way.
 fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
     let mut passwords = record.credentials.iter();
     record.enabled

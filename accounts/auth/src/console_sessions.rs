@@ -1,9 +1,9 @@
 //! Sessions of the admin console.
 //!
-//! They are stored with the webmail's sessions, so whatever lists or ends those covers them too.
-//! Neither kind is accepted in place of the other. A console session needs a second factor or single
-//! sign-on, has a fixed lifetime, and is read from the store for every request. Roles are left to
-//! the caller.
+//! They are stored with the webmail's sessions, so listing and terminating browser sessions covers
+//! both kinds. Neither kind is accepted in place of the other. A console session needs a second
+//! factor or single sign-on, has a fixed lifetime, and is read from the store for every request.
+//! Roles are left to the caller.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -34,7 +34,7 @@ pub struct ConsoleLogin {
     pub(crate) proof: ConsoleProof,
 }
 
-/// Reason why a password does not open the console.
+/// Reason why a password login to the console failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsoleLoginFailure {
     /// The webmail would refuse the login too.
@@ -52,7 +52,7 @@ pub struct ConsoleUser {
     pub address: Address,
     /// Id of the role assignment under which the session began.
     pub assignment: u64,
-    /// End of the session.
+    /// Expiry time of the session.
     pub ends_at: Timestamp,
 }
 
@@ -64,10 +64,10 @@ pub(crate) struct ConsoleGrant {
     pub(crate) ends_at: Timestamp,
 }
 
-/// Authentication method of a console session. Stored, and so append-only.
+/// Authentication method of a console session. The variants are stored, so only append to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ConsoleProof {
-    /// The password of this version, and a code.
+    /// Password with this credential version, plus a second-factor code.
     PasswordAndCode(u64),
     /// Single sign-on.
     Provider(ProviderGrant),
@@ -187,7 +187,7 @@ impl ConsoleGrant {
         }
     }
 
-    /// True if the session of an enabled account is valid at this time.
+    /// True if the session is valid at the given time, assuming that its account is enabled.
     pub(crate) fn is_valid(&self, record: &AccountRecord, now: Timestamp) -> bool {
         let mut passwords = record.credentials.iter();
         now < self.ends_at

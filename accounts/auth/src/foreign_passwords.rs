@@ -1,5 +1,5 @@
-//! A node's state for passwords that came from another mail server: its access to back ends and
-//! to LDAP, and its knowledge of whether SCRAM may be offered.
+//! Per-node state for passwords that came from another mail server: the clients for external back
+//! ends and LDAP, and whether SCRAM may be offered.
 
 use std::{
     sync::{
@@ -24,7 +24,7 @@ use crate::{
 /// Interval at which a node asks the directory if it may offer SCRAM.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node's state for foreign passwords. The default reaches neither back ends nor LDAP.
+/// Per-node state for passwords from other servers. The default has no back-end or LDAP client.
 #[derive(Default)]
 pub struct ForeignPasswords {
     pub(crate) backends: Option<BackendPasswords>,
@@ -57,13 +57,13 @@ impl ForeignPasswords {
     }
 
     /// True if some login needs the plaintext password. SCRAM must not be offered then: clients
-    /// prefer it, and choose before they name the user.
+    /// prefer it, and choose the mechanism before they send the user name.
     pub fn needs_plaintext(&self) -> bool {
         self.needs_plaintext.load(Ordering::Relaxed)
     }
 
-    /// Keeps [`ForeignPasswords::needs_plaintext`] up to date, so that connections need no read of
-    /// their own. Never returns.
+    /// Keeps [`ForeignPasswords::needs_plaintext`] up to date, so that connections need not query
+    /// the directory. Never returns.
     pub async fn watch(&self, directory: &dyn AccountDirectory) {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -78,7 +78,7 @@ impl ForeignPasswords {
             Ok(needs_plaintext) => self
                 .needs_plaintext
                 .store(needs_plaintext, Ordering::Relaxed),
-            Err(error) => tracing::debug!(%error, "cannot read if SCRAM may be offered"),
+            Err(error) => tracing::debug!(%error, "cannot determine whether SCRAM may be offered"),
         }
     }
 

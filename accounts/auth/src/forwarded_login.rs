@@ -1,4 +1,4 @@
-//! Logins of users who live at a back end, which a proxy must pass on.
+//! Logins that the proxy must forward because the user is hosted on an external back end.
 //!
 //! A password goes to the back end, which alone decides. Any other proof (SCRAM, a token, an app
 //! password, a master login) is verified here, and the proxy then logs in with the back end's own
@@ -21,7 +21,8 @@ use crate::{
     log_refused_login_as, login::log_unavailable,
 };
 
-/// Time for which a login waits while its account is switching. Clients wait a minute or more.
+/// Maximum time that a login waits for its account's cutover to finish. Clients wait a minute or
+/// more.
 pub const SWITCH_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Interval at which a waiting login reads its account. The read is local, under the node's lease.
@@ -38,14 +39,14 @@ pub struct ForwardedLogin {
     pub login_name: String,
     /// Password for the back end to check; `None` if the user was authenticated here.
     pub password: Option<Password>,
-    /// `None` for a user without an account.
+    /// User as authenticated on this node; `None` for a user without an account.
     pub(crate) user: Option<Box<LoggedInUser>>,
     /// Attempt that the throttle has yet to count.
     pub(crate) attempt: Option<LoginAttemptFacts>,
     pub(crate) protocol: &'static str,
 }
 
-/// Looks up a login name. Except for submission, waits while the account is switching.
+/// Looks up a login name. Except for submission, waits while the account's cutover is in progress.
 pub(crate) async fn settled_target(
     directory: &dyn AccountDirectory,
     name: &str,
@@ -61,15 +62,17 @@ pub(crate) async fn settled_target(
             return Ok(target);
         }
         if Instant::now() >= deadline {
-            return Err(log_unavailable(&format!("{name} is still switching homes")));
+            return Err(log_unavailable(&format!(
+                "the cutover of {name} is still in progress"
+            )));
         }
         sleep(SWITCH_POLL_INTERVAL).await;
     }
 }
 
 impl ForwardedLogin {
-    /// Prepares the login of `target` at its back end; `None` if it has none that takes logins, or
-    /// may not log in.
+    /// Prepares the login of `target` at its external back end; `None` if the user has no back end
+    /// that accepts logins, or may not log in.
     pub(crate) async fn prepare(
         target: &LoginTarget,
         protocol: &'static str,
@@ -107,7 +110,7 @@ impl ForwardedLogin {
         })))
     }
 
-    /// Prepares the login of a user who was authenticated here, and whose home is not here.
+    /// Prepares the back-end login of a user whom this cluster has authenticated but does not host.
     pub(crate) async fn of_verified(
         user: Box<LoggedInUser>,
         protocol: &'static str,
@@ -142,8 +145,8 @@ impl ForwardedLogin {
     /// Registers the session after the back end has accepted the login, as [`confirm_login`] does.
     ///
     /// # Errors
-    /// Fails if the user has too many sessions, or the home has changed meanwhile. Nothing may then
-    /// be sent to the back end.
+    /// Fails if the user has too many sessions, or the account has moved to another server
+    /// meanwhile. Nothing may then be sent to the back end.
     pub async fn confirm(
         self,
         logins: &LoginServices,

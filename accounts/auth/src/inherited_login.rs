@@ -1,8 +1,8 @@
 //! Logins with passwords that came from another mail server.
 //!
 //! Such a password is checked in plaintext once, against its imported hash or at its back end, and
-//! then replaced by a verifier of ours. The replacement keeps the password's version, so no session
-//! ends, and it applies only to the verifier that was read, so it never undoes a concurrent
+//! then replaced by a native Mailrook verifier. The replacement keeps the password's version, so no
+//! session ends, and it applies only to the verifier that was read, so it never undoes a concurrent
 //! password change.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -28,7 +28,7 @@ use crate::{
 /// Time for which a login waits for its password to be stored. The next login tries again.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Plaintext password that matches none of our verifiers.
+/// Login whose plaintext password matches none of the account's native verifiers.
 pub(crate) struct InheritedLogin<'a> {
     pub(crate) password: &'a Password,
     pub(crate) client: Option<IpAddr>,
@@ -38,7 +38,7 @@ pub(crate) struct InheritedLogin<'a> {
 
 /// Stores a password that the account's back end has just accepted, so that submission needs no
 /// back end and the user can log in after a cutover. Does nothing if the password is known, or if
-/// the account's password was set here. `record` must have been read before the login.
+/// the account's password was set in this cluster. `record` must have been read before the login.
 pub async fn learn_password(
     record: &AccountRecord,
     password: &Password,
@@ -71,8 +71,8 @@ pub async fn learn_password(
     login.store(record, known).await;
 }
 
-/// The inherited password of an account that may log in, if it applies to `scope`, and its index
-/// in the record. An account has at most one.
+/// Returns the account's inherited password (one from another server) and its index in the record,
+/// if the account may log in and the password is valid for `scope`. An account has at most one.
 pub(crate) fn inherited_password(
     record: &AccountRecord,
     scope: CredentialScope,
@@ -113,8 +113,9 @@ impl InheritedLogin<'_> {
     }
 
     /// Checks the password of a user without an account at the domain's back end. If it is correct,
-    /// adds an account that lives there: submission needs one for its limits, its queue entries
-    /// and the revocation of its sessions. Returns the account and the index of its password.
+    /// adds an account hosted on that back end: submission needs one for its limits, its queue
+    /// entries and the revocation of its sessions. Returns the account and the index of its
+    /// password.
     pub(crate) async fn enrol(
         &self,
         name: &str,
@@ -189,7 +190,7 @@ impl InheritedLogin<'_> {
         accepted.await
     }
 
-    /// Replaces the verifier of `known` by one of ours. A failure does not fail the login.
+    /// Replaces the verifier of `known` with a native one. A failure does not fail the login.
     async fn store(&self, record: &AccountRecord, known: &Credential) {
         let store = async {
             let (password, salt) = (self.password.clone(), salt_of(Some(record))?);

@@ -40,9 +40,10 @@ use self::{
 pub use self::{names::store_ldap_login_names, stats::LdapLoginStats};
 use crate::{LoginServices, login::log_unavailable};
 
-/// Time for a bind at all servers together; less than [`state::BIND_ABANDONED_AFTER`].
+/// Total timeout for a bind across all servers; less than [`state::BIND_ABANDONED_AFTER`].
 const BIND_TIMEOUT: Duration = Duration::from_secs(50);
-/// Time for which the last good password waits for LDAP, before its stored hash decides.
+/// Time that a login with the last accepted password waits for LDAP before falling back to the
+/// stored hash.
 const KNOWN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a login waits for LDAP to come back, once it is known to be down.
 const OUTAGE_WAIT: Duration = Duration::from_millis(500);
@@ -50,7 +51,7 @@ const OUTAGE_WAIT: Duration = Duration::from_millis(500);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a waiting login reads the account's state.
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time for which LDAP counts as down after a failure, unless it answers.
+/// Time for which LDAP is assumed to be down after a failure, unless a request succeeds sooner.
 const OUTAGE_ASSUMED_FOR: Duration = Duration::from_secs(300);
 /// Cache lifetime of a password that was accepted in an outage.
 const OUTAGE_CACHE_LIFETIME: Duration = Duration::from_secs(30);
@@ -62,13 +63,13 @@ const CHECKS_MAX: usize = 10_000;
 /// Settings of LDAP logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LdapLoginSettings {
-    /// Time after a successful bind during which its password is accepted without another.
+    /// Time after a successful bind during which the same password is accepted without a new bind.
     pub cache_lifetime: Duration,
     /// Time after a successful bind during which its password is accepted in an outage.
     pub outage_lifetime: Duration,
-    /// Number of wrong passwords in a row that are sent to LDAP for an account; 0 for no limit.
+    /// Maximum consecutive wrong passwords sent to LDAP per account; 0 for no limit.
     pub failed_binds_max: u64,
-    /// Time without a failed bind after which LDAP forgets the earlier ones.
+    /// Time without a failed bind after which the LDAP server resets its failure count.
     pub failed_binds_window: Duration,
 }
 
@@ -81,14 +82,14 @@ pub struct LdapLogins {
     pub(crate) names: LoginNames,
     cache: Mutex<HashMap<AccountId, CachedPassword>>,
     checks: Mutex<HashMap<CheckKey, Shared<BoxFuture<'static, LdapVerdict>>>>,
-    /// Time of the last request, if it failed.
+    /// Time of the last LDAP request, if it failed.
     failed_at: Mutex<Option<Instant>>,
-    /// Held by the only bind that a node tries while LDAP is down.
+    /// Limits the node to one bind at a time while LDAP is down.
     probe: Arc<tokio::sync::Mutex<()>>,
     stats: Mutex<LdapLoginStats>,
 }
 
-/// Identity of a check. Disabling or relinking an account changes the version.
+/// Key that identifies a password check. Disabling or relinking an account changes the version.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct CheckKey {
     account: AccountId,
@@ -96,8 +97,8 @@ pub(crate) struct CheckKey {
     fingerprint: [u8; 16],
 }
 
-/// Last password that this node accepted for an account. After its expiry it still saves the slow
-/// hash.
+/// Last password that this node accepted for an account. An expired entry still avoids recomputing
+/// the slow hash.
 struct CachedPassword {
     key: CheckKey,
     hash: SlowHash,
@@ -113,7 +114,7 @@ pub(crate) struct LdapCheck {
     pub(crate) is_familiar: bool,
 }
 
-/// Bind that is noted in the account's stored state.
+/// Bind that is recorded as pending in the account's stored state.
 struct NotedBind {
     check: Arc<LdapCheck>,
     hash: SlowHash,
@@ -198,7 +199,7 @@ impl LdapLogins {
         *self.stats.lock()
     }
 
-    /// True if this node's last request to LDAP failed, and is recent.
+    /// True if this node's last LDAP request was recent and failed.
     pub(crate) fn is_down(&self) -> bool {
         let failed_at = *self.failed_at.lock();
         failed_at.is_some_and(|at| at.elapsed() < OUTAGE_ASSUMED_FOR)
@@ -214,7 +215,8 @@ impl LdapLogins {
         is_cached
     }
 
-    /// Checks a password that is not in the cache. Concurrent logins with it share one check.
+    /// Checks a password that is not in the cache. Concurrent logins with the same password share
+    /// one check.
     pub(crate) async fn check(
         self: &Arc<LdapLogins>,
         check: LdapCheck,
@@ -300,10 +302,12 @@ impl LdapLogins {
             }
             sleep(TURN_POLL_INTERVAL).await;
         }
-        Ok(unavailable(&"LDAP has not answered an earlier login"))
+        Ok(unavailable(
+            &"timed out waiting for an earlier LDAP bind of this account",
+        ))
     }
 
-    /// Returns `None` if the pool is overloaded.
+    /// Computes the password's slow hash. Returns `None` if the hashing pool is overloaded.
     async fn slow_hash(&self, check: &LdapCheck, hashing: &BlockingPool) -> Option<SlowHash> {
         let hash_of = |known: &CachedPassword| (known.key == check.key).then_some(known.hash);
         let cached = self.cache.lock().get(&check.key.account).and_then(hash_of);
@@ -314,7 +318,7 @@ impl LdapLogins {
         hashing.run(move || password.slow_hash(salt)).await.ok()
     }
 
-    /// Runs the bind. The last good password does not wait long for it.
+    /// Runs the bind, with a shorter wait if the password is the last one that LDAP accepted.
     async fn await_bind(self: &Arc<LdapLogins>, bind: NotedBind, is_known: bool) -> LdapVerdict {
         let (key, hash) = (bind.check.key, bind.hash);
         let wait = self.wait_before_fallback();
@@ -332,7 +336,7 @@ impl LdapLogins {
         }
     }
 
-    /// Binds, and records the answer. Returns `None` if there is none.
+    /// Binds and records the result. Returns `None` if LDAP does not respond.
     async fn bind(self: Arc<LdapLogins>, mut bind: NotedBind) -> Option<BindVerdict> {
         let (key, hash) = (bind.check.key, bind.hash);
         let verdict = {
@@ -352,7 +356,7 @@ impl LdapLogins {
         match self.replace(key.account, Some(noted), &bind.state).await {
             Ok(true) => {}
             Ok(false) => tracing::debug!("the stored LDAP passwords changed during a bind"),
-            Err(error) => tracing::warn!(%error, "cannot store the answer of LDAP to a login"),
+            Err(error) => tracing::warn!(%error, "cannot store the result of an LDAP bind"),
         }
         match verdict {
             Some(BindVerdict::Accepted) => {
@@ -395,7 +399,8 @@ impl LdapLogins {
         cache.insert(key.account, CachedPassword { key, hash, expires });
     }
 
-    /// Stores the state of an account; false if the stored one is no longer `expected`.
+    /// Compare-and-swaps an account's state; returns false if the stored state is no longer
+    /// `expected`.
     async fn replace(
         &self,
         account: AccountId,

@@ -11,7 +11,7 @@
 //! - the per-connection failure limit ([`ConnectionFailedLogins`]). SMTP counts failures in its own
 //!   session instead, which also closes on other errors.
 //!
-//! The login of a user who lives at a back end ends in a [`ForwardedLogin`] instead.
+//! The login of a user who is hosted on an external back end ends in a [`ForwardedLogin`] instead.
 //!
 //! The [`RevocationWatcher`] terminates sessions whose access is revoked after login.
 //!

@@ -82,7 +82,8 @@ pub enum LoginStep {
     Challenge(Vec<u8>),
     /// The client is logged in as this user.
     Done(Box<LoggedInUser>),
-    /// The user lives at a back end, to which the login must be passed on. Only for IMAP and POP3.
+    /// The user is hosted on an external back end, to which the login must be forwarded. Only for
+    /// IMAP and POP3.
     Forward(Box<ForwardedLogin>),
     /// The login has failed.
     Failed(LoginFailure),
@@ -115,7 +116,7 @@ pub enum LoginFailure {
     /// The password is correct, but is not valid for this protocol because the account has a second
     /// factor.
     AppPasswordNeeded,
-    /// The user lives at a back end, and this protocol is not proxied.
+    /// The user is hosted on an external back end, and this protocol is not proxied.
     HomeElsewhere,
 }
 
@@ -156,7 +157,7 @@ pub struct LoginContext<'a> {
 pub struct LoginDriver {
     exchange: SaslExchange,
     account: Option<Box<LoginAccount>>,
-    /// Login at the back end, if the user lives at one.
+    /// Login to forward, if the user is hosted on an external back end.
     forward: Option<Box<ForwardedLogin>>,
     /// Indexes of the account passwords given to the SASL exchange, in the exchange's order.
     known_passwords: Vec<usize>,
@@ -374,7 +375,7 @@ impl LoginDriver {
         }
     }
 
-    /// Looks up the account, and notes if the login belongs to a back end.
+    /// Looks up the account, and records whether the login must be forwarded to a back end.
     async fn look_up(
         &mut self,
         name: &str,
@@ -414,8 +415,8 @@ impl LoginDriver {
         matches!(self.scope, CredentialScope::Imap | CredentialScope::Pop3)
     }
 
-    /// True if the back end must check the password. It knows neither app passwords nor second
-    /// factors, and would not protect a synced account from being locked in LDAP.
+    /// True if the back end must check the password. A back end knows neither app passwords nor
+    /// second factors, and would not protect a synced account from being locked in LDAP.
     fn is_for_backend(&self, check: &PasswordCheck, logins: &LoginServices) -> bool {
         let Some(account) = self.forward.as_ref().and(self.account.as_ref()) else {
             return self.forward.is_some();
@@ -453,7 +454,7 @@ impl LoginDriver {
         }
     }
 
-    /// Passes on a login that was verified here, if its user lives at a back end.
+    /// Forwards a locally verified login if its user is hosted on an external back end.
     async fn route(&mut self, step: LoginStep, directory: &dyn AccountDirectory) -> LoginStep {
         let user = match step {
             LoginStep::Done(user) if self.is_proxied() && !user.account.record.home.is_here() => {
@@ -484,7 +485,7 @@ impl LoginDriver {
         name
     }
 
-    /// Turns a master's successful login into that of the requested user.
+    /// Converts a successful master login into a login as the requested user.
     async fn authorize(
         &mut self,
         step: LoginStep,
@@ -536,8 +537,9 @@ impl LoginDriver {
         verdict
     }
 
-    /// Checks a password against our verifiers, then as an inherited one. Ours are always hashed
-    /// first, so a fast foreign hash does not reveal its user.
+    /// Checks a password against the native verifiers, then against the one inherited from another
+    /// server. The native hash is always computed first, so that the timing of a fast imported hash
+    /// does not reveal that the user exists.
     async fn check_verifiers(
         &mut self,
         check: PasswordCheck,

@@ -32,7 +32,7 @@ use tokio::{
 
 use crate::log_sampler::LogSampler;
 
-/// Names under which logins are logged.
+/// Protocol names under which logins are recorded.
 const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesieve"];
 /// Minimum interval between two recorded logins of one account, protocol and client. A JMAP client
 /// logs in with every request.
@@ -56,10 +56,10 @@ const ATTEMPTS_MAX: usize = 5;
 
 static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
 
-/// A login, or a series of failed logins that agree in all but the time.
+/// A login, or a series of failed logins that differ only in their time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginRecord {
-    /// Time of the latest one.
+    /// Time of the most recent attempt.
     pub at: Timestamp,
     /// Name of the protocol, such as `imap`.
     pub protocol: String,
@@ -144,7 +144,7 @@ impl LoginHistory {
         }
     }
 
-    /// Writes logins to the table until the shutdown, and once more then.
+    /// Writes logins to the table periodically, and a final time at shutdown.
     pub async fn run(
         self: Arc<LoginHistory>,
         tables: Arc<dyn SharedTables>,
@@ -259,7 +259,7 @@ async fn write_failures(
             return Ok(());
         }
     }
-    let text = "other nodes keep changing an account's failed logins";
+    let text = "cannot update an account's failed logins: too many concurrent updates";
     Err(StoreError::Unavailable(text.to_owned()))
 }
 
@@ -292,7 +292,7 @@ fn encode(records: Vec<LoginRecord>) -> Vec<u8> {
     postcard::to_stdvec(&Row::V1(records)).expect("serializing to memory cannot fail")
 }
 
-/// Decodes a row. One that a newer version wrote is empty.
+/// Decodes a row. A row written by a newer version decodes as empty.
 fn decode(row: Option<&[u8]>) -> Vec<LoginRecord> {
     match row.and_then(|row| postcard::from_bytes(row).ok()) {
         Some(Row::V1(records)) => records,

@@ -36,7 +36,7 @@ impl MasterGrant {
     }
 }
 
-/// True if the login name belongs to a master, and the protocol has master logins.
+/// True if the login name belongs to a master, and the protocol supports master logins.
 pub(crate) fn is_master(name: &str, scope: CredentialScope, logins: &LoginServices) -> bool {
     let is_listed = |name: Address| {
         let mut masters = logins.masters.iter();
@@ -62,7 +62,7 @@ pub(crate) fn split_name(
     is_master(&master, scope, logins).then(|| (complete(user), master))
 }
 
-/// Turns the login of an authenticated master into one of `user`, and logs it.
+/// Converts an authenticated master's login into a login as `user`, and logs it.
 pub(crate) async fn act_as(
     master: &AccountRecord,
     user: &str,

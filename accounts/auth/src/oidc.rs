@@ -44,7 +44,7 @@ use crate::{
 /// ten minutes at most (RFC 6749 §4.1.2).
 pub const SIGN_ON_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// Feature level from which all nodes can read the sessions.
+/// Minimum feature level at which all nodes can read single sign-on sessions.
 const LEVEL_SIGN_ON: u32 = LEVEL_REVOCATIONS;
 /// Maximum number of accounts that one logout token signs out. There are several only if the user's
 /// address has changed at the provider.
@@ -61,14 +61,15 @@ pub struct SingleSignOn {
     session_lifetime: Duration,
 }
 
-/// Return of a browser from the provider.
+/// Callback request from a browser that the provider has redirected back.
 #[derive(Clone, Copy)]
 pub struct SignOnReturn<'a> {
     /// Secret that the browser has kept since [`SingleSignOn::start`].
     pub flow: &'a FlowSecret,
     /// Response of the provider.
     pub response: &'a AuthorizationResponse,
-    /// Session that the browser had at the start. It ends if it belongs to the same account.
+    /// Session that the browser had when the sign-in started. It is terminated if it belongs to the
+    /// same account.
     pub replaces: Option<BrowserSessionId>,
     /// The browser's user agent string.
     pub device: &'a str,
@@ -84,12 +85,12 @@ pub struct SignOnSession {
     pub id_token: String,
 }
 
-/// Reason why a sign-in failed, as far as the user may know it. The log has the details.
+/// Reason why a sign-in failed, limited to what may be shown to the user. The log has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignOnFailure {
     /// The sign-in took too long, was already completed, or began in another browser.
     Expired,
-    /// The user cancelled, or the provider does not admit the user.
+    /// The user cancelled, or the provider denied access.
     Denied,
     /// The provider reported another error, or its response is not valid.
     Invalid,
@@ -97,7 +98,7 @@ pub enum SignOnFailure {
     Unverified,
     /// The user has no enabled account.
     NoAccount,
-    /// The user lives at a back end.
+    /// The user's mail is hosted on an external back end.
     HomeElsewhere,
     /// Temporary failure of the provider or the store.
     Unavailable,
@@ -212,7 +213,8 @@ impl SingleSignOn {
         Ok(ended)
     }
 
-    /// Verifies a return from the provider, once. Returns the account, its grant and the ID token.
+    /// Verifies the provider's callback and rejects replays. Returns the account, its grant and the
+    /// ID token.
     async fn authenticate(
         &self,
         back: SignOnReturn<'_>,
@@ -243,7 +245,7 @@ impl SingleSignOn {
         Ok((record, grant, identity.id_token))
     }
 
-    /// Asks the provider who has signed in. Failures are throttled like wrong passwords.
+    /// Obtains the user's identity from the provider. Failures are throttled like wrong passwords.
     async fn identify(&self, back: SignOnReturn<'_>) -> Result<OidcIdentity, SignOnFailure> {
         let logins = &self.browsers.logins;
         let code = back.response.code.as_deref().unwrap_or_default();
@@ -280,7 +282,7 @@ impl SingleSignOn {
         Err(failure)
     }
 
-    /// Finds the enabled account that the provider names, and logs why there is none.
+    /// Finds the enabled account for the provider's identity, or logs why there is none.
     async fn account_of(
         &self,
         name: &str,
@@ -309,7 +311,8 @@ impl SingleSignOn {
         Err(SignOnFailure::NoAccount)
     }
 
-    /// Marks the sign-in as completed, and indexes its names. Returns false if it already was.
+    /// Marks the sign-in as completed, and indexes its `sub` and `sid` hashes. Returns false if it
+    /// was already completed.
     async fn register(
         &self,
         flow: &FlowSecret,
@@ -339,7 +342,7 @@ impl SingleSignOn {
     }
 }
 
-/// Hashes of the names of a session at the provider, the most specific first.
+/// Hashes of the claims (`sid`, `sub`) that identify a provider session, the most specific first.
 fn claim_hashes(session: &ProviderSession) -> impl Iterator<Item = ClaimHash> + use<> {
     let hash = |claim: &str, value: &Option<String>| {
         let value = value.as_ref()?;

@@ -1,4 +1,4 @@
-//! The right to a browser session that a sign-in at the identity provider grants.
+//! Validity of browser sessions that were started by single sign-on.
 //!
 //! A password session ends when its password gets a new version. This kind has no password, and the
 //! account may have none either, so it is tied to [`AccountRecord::credentials_version`]. It must
@@ -24,9 +24,9 @@ pub(crate) struct ProviderGrant {
     pub(crate) seen: SeenCredentials,
     /// Time at which the user last entered credentials at the provider.
     pub(crate) authenticated_at: Timestamp,
-    /// Time at which the session ends, however active it is.
+    /// Absolute expiry time of the session, regardless of activity.
     pub(crate) ends_at: Timestamp,
-    /// Hashes by which a logout token may name the session.
+    /// Hashes of the claims by which a logout token may identify the session.
     pub(crate) names: Vec<ClaimHash>,
 }
 
@@ -45,7 +45,8 @@ impl SeenCredentials {
         }
     }
 
-    /// True if the record proves that the account's sessions have not been revoked since.
+    /// True if the record proves that the account's sessions have not been revoked since this
+    /// summary was taken.
     fn is_unrevoked(self, record: &AccountRecord) -> bool {
         let mut passwords = record.credentials.iter();
         record.credentials_version <= self.version + u64::from(self.has_passwords)
@@ -54,12 +55,13 @@ impl SeenCredentials {
 }
 
 impl ProviderGrant {
-    /// True if the session of an enabled account is still valid.
+    /// True if the session is still valid, assuming that its account is enabled.
     pub(crate) fn is_valid(&self, record: &AccountRecord) -> bool {
         Timestamp::now() < self.ends_at && self.seen.is_unrevoked(record)
     }
 
-    /// Advances a valid grant to the record. Returns true if that changes it.
+    /// Updates a valid grant to the record's current credentials. Returns true if the grant
+    /// changed.
     pub(crate) fn catch_up(&mut self, record: &AccountRecord) -> bool {
         let is_behind = self.seen.version < record.credentials_version;
         if is_behind {

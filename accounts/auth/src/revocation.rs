@@ -76,7 +76,7 @@ struct Progress {
     due: BTreeSet<AccountId>,
     /// Accounts that the current full sweep has not checked yet.
     sweep: BTreeSet<AccountId>,
-    /// True if the last check of the sessions without an account failed.
+    /// True if the last check of sessions whose users have no account failed.
     has_missed_accountless: bool,
 }
 

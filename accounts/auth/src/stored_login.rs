@@ -1,4 +1,4 @@
-//! References to logins, for things that outlive a request but must end with its credential.
+//! References to logins, for state that outlives a request but must be revoked with its credential.
 
 use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
@@ -16,7 +16,7 @@ pub struct StoredLogin {
 }
 
 impl StoredLogin {
-    /// Refers to the credential that authenticated a request.
+    /// Creates a reference to the credential that authenticated a request.
     pub fn of(user: &RequestUser) -> StoredLogin {
         StoredLogin {
             session: user.session,

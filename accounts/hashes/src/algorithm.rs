@@ -11,7 +11,7 @@ use crate::{des_crypt::des_crypt, md5_crypt::md5_crypt};
 /// Longest password that libxcrypt hashes. The time of MD5-crypt and SHA-crypt grows with the
 /// length, which the client chooses.
 const CRYPT_PASSWORD_BYTES_MAX: usize = 511;
-/// bcrypt ignores the rest of a password.
+/// Maximum password length that bcrypt uses; it ignores any further bytes.
 const BCRYPT_PASSWORD_BYTES: usize = 72;
 
 /// Algorithm with all its inputs except the password.
@@ -79,8 +79,8 @@ pub(crate) enum DigestKind {
 }
 
 impl Algorithm {
-    /// Hashes a password. `len` is the output length for algorithms that have a choice. Returns
-    /// `None` if the algorithm does not take this password.
+    /// Hashes a password. `len` is the output length for algorithms with variable-length output.
+    /// Returns `None` if the algorithm does not accept this password.
     pub(crate) fn compute(&self, password: &[u8], len: usize) -> Option<Vec<u8>> {
         let crypt_password = (password.len() <= CRYPT_PASSWORD_BYTES_MAX).then_some(password);
         let mut output = vec![0; len];

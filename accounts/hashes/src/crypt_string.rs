@@ -17,7 +17,7 @@ const ARGON2_PASSES_MAX: u32 = 16;
 
 const SHA_CRYPT_ROUNDS_DEFAULT: u32 = 5000;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// Some programs made salts with nonzero padding bits.
+/// Base64 variant of bcrypt. Tolerates the nonzero padding bits that some programs put in salts.
 const BCRYPT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
 

@@ -108,7 +108,7 @@ impl ForeignHash {
         &self.text
     }
 
-    /// Name of the scheme that the hash really has, whatever its prefix says.
+    /// Name of the hash's actual scheme, which may differ from its prefix.
     pub fn scheme(&self) -> &'static str {
         self.decoded.scheme
     }

@@ -1,7 +1,8 @@
 //! The `{SCHEME}value` syntax, with the encoding suffixes `.HEX` and `.B64`.
 //!
 //! A prefix may be wrong, as in `{MD5}$6$…` or `{SHA512-CRYPT}$2y$…`: programs pass the value to
-//! crypt(3), which does not see the prefix. A value that names its own method therefore decides.
+//! crypt(3), which does not see the prefix. A method named in the value therefore overrides the
+//! prefix.
 
 use std::num::NonZeroU32;
 
@@ -21,7 +22,7 @@ use crate::{
     crypt_string,
 };
 
-/// Above OWASP's recommendation for PBKDF2 with HMAC-SHA-1, which is 1,300,000.
+/// Maximum PBKDF2 iterations; above OWASP's recommendation of 1,300,000 for HMAC-SHA-1.
 const PBKDF2_ROUNDS_MAX: u32 = 2_000_000;
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -247,7 +248,7 @@ impl Scheme {
         }
     }
 
-    /// Decodes `len` bytes. Without a suffix, the length of the value tells its encoding.
+    /// Decodes `len` bytes. Without a suffix, the encoding is inferred from the value's length.
     fn decode_exactly(self, value: &str, len: usize) -> Option<Vec<u8>> {
         let by_length = match value.len() == 2 * len {
             true => Encoding::Hex,

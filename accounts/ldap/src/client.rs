@@ -1,4 +1,4 @@
-//! The client: several servers with the same data, tried in order.
+//! LDAP client with ordered failover across servers that hold the same data.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,10 +10,10 @@ use crate::{
     explain, reply::Failure, schema::Schema, server::Server,
 };
 
-/// Interval between checks of a failed server while another one works.
+/// Interval between health checks of a failed server while another server is up.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Time that a login waits for the checks that it has started because no server works.
+/// Time that a login waits for the health checks that it starts when all servers are down.
 const RECHECK_WAIT: Duration = Duration::from_secs(1);
 
 /// Client of the servers in `[ldap]`. It connects on demand.
@@ -57,8 +57,8 @@ impl LdapClient {
         self.servers.iter().any(|server| server.is_up())
     }
 
-    /// Starts the checks of failed servers that are due. If no server works, all are due, and a
-    /// short wait lets the first login after an outage succeed.
+    /// Starts the due health checks of failed servers. If all servers are down, checks them all and
+    /// waits briefly, so that the first login after an outage can succeed.
     async fn recheck(&self) {
         let after = match self.has_working_server() {
             true => RECHECK_INTERVAL,
@@ -127,8 +127,8 @@ impl UserSource for LdapClient {
 /// would let anyone mark them as down.
 const PASSWORD_BYTES_MAX: usize = 4_096;
 
-/// False for a password that is refused without a request. With an empty one, a bind may succeed
-/// as anonymous (RFC 4513 §5.1.2); a server written in C may take a NUL for the end.
+/// False for a password that is rejected without a bind. A bind with an empty password may succeed
+/// as anonymous (RFC 4513 §5.1.2), and a server written in C may truncate a password at a NUL.
 pub(crate) fn is_sendable(password: &str) -> bool {
     (1..=PASSWORD_BYTES_MAX).contains(&password.len()) && !password.contains('\0')
 }

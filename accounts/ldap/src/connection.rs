@@ -1,4 +1,4 @@
-//! One LDAP connection: binds, and searches that are complete or fail.
+//! One LDAP connection, for binds and searches. A search returns a complete result or fails.
 //!
 //! A connection whose request failed or was cancelled must be dropped, which closes it.
 
@@ -21,16 +21,16 @@ use crate::{
 /// Entries per page: OpenLDAP's default size limit, and half of Active Directory's.
 const PAGE_ENTRIES: i32 = 500;
 
-/// Maximum number of entries of a search.
+/// Maximum number of entries per search.
 const SEARCH_ENTRIES_MAX: usize = 1_000_000;
 
-/// Maximum size of the entries of a search.
+/// Maximum total size of a search result.
 const SEARCH_BYTES_MAX: usize = 1 << 30;
 
 /// Maximum number of pages of a search, or ranges of an attribute. Servers may send short pages.
 const PAGES_MAX: usize = 20_000;
 
-/// Maximum number of entries of a search that should find one.
+/// Maximum number of entries returned by a search that is expected to match only one.
 const LOOKUP_ENTRIES_MAX: usize = 100;
 
 /// Control for paged results (RFC 2696).
@@ -118,7 +118,7 @@ impl Connection {
         bind.await.map_err(|_| malformed())?.map_err(disconnected)
     }
 
-    /// Runs a search that should find one entry.
+    /// Runs a search that is expected to match a single entry.
     pub async fn lookup(&mut self, search: &Search<'_>) -> Result<Vec<Entry>, Failure> {
         let mut budget = Budget {
             entries: LOOKUP_ENTRIES_MAX,
@@ -127,8 +127,8 @@ impl Connection {
         Ok(self.request(search, &mut budget).await?.0)
     }
 
-    /// Runs a search in pages, and passes each entry to `accept` with all its values. Each request
-    /// has the time `timeout`. After an error, the entries passed so far must be discarded.
+    /// Runs a search in pages, and passes each entry to `accept` with all its values. `timeout`
+    /// applies to each request. After an error, the entries passed so far must be discarded.
     pub async fn list(
         &mut self,
         search: &Search<'_>,
@@ -160,8 +160,8 @@ impl Connection {
         Err(too_large())
     }
 
-    /// Fetches the values that Active Directory holds back: it sends 1,500 of an attribute at a
-    /// time, as `member;range=0-1499`.
+    /// Fetches the remaining values by range retrieval: Active Directory sends only 1,500 values of
+    /// an attribute at a time, as `member;range=0-1499`.
     async fn read_ranges(
         &mut self,
         entry: &mut Entry,

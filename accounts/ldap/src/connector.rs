@@ -26,7 +26,7 @@ const STARTTLS_REQUEST: &[u8] = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.
 /// Maximum size of the response to StartTLS, which holds a result code and a line of text.
 const STARTTLS_RESPONSE_BYTES_MAX: usize = 1_024;
 
-/// Trust and credentials, which are the same for all servers.
+/// Trusted CAs and service account credentials, shared by all servers.
 pub(crate) struct Connector {
     tls: Option<Arc<ClientConfig>>,
     has_ca_file: bool,
@@ -54,7 +54,7 @@ impl Connector {
         Ok(connector)
     }
 
-    /// True unless the server is on this host and nothing asks for TLS.
+    /// True if TLS is required: for `ldaps://`, with a CA file, or for any non-loopback host.
     pub fn uses_tls(&self, url: &LdapUrl) -> bool {
         url.implicit_tls || self.has_ca_file || !url.is_loopback()
     }
@@ -64,7 +64,7 @@ impl Connector {
         self.secure(url, connect(url).await?).await
     }
 
-    /// Opens a connection for searches.
+    /// Opens a connection and binds as the service account, for searches.
     pub async fn open_as_service(&self, url: &LdapUrl) -> Result<Connection, Failure> {
         let mut connection = self.open(url).await?;
         self.bind_as_service(&mut connection).await?;
@@ -102,7 +102,7 @@ impl Connector {
     }
 }
 
-/// Connects to the first address of the server that accepts.
+/// Tries the server's IP addresses in order until one accepts the connection.
 pub(crate) async fn connect(url: &LdapUrl) -> Result<TcpStream, Failure> {
     let host = url.host.as_str();
     let addresses = tokio::net::lookup_host((host, url.port)).await;
@@ -125,7 +125,8 @@ pub(crate) async fn connect(url: &LdapUrl) -> Result<TcpStream, Failure> {
         })
 }
 
-/// Asks for TLS, and reads exactly the response, so that no later plaintext is taken as protected.
+/// Sends StartTLS and reads no further than its response, so that injected plaintext is never
+/// treated as protected.
 async fn start_tls(tcp: &mut TcpStream) -> Result<(), Failure> {
     let exchange = async {
         tcp.write_all(STARTTLS_REQUEST).await?;
@@ -147,7 +148,7 @@ async fn start_tls(tcp: &mut TcpStream) -> Result<(), Failure> {
              certificate on the server"
         ))),
         Err(error) => Err(Failure::server(format!(
-            "StartTLS failed: {error}; if the port expects TLS from the start, use ldaps://"
+            "StartTLS failed: {error}; if the port expects implicit TLS, use ldaps://"
         ))),
     }
 }
@@ -183,7 +184,7 @@ fn tls_failure(error: &LdapError) -> Failure {
         .and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let remedy = match tls {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "set ldap.ca_file to the certificate of the CA that issued the server's"
+            "set ldap.ca_file to the certificate of the CA that issued the server's certificate"
         }
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },

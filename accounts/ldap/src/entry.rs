@@ -1,9 +1,10 @@
 //! Entries as a server sends them. `ldap3::SearchEntry` is not used: it panics on malformed input,
-//! is sensitive to the case of attribute names, and files binary values by their content.
+//! is sensitive to the case of attribute names, and classifies values as binary or text by their
+//! content.
 
 use ldap3::asn1::StructureTag;
 
-/// Maximum length of a server's text in a message or display name, in characters.
+/// Maximum length of server-supplied text in a message or display name, in characters.
 const TEXT_CHARS_MAX: usize = 256;
 
 /// Entry with its attributes in the server's order.
@@ -43,7 +44,7 @@ impl Entry {
         })
     }
 
-    /// Values of an attribute, from all its ranges.
+    /// Values of an attribute, including all ranges retrieved.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         let named = move |attribute: &&Attribute| attribute.name().eq_ignore_ascii_case(name);
         let attributes = self.attributes.iter().filter(named);
@@ -73,13 +74,13 @@ impl Entry {
 }
 
 impl Attribute {
-    /// Description without the range option.
+    /// Attribute description without the range option.
     pub fn name(&self) -> &str {
         self.split_range()
             .map_or(&self.description, |(name, _)| name)
     }
 
-    /// Last index of the range, if Active Directory holds back further values.
+    /// Last index of the range, if Active Directory has more values to retrieve.
     pub fn partial_range_end(&self) -> Option<&str> {
         let (_, range) = self.split_range()?;
         let end = range.split_once('-').map_or(range, |(_, end)| end);

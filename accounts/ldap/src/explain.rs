@@ -1,4 +1,4 @@
-//! Diagnosis of one login. Takes the steps of a sync and a login one by one, over new connections.
+//! Diagnoses a login by running each step of a sync and a login separately, over new connections.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,10 +17,10 @@ use crate::{
     server::{Server, find_user},
 };
 
-/// Duration of a search by ID above which an index is probably missing.
+/// Threshold above which a slow search by ID suggests a missing index.
 const SLOW_SEARCH: Duration = Duration::from_millis(500);
 
-/// Maximum number of DNs or aliases in one step.
+/// Maximum number of DNs or aliases listed in a step.
 const LISTED_MAX: usize = 10;
 
 /// Explains a login on the first server that the service account can bind to.
@@ -124,7 +124,7 @@ impl Explainer<'_> {
         self.record(&action, reply::describe_verdict(verdict))
     }
 
-    /// Finds the one user with this name, or says why there is none.
+    /// Finds the only user with this name, or reports why there is none.
     async fn search(&mut self, connection: &mut Connection, login: &str) -> Option<Entry> {
         let server = self.server;
         let schema = &server.schema;
@@ -187,7 +187,7 @@ impl Explainer<'_> {
     }
 }
 
-/// Says why no user matches the filter `by_name`.
+/// Explains why no user matches the filter `by_name`.
 async fn why_no_user(
     connection: &mut Connection,
     schema: &Schema,

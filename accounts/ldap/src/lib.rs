@@ -9,7 +9,7 @@
 //! - `reply` interprets result codes, and `explain` diagnoses a login.
 //!
 //! *Architecture Invariant:* this crate knows nothing of the store, and never writes to a server. A
-//! list that it returns is complete, and a server's failure is never taken for a wrong password.
+//! list that it returns is complete, and a server's failure is never mistaken for a wrong password.
 
 mod client;
 mod connection;

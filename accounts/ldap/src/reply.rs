@@ -26,7 +26,8 @@ const BUSY: u32 = 51;
 const UNAVAILABLE: u32 = 52;
 const UNWILLING_TO_PERFORM: u32 = 53;
 
-/// Control of draft-behera-ldap-password-policy, by which a server says why it refuses a bind.
+/// Password policy control (draft-behera-ldap-password-policy), which gives the reason for a failed
+/// bind.
 pub(crate) const PASSWORD_POLICY_OID: &str = "1.3.6.1.4.1.42.2.27.8.5.1";
 
 pub(crate) const NOT_LISTED: BindVerdict = BindVerdict::Refused("the user is no longer listed");
@@ -50,7 +51,7 @@ pub(crate) enum FailureKind {
     Disconnected,
     /// The server is unusable for all logins.
     Server,
-    /// The failure says nothing about other logins.
+    /// The failure affects only this request; the server is not marked as down.
     Request,
 }
 
@@ -104,7 +105,7 @@ pub(crate) fn verdict(result: &LdapResult) -> Result<BindVerdict, Failure> {
     })
 }
 
-/// Describes a verdict as the outcome of a step of an explanation.
+/// Converts a bind verdict into the outcome of a diagnostic step.
 pub(crate) fn describe_verdict(verdict: BindVerdict) -> Result<String, String> {
     match verdict {
         BindVerdict::Accepted => Ok("the password is accepted".to_owned()),
@@ -177,7 +178,7 @@ fn limit_remedy(preset: LdapPreset) -> &'static str {
     }
 }
 
-/// Describes a result by its code and the server's own words.
+/// Formats a result code with the server's diagnostic message.
 fn describe(result: &LdapResult) -> String {
     let name = match result.rc {
         SUCCESS => "restricted by the password policy",

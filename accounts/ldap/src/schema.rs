@@ -16,7 +16,7 @@ use crate::{
 /// Maximum length of an ID; a UUID has 36 characters.
 const ID_BYTES_MAX: usize = 128;
 
-/// Maximum length of a login name: that of an address.
+/// Maximum length of a login name; the same as for an address.
 const LOGIN_BYTES_MAX: usize = 254;
 
 /// Attributes of Active Directory whose value is a GUID of 16 bytes.
@@ -25,7 +25,7 @@ const GUID_ATTRIBUTES: [&str; 2] = ["objectGUID", "mS-DS-ConsistencyGuid"];
 /// Bit `ACCOUNTDISABLE` of `userAccountControl`.
 const ACCOUNT_DISABLE: i64 = 2;
 
-/// Seconds from 1601, where Windows starts to count, to 1970.
+/// Seconds from the Windows epoch (1601) to the Unix epoch.
 const WINDOWS_EPOCH_OFFSET_SECS: i64 = 11_644_473_600;
 
 const DAY_SECS: i64 = 86_400;
@@ -351,7 +351,8 @@ fn generalized_time(text: &str) -> Option<i64> {
     Some(date.days_since_epoch() * DAY_SECS + hour * 3_600 + minute * 60 + second)
 }
 
-/// Converts between the stored and the printed order: the first three fields are little-endian.
+/// Converts a GUID between its binary and textual byte order: the first three fields are
+/// little-endian.
 fn swap_guid_fields(mut bytes: [u8; 16]) -> [u8; 16] {
     for field in [0..4, 4..6, 6..8] {
         bytes[field].reverse();

@@ -21,15 +21,15 @@ use crate::{
     snapshot,
 };
 
-/// Maximum number of logins in progress, and so of pairs: slapd's default number of threads.
+/// Maximum concurrent logins, and therefore connection pairs; slapd's default number of threads.
 pub(crate) const LOGINS_MAX: usize = 16;
 
-/// Maximum idle time of a pair that is reused. Firewalls forget idle connections without notice,
-/// some after four minutes.
+/// Maximum idle time after which a connection pair is still reused. Firewalls silently drop idle
+/// connections, some after four minutes.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Time for a page of a snapshot, as a multiple of `timeout`. A server may scan its whole database
-/// for one.
+/// Timeout for one page of a snapshot, as a multiple of `timeout`. A server may scan its whole
+/// database to fill a page.
 const PAGE_TIMEOUT_FACTOR: u32 = 12;
 
 /// Server with its connections.
@@ -91,7 +91,7 @@ impl Server {
         verdict
     }
 
-    /// Reads all users and groups, over a connection of their own.
+    /// Reads all users and groups over a dedicated connection.
     pub async fn snapshot(&self) -> Result<Snapshot, Failure> {
         let mut connection = self.check().await?;
         let timeout = self.schema.config.timeout.0 * PAGE_TIMEOUT_FACTOR;
@@ -119,7 +119,8 @@ impl Server {
         checked
     }
 
-    /// Starts a check in the background if the last failure is `after` ago and no check is running.
+    /// Starts a background health check if the last failure is at least `after` old and none is
+    /// running.
     pub fn recheck(self: &Arc<Self>, after: Duration) -> Option<JoinHandle<()>> {
         let mut state = self.state.lock();
         let (failed, _) = state.down.as_ref()?;
@@ -171,7 +172,7 @@ impl Server {
         Ok(verdict)
     }
 
-    /// Finds a user over an idle pair, or over a new one if there is none or it has been closed.
+    /// Searches for a user over an idle connection pair, or over a new pair if none is still open.
     async fn search(&self, id: &EntryId) -> Result<(Pair, Result<Entry, BindVerdict>), Failure> {
         if let Some(mut pair) = self.take_idle() {
             match find_user(&mut pair.search, &self.schema, id).await {

@@ -14,7 +14,7 @@ use crate::{
     schema::Schema,
 };
 
-/// Reads a snapshot, without the server's name. Each request has the time `timeout`.
+/// Reads a snapshot, leaving its server URL unset. `timeout` applies to each request.
 pub(crate) async fn read(
     connection: &mut Connection,
     schema: &Schema,
@@ -66,15 +66,16 @@ async fn mark_disabled(
         snapshot.problems.push(EntryProblem {
             dn: user.dn.clone(),
             text: format!(
-                "the server cannot evaluate ldap.disabled_filter {filter}, so it disables nobody, and \
-                 disabled accounts stay disabled; check its attribute names, and that the service account may read them"
+                "the server cannot evaluate ldap.disabled_filter {filter}, so the filter disables \
+                 no accounts, and disabled accounts stay disabled; check its attribute names, and \
+                 that the service account may read them"
             ),
         });
     }
     Ok(())
 }
 
-/// Snapshot in the making, with the indexes that resolve members.
+/// Snapshot under construction, with the indexes that resolve group members.
 struct Builder<'a> {
     schema: &'a Schema,
     snapshot: Snapshot,
@@ -127,7 +128,7 @@ impl<'a> Builder<'a> {
         self.group_entries.push(entry);
     }
 
-    /// Indexes an entry by DN and returns its ID, unless it has none or has been seen.
+    /// Indexes an entry by DN and returns its ID, unless the ID is missing or a duplicate.
     fn admit(&mut self, entry: &Entry) -> Option<EntryId> {
         let id = self.schema.id(entry);
         let id = id.map_err(|text| self.report(entry, vec![text])).ok()?;

@@ -56,7 +56,7 @@ pub struct User {
     pub logins: Vec<String>,
     /// Primary address; `None` if the entry has no valid one.
     pub address: Option<Address>,
-    /// Further addresses.
+    /// Secondary addresses.
     pub aliases: Vec<Address>,
     /// Display name.
     pub name: Option<String>,
@@ -77,7 +77,7 @@ pub struct Group {
     pub name: String,
     /// Primary address, if the group has one.
     pub address: Option<Address>,
-    /// Further addresses.
+    /// Secondary addresses.
     pub aliases: Vec<Address>,
     /// Direct members among the snapshot's users and groups. Groups may form cycles.
     pub members: Vec<EntryId>,
@@ -88,11 +88,11 @@ pub struct Group {
 pub struct EntryProblem {
     /// Distinguished name of the entry.
     pub dn: String,
-    /// Cause, and what would be right.
+    /// Description of the problem and of the expected value.
     pub text: String,
 }
 
-/// Answer of the source to a password.
+/// Result of verifying a password against the user source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindVerdict {
     /// The bind succeeded.

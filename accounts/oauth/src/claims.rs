@@ -75,7 +75,7 @@ pub enum TokenRefusal {
     /// `sub` is missing.
     #[error("token has no subject")]
     NoSubject,
-    /// The UserInfo response describes another user than the ID token.
+    /// The UserInfo response describes a different user than the ID token.
     #[error("UserInfo subject does not match the ID token")]
     OtherSubject,
     /// The `iss` parameter of an authorization response is wrong or missing (RFC 9207).

@@ -70,8 +70,7 @@ impl ProviderDiscovery {
         })
     }
 
-    /// Returns the metadata as published a few seconds ago at most, or the reason why it cannot be
-    /// read.
+    /// Returns metadata that is at most a few seconds old, or the reason why it cannot be fetched.
     pub async fn current(&self) -> Result<Arc<ProviderMetadata>, String> {
         let _fetching = self.fetch_lock.lock().await;
         let last = self.last_fetch.lock().clone();

@@ -3,7 +3,7 @@
 
 use serde_json::{Error, error::Category};
 
-/// Maximum length of a text of the provider in an error.
+/// Maximum length of provider-supplied text in an error message.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 /// Shortens a text that holds no secret, such as an error code or a URL, for an error message.

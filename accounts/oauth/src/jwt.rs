@@ -36,7 +36,7 @@ impl<'t> UnverifiedJwt<'t> {
         UnverifiedJwt::parse_with_type(token, None)
     }
 
-    /// Like [`UnverifiedJwt::parse`], and also accepts one more `typ`.
+    /// Like [`UnverifiedJwt::parse`], but accepts one additional `typ` header value.
     pub(crate) fn parse_with_type(
         token: &'t str,
         other_type: Option<&str>,

@@ -173,7 +173,7 @@ impl SaslIdentities {
         }
     }
 
-    /// True if the client acts as its own user.
+    /// True unless the client requested another user's authorization identity.
     pub(crate) fn is_authorized(&self) -> bool {
         self.authzid
             .as_ref()

@@ -73,8 +73,8 @@ impl Mechanism {
 
     /// Mechanisms to advertise, in the order of [`Mechanism::ALL`]. `tokens` is true if bearer
     /// tokens can be verified. -PLUS is included exactly when a channel binding is available.
-    /// Downgrade detection (RFC 5802 §6) relies on this, so advertise either all of its SCRAM
-    /// mechanisms or none.
+    /// Downgrade detection (RFC 5802 §6) relies on this, so advertise either all of the returned
+    /// SCRAM mechanisms or none.
     pub fn offered(
         bindings: &ChannelBindings,
         tokens: bool,

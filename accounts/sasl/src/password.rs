@@ -87,7 +87,7 @@ impl Password {
         Ok(Password { prepared, sent })
     }
 
-    /// The password as the client sent it, in UTF-8. Other servers do not prepare passwords.
+    /// The password as the client sent it, in UTF-8. Other servers do not apply SASLprep.
     pub fn as_sent(&self) -> &[u8] {
         &self.sent
     }

@@ -114,7 +114,7 @@ pub fn is_password_hash(text: &str) -> bool {
     })
 }
 
-/// Turns `p@ssw0rd` into `password`.
+/// Reverses common character substitutions: `p@ssw0rd` becomes `password`.
 fn without_substitutions(text: &str) -> String {
     let letter = |c| match c {
         '@' | '4' => 'a',
@@ -127,7 +127,8 @@ fn without_substitutions(text: &str) -> String {
     text.chars().map(letter).collect()
 }
 
-/// True for a part of a sequence in either direction, and for up to four characters repeated.
+/// True for part of an alphabet or keyboard sequence in either direction, or for a repeated group
+/// of up to four characters.
 fn is_pattern(text: &str) -> bool {
     let reversed: String = text.chars().rev().collect();
     let is_sequence = |sequence: &&str| sequence.contains(text) || sequence.contains(&reversed);

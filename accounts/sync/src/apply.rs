@@ -20,7 +20,7 @@ use crate::{Outcome, Problem, Progress, SyncReport, plan::Step};
 const COMMAND_COST_MAX: usize = 64 << 10;
 /// Additional cost of a rename, which rewrites every alias that has the old address as a target.
 const RENAME_COST: usize = 2 << 10;
-/// Number of accounts whose password hashes are deleted at once.
+/// Number of accounts whose password hashes are deleted concurrently.
 const CONCURRENCY: usize = 16;
 
 /// Executor of steps.
@@ -31,7 +31,7 @@ pub(crate) struct Applier<'a> {
     pub(crate) report: &'a mut SyncReport,
     /// Expected directory epoch. A different one means that another run has written meanwhile.
     pub(crate) epoch: u64,
-    /// Accounts by entry ID, to which new ones are added.
+    /// Accounts by LDAP entry ID, including those that this run has created.
     pub(crate) account_ids: HashMap<String, AccountId>,
 }
 
@@ -130,7 +130,7 @@ async fn forget_passwords(tables: &dyn SharedTables, accounts: Vec<AccountId>) {
         .buffer_unordered(CONCURRENCY);
     while let Some(result) = deletions.next().await {
         if let Err(error) = result {
-            tracing::debug!(%error, "the password hashes of disabled accounts expire later");
+            tracing::debug!(%error, "cannot delete the password hashes of disabled accounts; they will expire");
             return;
         }
     }

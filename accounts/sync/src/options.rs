@@ -5,15 +5,15 @@ use mailrook_types::{Address, Domain};
 /// Options of [`reconcile`](crate::reconcile()).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncOptions {
-    /// True reports the changes without making them.
+    /// True to report the changes without making them.
     pub dry_run: bool,
-    /// True proceeds even if many accounts are disabled or many groups are emptied.
+    /// True to proceed even if many accounts would be disabled or many groups emptied.
     pub force: bool,
-    /// Local accounts and aliases to link to the entries that have their addresses.
+    /// Local accounts and aliases to link to the LDAP entries with matching addresses.
     pub adopt: Selection,
     /// Maximum percentage of accounts that one sync may disable, and of groups that it may empty.
     pub disable_percent_max: u64,
-    /// Domain in which groups without an address get one.
+    /// Domain used to generate an address for groups that have none.
     pub group_domain: Option<Domain>,
 }
 
@@ -32,11 +32,11 @@ impl Default for SyncOptions {
 /// Set of accounts and aliases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Selection {
-    /// Nothing.
+    /// No accounts or aliases.
     #[default]
     None,
-    /// Everything.
+    /// All accounts and aliases.
     All,
-    /// Those with these addresses.
+    /// Only the accounts and aliases with these addresses.
     Only(Vec<Address>),
 }

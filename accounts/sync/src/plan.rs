@@ -1,8 +1,8 @@
 //! Computes the steps that make the directory match a snapshot. This is a pure function.
 //!
 //! Each step is one transaction for one entry, and leaves a directory from which any later plan
-//! converges. A step that needs an address moves its holder out of the way itself, so a refused step
-//! frees nothing.
+//! converges. A step that needs an address takes it from its current holder in the same
+//! transaction, so a refused step frees nothing.
 
 mod accounts;
 mod addresses;
@@ -39,7 +39,8 @@ const NAME_CHARS_MAX: usize = 256;
 /// Changes that one sync will make.
 #[derive(Default)]
 pub(crate) struct Plan {
-    /// Steps for accounts and vanished groups; those that end access come first.
+    /// Steps for accounts and for groups that are no longer in LDAP; steps that revoke access come
+    /// first.
     pub(crate) accounts: Vec<Step>,
     /// Steps for groups, which need the IDs of the new accounts.
     pub(crate) groups: Vec<Step>,
@@ -47,7 +48,7 @@ pub(crate) struct Plan {
     pub(crate) leaving_domain: Vec<AccountId>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) skipped: u64,
-    /// Existing accounts of listed users, by entry ID.
+    /// Existing accounts of the users that LDAP lists, by entry ID.
     pub(crate) account_ids: HashMap<String, AccountId>,
     /// Reason why the plan needs `force`.
     pub(crate) objection: Option<String>,
@@ -64,7 +65,7 @@ pub(crate) struct Step {
     pub(crate) changes: Vec<Change>,
     /// Entry IDs of members whose accounts this run creates. They join the targets of the last edit.
     pub(crate) new_members: Vec<String>,
-    /// Account whose stored password hashes become useless.
+    /// Account whose stored password hashes this step invalidates.
     pub(crate) locks_out: Option<AccountId>,
 }
 
@@ -106,7 +107,7 @@ impl Step {
     }
 }
 
-/// Builder of a [`Plan`]. It tracks the directory as the steps so far will leave it.
+/// Builder of a [`Plan`]. It tracks the directory state that results from the steps planned so far.
 struct Planner<'a> {
     state: &'a DirectoryState,
     entries: &'a [Entry<'a>],
@@ -244,7 +245,7 @@ impl Planner<'_> {
     }
 }
 
-/// Bounds a name from the source, and drops its control characters.
+/// Truncates a name from LDAP and strips its control characters.
 fn clean_name(name: &str) -> String {
     let printable = name.trim().chars().filter(|c| !c.is_control());
     printable.take(NAME_CHARS_MAX).collect()

@@ -1,4 +1,4 @@
-//! The parts of an account outside the directory that depend on its address.
+//! Handles the state that depends on an account's address but is stored outside the directory.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use mailrook_store_api::{Mailstore, RevokedDomainAccess, StoreError, StoreFuture};
 use mailrook_types::AccountId;
 
-/// Number of accounts whose shares are revoked at once.
+/// Number of accounts whose shares are revoked concurrently.
 const CONCURRENCY: usize = 16;
 
 type MigrationList = dyn Fn() -> StoreFuture<'static, Vec<AccountId>> + Send + Sync;
@@ -30,7 +30,7 @@ impl RenameServices {
         }
     }
 
-    /// Creates the services of a cluster that migrates no account.
+    /// Creates the services for a cluster with no migrations in progress.
     pub fn without_migrations(mailstore: Arc<dyn Mailstore>) -> RenameServices {
         RenameServices::new(mailstore, || Box::pin(async { Ok(Vec::new()) }))
     }

@@ -43,7 +43,8 @@ pub enum Outcome {
     /// All changes were made, except those reported as problems.
     #[default]
     Completed,
-    /// Nothing was changed, for this reason. The report has the changes that `force` would make.
+    /// The sync stopped for this reason without changing anything. The report lists the changes
+    /// that `force` would make.
     Stopped(String),
     /// The source or the store failed. The changes that were in progress may have been made too.
     Failed(String),
@@ -71,7 +72,8 @@ pub enum ChangeKind {
     AccountAdopted,
     /// An account got its entry's new address.
     AccountRenamed,
-    /// The account of a vanished entry was renamed, because another entry has its address.
+    /// An account whose entry is no longer in LDAP was renamed, because another entry now has its
+    /// address.
     AccountDisplaced,
     /// An account was disabled.
     AccountDisabled,
@@ -97,9 +99,9 @@ pub enum ChangeKind {
     GroupUpdated,
     /// A group lost its last member, and keeps its address.
     GroupEmptied,
-    /// The alias of a vanished group was removed.
+    /// The alias of a group that is no longer in LDAP was removed.
     GroupRemoved,
-    /// An account or an alias became local.
+    /// An account or alias was unlinked from LDAP and is now managed locally.
     Unlinked,
 }
 
@@ -185,7 +187,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns the number of steps that are done, and of all steps. Both are 0 until the plan exists.
+    /// Returns the completed and total number of steps. Both are 0 until the plan exists.
     pub fn get(&self) -> (u64, u64) {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         (load(&self.done), load(&self.planned))

@@ -1,4 +1,4 @@
-//! The sync as a service of a node: on a schedule and on request, one node at a time.
+//! Runs the LDAP sync on a schedule and on request, on one node at a time.
 //!
 //! Everything here runs in the background, so startup, readiness and delivery never wait for LDAP.
 
@@ -37,7 +37,7 @@ pub use self::{
 };
 use crate::{Progress, RenameServices, Selection, SyncOptions};
 
-/// Maximum number of requested syncs that wait on one node.
+/// Maximum number of requested syncs queued per node.
 const WAITING_MAX: usize = 4;
 
 /// Number of requested syncs whose results can be polled.
@@ -56,7 +56,7 @@ pub struct SyncService {
     renames: RenameServices,
     clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     jobs: mpsc::Sender<Job>,
-    /// Other end of `jobs`, until [`SyncService::run`] takes it.
+    /// Receiving end of `jobs`, until [`SyncService::run`] takes it.
     receiver: Mutex<Option<mpsc::Receiver<Job>>>,
     /// The latest requested syncs, oldest first.
     tickets: Mutex<VecDeque<Ticket>>,
@@ -119,7 +119,7 @@ impl SyncService {
         }
     }
 
-    /// Runs scheduled and requested syncs until the server stops. A sync that is under way is then
+    /// Runs scheduled and requested syncs until the server stops. A sync in progress is then
     /// cancelled, and repeated by the next node that gets the lease.
     pub async fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) {
         let Some(jobs) = self.receiver.lock().take() else {
@@ -131,7 +131,8 @@ impl SyncService {
         }
     }
 
-    /// Requests a sync, which goes on even if the caller leaves. Replies like [`SyncService::poll`].
+    /// Requests a sync, which continues even if the caller disconnects. Replies like
+    /// [`SyncService::poll`].
     pub async fn start(
         &self,
         options: AccountSyncOptions,

@@ -49,7 +49,7 @@ pub(crate) struct Alias {
     pub(crate) link: Option<StoredLink>,
 }
 
-/// Link with its stored form, against which a transaction detects concurrent changes.
+/// Link with its stored bytes, which a transaction compares to detect concurrent changes.
 pub(crate) struct StoredLink {
     pub(crate) value: Link,
     pub(crate) bytes: Vec<u8>,
@@ -100,7 +100,7 @@ impl DirectoryState {
         Ok(state)
     }
 
-    /// Moves an address to its primary domain; `None` if the domain is not local.
+    /// Rewrites an address to its primary domain; `None` if the domain is not local.
     pub(crate) fn localize(&self, address: &Address) -> Option<Address> {
         let domain = self.domains.get(&address.domain)?;
         Some(Address {

@@ -84,7 +84,7 @@ fn unlink_named(
             }
             (.., link) => {
                 let text = match link {
-                    Some(_) => "is a further address; unlink its account or group",
+                    Some(_) => "is a secondary address; unlink its account or group",
                     None => "is not synced from LDAP",
                 };
                 report.add_problem(Problem::new(key, text));

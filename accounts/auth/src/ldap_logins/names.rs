@@ -1,4 +1,4 @@
-//! Login names of synced accounts that are not their address, in the table [`LDAP_LOGIN_NAMES`].
+//! Maps LDAP login names, such as `uid`, to synced accounts in the table [`LDAP_LOGIN_NAMES`].
 //!
 //! A row names both the account and its LDAP entry, and is ignored unless the two are still linked.
 //! The password is always checked against the account's own entry, so an outdated row cannot open
@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Number of parts in which the table is read; a key starts with the number of its part.
+/// Number of partitions in which the table is read; each key starts with its partition number.
 const PARTS: u8 = 16;
 /// Maximum number of updates in one request to the cluster-wide tables.
 const BATCH_MAX: usize = 500;
 /// Maximum length of a name, as for logins.
 const NAME_BYTES_MAX: usize = 512;
-/// Time for which a node uses a name without reading it again.
+/// Time for which a node caches a login name.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum number of cached names: about 20 MB.
 const CACHED_MAX: usize = 100_000;
@@ -34,7 +34,7 @@ enum NameRow {
     V1 { account: AccountId, entry: String },
 }
 
-/// A node's reader of login names.
+/// Per-node cached lookup of LDAP login names.
 pub(crate) struct LoginNames {
     tables: Arc<dyn SharedTables>,
     cache: Mutex<HashMap<String, CachedName>>,
@@ -51,8 +51,8 @@ struct CachedName {
 }
 
 /// Makes the stored login names equal to those of `users`, and returns the number of names that
-/// were written or removed. `users` must include those without an account, because a name that
-/// two entries claim matches nobody.
+/// were written or removed. `users` must include users without an account, because a name that two
+/// entries claim matches nobody.
 ///
 /// # Errors
 /// Fails if the cluster-wide tables are unavailable. The next call completes the work.

@@ -1,4 +1,4 @@
-//! The cluster's knowledge of an account's LDAP password, and the rules for sending a bind.
+//! Replicated state of an account's LDAP password, and the rules for sending a bind.
 //!
 //! The count of failures follows that of Active Directory, which a successful bind resets, and so
 //! does a period without failures. Binds stop at a limit, so LDAP's own count never exceeds the
@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::LdapLoginSettings;
 
-/// Age at which a bind has no answer to wait for: its node has died, or has lost the store.
+/// Age at which a pending bind counts as abandoned: its node has crashed or cannot reach the store.
 pub(super) const BIND_ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// Time until a password that was refused once is sent again.
+/// Initial backoff before a rejected password is sent to LDAP again.
 const RETRY_FIRST_AFTER: Duration = Duration::from_secs(60);
-/// Factor by which that time grows with each refusal.
+/// Factor by which the backoff grows with each rejection.
 const RETRY_BACKOFF: u32 = 5;
-/// Retention of a refusal: the longest window that can be configured.
+/// Retention time of a rejected password; equal to the longest configurable failure window.
 const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of refusals per account; the oldest is dropped.
 const REFUSALS_MAX: usize = 8;
@@ -29,14 +29,14 @@ pub(super) type SlowHash = [u8; 32];
 /// State of one account.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct PasswordState {
-    /// Version of the credential. The state of another version is ignored.
+    /// Version of the credential. State stored for any other version is ignored.
     version: u64,
     last_good: Option<Bind>,
     /// Bind whose answer is outstanding.
     pending: Option<Bind>,
     /// Refused passwords, the oldest first.
     refusals: Vec<Refusal>,
-    /// Number of wrong passwords in a row, not counting the last good one.
+    /// Number of consecutive wrong passwords, not counting the last accepted password.
     failures: u64,
     failed_at: Timestamp,
 }
@@ -64,15 +64,15 @@ enum StateRow {
 
 /// Next step in the check of a password.
 pub(super) enum Plan {
-    /// Accept it, and cache it for this time.
+    /// Accept the password, and cache it for this duration.
     Accept(Duration),
-    /// Refuse it as LDAP did; without a reason, as a wrong password.
+    /// Reject the password as LDAP did earlier. Without a reason, the password was wrong.
     Refuse(Option<String>),
-    /// Refuse it, because another failure might lock the account.
+    /// Reject the password without a bind, because another failure might lock the account.
     Limit,
     /// Wait for the answer to another bind.
     Wait,
-    /// Ask LDAP.
+    /// Send a bind to LDAP.
     Bind,
 }
 
@@ -112,7 +112,7 @@ impl PasswordState {
         postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
     }
 
-    /// Returns the time from which the row is no longer needed.
+    /// Returns the time at which the row expires.
     pub(super) fn expires(&self, now: Timestamp, settings: LdapLoginSettings) -> Timestamp {
         let good = (self.last_good).map(|good| good.at.saturating_add(settings.outage_lifetime));
         let refused = self.refusals.iter().map(|refusal| refusal.bind);
@@ -125,9 +125,10 @@ impl PasswordState {
         self.last_good.is_some_and(|good| good.hash == *hash)
     }
 
-    /// Decides on a password. Repeated passwords may use half of the limit, and new ones from
-    /// unfamiliar networks all but one. Neither an old phone nor an attacker can therefore keep the
-    /// user from trying a new password.
+    /// Decides how to check a password. Previously rejected passwords may use half of the
+    /// failed-bind limit, and new ones from unfamiliar networks all but one attempt. Neither a
+    /// device with an old password nor an attacker can therefore keep the user from trying a new
+    /// password.
     pub(super) fn plan(
         &self,
         hash: &SlowHash,

@@ -13,24 +13,24 @@ const LOGIN_LABELS: [&str; 7] = [
     "deferred",
 ];
 
-/// Result of the check of a synced account's password.
+/// Result of checking a synced account's password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LdapVerdict {
-    /// LDAP has accepted it.
+    /// LDAP accepted the password.
     Accepted,
-    /// LDAP accepted it a short time ago.
+    /// Accepted from the cache of recent successful binds.
     Cached,
-    /// LDAP does not answer, and it is the last good password.
+    /// LDAP is unavailable, and the password is the last one that it accepted.
     Outage,
     /// LDAP has refused the user for this reason; without one, the password is wrong.
     Refused(Option<String>),
-    /// LDAP refused it a short time ago.
+    /// Rejected without a bind, because LDAP rejected the same password recently.
     Remembered(Option<String>),
-    /// It was not sent, because the account has had too many wrong passwords.
+    /// Rejected without a bind, because the account has reached its failed-bind limit.
     Limited,
-    /// LDAP does not answer, and it is not the last good password.
+    /// LDAP is unavailable, and the password is not the last one that it accepted.
     LdapDown,
-    /// It could not be compared with anything.
+    /// Temporary failure: the password could be checked against neither LDAP nor a stored hash.
     Unavailable,
 }
 
@@ -42,12 +42,12 @@ pub struct LdapLoginStats {
 }
 
 impl LdapLoginStats {
-    /// Password checks that were sent to LDAP, by the label of their result.
+    /// Number of binds sent to LDAP, by result label.
     pub fn binds(&self) -> [(&'static str, u64); 4] {
         std::array::from_fn(|index| (BIND_LABELS[index], self.binds[index]))
     }
 
-    /// Logins with the password of a synced account, by the label of their result.
+    /// Number of password logins to synced accounts, by result label.
     pub fn logins(&self) -> [(&'static str, u64); 7] {
         std::array::from_fn(|index| (LOGIN_LABELS[index], self.logins[index]))
     }

@@ -84,7 +84,7 @@ impl LoginDriver {
         Some(PasswordVerdict::verified(0))
     }
 
-    /// Keeps the password if the user's back end has no other way to log in.
+    /// Keeps the password for forwarding if no master credentials are configured for the back end.
     fn keep_for_backend(&mut self, password: &Password) {
         if let Some(login) = &mut self.forward
             && login.backend.backend.credentials.is_none()
@@ -93,8 +93,8 @@ impl LoginDriver {
         }
     }
 
-    /// Checks the password of a synced account. Its local passwords come first, so that LDAP does
-    /// not count them as wrong.
+    /// Checks the password of a synced account. Its local passwords are tried first, so that LDAP
+    /// does not count them as wrong.
     pub(super) async fn check_in_ldap(
         &mut self,
         check: PasswordCheck,
@@ -170,16 +170,16 @@ impl LoginDriver {
         }
     }
 
-    /// Delays a failure until a whole number of seconds after the lookup. This hides the time of a
-    /// bind, which would reveal that the user exists.
+    /// Delays a failure until a whole number of seconds after the lookup. This hides the duration
+    /// of a bind, which would reveal that the user exists.
     pub(super) async fn pad_failure(&self) {
         if let Some(start) = self.looked_up_at {
             sleep_until(start + Duration::from_secs(start.elapsed().as_secs() + 1)).await;
         }
     }
 
-    /// True if a wrong password must get a temporary failure, as those of synced accounts do in an
-    /// outage. The client could otherwise tell these accounts from unknown users.
+    /// True if a wrong password must get a temporary failure, as it does for synced accounts during
+    /// an LDAP outage. The client could otherwise tell these accounts from unknown users.
     pub(super) fn must_hide_failure(&self, logins: &LoginServices) -> bool {
         let ldap = logins.foreign_passwords.ldap.as_ref();
         self.has_plaintext && ldap.is_some_and(|ldap| ldap.is_down())

@@ -15,7 +15,7 @@ use ring::{
 pub struct FlowSecret([u8; 32]);
 
 impl FlowSecret {
-    /// Generates a secret; `None` if the system has no random bytes.
+    /// Generates a secret; `None` if the system random number generator fails.
     pub fn random() -> Option<FlowSecret> {
         let mut bytes = [0; 32];
         SystemRandom::new().fill(&mut bytes).ok()?;

@@ -83,7 +83,7 @@ pub struct OidcClient {
     rejection: Mutex<Option<(Instant, String)>>,
 }
 
-/// Query with which the provider sends the browser back (RFC 6749 §4.1.2, RFC 9207 §2).
+/// Query parameters of the provider's redirect back to this client (RFC 6749 §4.1.2, RFC 9207 §2).
 #[derive(Clone, Default, Deserialize)]
 pub struct AuthorizationResponse {
     /// Authorization code.
@@ -125,7 +125,7 @@ pub enum OidcError {
     /// The response does not belong to the sign-in that the browser started last.
     #[error("the response belongs to another sign-in")]
     WrongState,
-    /// The user cancelled, or the provider does not admit the user.
+    /// The user cancelled, or the provider denied access.
     #[error("the identity provider denied access: {0:?}")]
     Denied(String),
     /// The provider answered the authorization request with another error.
@@ -186,7 +186,7 @@ impl OidcClient {
         *self.outage.lock() = failure;
     }
 
-    /// Returns the reason why nobody can sign in, if one is known.
+    /// Returns the reason why all sign-ins currently fail, if one is known.
     pub fn problem(&self) -> Option<String> {
         let rejection = self.rejection.lock().clone();
         let rejection = rejection.filter(|(at, _)| at.elapsed() < REJECTION_REPORTED_FOR);
@@ -384,8 +384,8 @@ impl OidcClient {
         })
     }
 
-    /// Reads the account claim from the ID token, or else from the UserInfo endpoint, where the
-    /// code flow returns the claims of scopes (OpenID Connect Core §5.4).
+    /// Reads the account claim from the ID token, or else from the UserInfo endpoint, which returns
+    /// the claims requested by scopes in the code flow (OpenID Connect Core §5.4).
     async fn find_account(
         &self,
         claims: &Claims,
@@ -429,7 +429,7 @@ fn form(fields: &[(&str, &str)]) -> String {
     fields.iter().map(field).collect::<Vec<_>>().join("&")
 }
 
-/// Appends fields to a URL, and keeps its own query (RFC 6749 §3.1).
+/// Appends query parameters to a URL, preserving its existing query (RFC 6749 §3.1).
 fn with_query(url: &HttpUrl, fields: &[(&str, &str)]) -> String {
     let separator = if url.has_query() { '&' } else { '?' };
     format!("{url}{separator}{}", form(fields))

@@ -18,8 +18,8 @@ use crate::{ChangeKind, Link, Problem, state::Account};
 const LOGINS_MAX: usize = 16;
 
 impl<'a> Planner<'a> {
-    /// Plans all changes of an entry's accounts except their addresses. They are a step of their
-    /// own, so that no conflict can keep an account enabled.
+    /// Plans all changes to an entry's accounts except address changes. These form a separate step,
+    /// so that an address conflict cannot keep an account enabled.
     pub(super) fn update_accounts(&mut self, entry: &Entry<'a>) {
         if let (Some(_), Some(account)) = (entry.user, entry.account) {
             let id = entry.id.to_owned();
@@ -31,7 +31,8 @@ impl<'a> Planner<'a> {
         for duplicate in &entry.duplicates {
             let address = &duplicate.record.address;
             let text = format!(
-                "is a second account of {}; remove it, or run `mailrook account unlink {address}`",
+                "is a duplicate account for {}; remove it, or run `mailrook account unlink \
+                 {address}`",
                 entry.subject()
             );
             self.plan.problems.push(Problem::new(address, text));
@@ -115,7 +116,7 @@ impl<'a> Planner<'a> {
             let mut detail = format!("was {}", record.address);
             if to.domain != record.address.domain {
                 self.plan.leaving_domain.push(record.id);
-                detail += "; shares with anyone in that domain end";
+                detail += "; shares with `anyone` in the old domain are revoked";
             }
             step.note(ChangeKind::AccountRenamed, to, detail);
         }
@@ -158,7 +159,7 @@ impl<'a> Planner<'a> {
         step.finish(&mut self.plan.accounts);
     }
 
-    /// Adds the precondition that the account's link is as the earlier steps leave it.
+    /// Adds the precondition that the account's link matches the result of the earlier steps.
     pub(super) fn expect_account(&self, account: &Account, step: &mut Step) {
         let stored = account.link.as_ref().map(|link| &link.bytes);
         step.edits.push(DirectoryEdit::ExpectPolicy {

@@ -8,7 +8,7 @@ use crate::{ChangeKind, Link, state::Alias};
 
 /// Maximum length of the old local part in a spare address, which leaves room for the suffix.
 const SPARE_PREFIX_BYTES_MAX: usize = 32;
-/// Maximum number of local aliases that the description of a change names.
+/// Maximum number of local aliases listed in a change's description.
 const REFERRERS_NAMED_MAX: usize = 10;
 
 impl Planner<'_> {
@@ -22,8 +22,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Renames an account or group to a spare address. If its entry is still in LDAP, the entry's
-    /// own step assigns the final address.
+    /// Renames an account or group to an unused placeholder address. If its entry is still in LDAP,
+    /// the entry's own step assigns the final address.
     fn move_aside(&mut self, at: usize, from: &Address, taker: usize, step: &mut Step) {
         let entries = self.entries;
         let entry = &entries[at];

@@ -1,7 +1,8 @@
 //! Decides which entry gets each address.
 //!
 //! The result depends only on the entries and on who holds an address now, and the winner of an
-//! address holds it afterwards. A second run therefore decides the same. The first match counts:
+//! address holds it afterwards. A second run therefore gives the same result. The first matching
+//! rule applies:
 //!
 //! 1. A local account or alias keeps its address.
 //! 2. An entry keeps an address that it has and still lists.
@@ -30,9 +31,9 @@ pub(super) enum Holder<'a> {
     Further(usize, &'a Alias),
 }
 
-/// Postpones the rename of accounts whose back-end login derives from their address: their
-/// sessions and migration would reach another user's mail. The new address becomes a secondary
-/// one.
+/// Postpones the rename of accounts whose back-end login derives from their address: their sessions
+/// and migration would reach another user's mail. The new address is added as a secondary address
+/// instead.
 pub(super) fn defer_renames(state: &DirectoryState, entries: &mut [Entry<'_>]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for entry in entries {
@@ -45,11 +46,13 @@ pub(super) fn defer_renames(state: &DirectoryState, entries: &mut [Entry<'_>]) -
         }
         let cause = match record.home.external() {
             _ if state.migrating.contains(&record.id) => {
-                "it is being migrated, and is renamed after `mailrook migrate finish`".to_owned()
+                "it is being migrated, and will be renamed by a sync after `mailrook migrate \
+                 finish`"
+                    .to_owned()
             }
             Some(home) if home.login.is_none() => format!(
-                "back end {0} knows the user by this address; set the login name there: mailrook \
-                 backend assign {0} {address} --login NAME",
+                "back end {0} uses this address as the user's login name; set the login name \
+                 explicitly: mailrook backend assign {0} {address} --login NAME",
                 home.backend
             ),
             _ => continue,
@@ -196,7 +199,7 @@ impl Claims<'_, '_, '_> {
         denied
     }
 
-    /// Decides a claim to an address that its current holder keeps; otherwise returns `None`.
+    /// Decides a claim if the address's current holder keeps the address; otherwise returns `None`.
     fn by_holder(&self, claimant: usize, key: &Address) -> Option<Result<(), String>> {
         let (at, is_main) = match self.holders.get(key)? {
             Holder::Local => return Some(Err(self.is_local(key))),
@@ -224,11 +227,11 @@ impl Claims<'_, '_, '_> {
             None => return None,
         };
         Some(Err(format!(
-            "{key} is the account of a vanished entry, {obstacle}"
+            "{key} is the account of an entry that is no longer in LDAP, {obstacle}"
         )))
     }
 
-    /// Grants a claim that has no rival.
+    /// Grants a claim unless another entry has an equal claim to the address.
     fn by_rivals(&self, claimant: usize, key: &Address, best: &[usize]) -> Result<(), String> {
         match best.iter().find(|rival| **rival != claimant) {
             Some(rival) => Err(format!("{} has {key} too", self.entries[*rival].dn)),
@@ -243,13 +246,15 @@ impl Claims<'_, '_, '_> {
     fn is_local(&self, key: &Address) -> String {
         let kind = match self.state.account_at(key) {
             Some(account) if account.entry_id().is_some() => {
-                return format!("{key} is a second account of an entry; rename or remove it");
+                return format!(
+                    "{key} is a duplicate account for an LDAP entry; rename or remove it"
+                );
             }
             Some(_) => "account",
             None => "alias",
         };
         format!(
-            "{key} is a local {kind}; remove it, or if it has the same meaning, run `mailrook \
+            "{key} is a local {kind}; remove it, or if it is the same user or group, run `mailrook \
              account sync --adopt {key}`"
         )
     }

@@ -24,13 +24,14 @@ pub(super) struct Entry<'a> {
     pub(super) id: &'a str,
     /// Distinguished name; empty if the source does not list the entry.
     pub(super) dn: &'a str,
-    /// The user, if it is listed with a local address. Otherwise the entry counts as vanished.
+    /// The user, if it is listed with a local address. Otherwise the entry counts as removed from
+    /// LDAP.
     pub(super) user: Option<&'a User>,
     /// The group, if it is listed with a local address.
     pub(super) group: Option<&'a Group>,
-    /// Main address, in its primary domain; `None` once the entry is denied it.
+    /// Main address, in its primary domain; `None` if the entry lost the address in a conflict.
     pub(super) wanted: Option<Address>,
-    /// Secondary addresses, in their primary domains. Denied ones are removed.
+    /// Secondary addresses, in their primary domains. Addresses lost in a conflict are removed.
     pub(super) further: Vec<Address>,
     /// Indexes of the users in a group, through all nested groups.
     pub(super) members: Vec<usize>,
@@ -102,7 +103,7 @@ impl<'a> Entries<'a> {
         entries
     }
 
-    /// Adds an entry of the source, unless its ID is known.
+    /// Adds an LDAP entry, unless its ID is a duplicate.
     fn add(&mut self, id: &'a str, dn: &'a str) -> Option<usize> {
         let at = self.index_of(id);
         match self.all[at].dn {
@@ -200,7 +201,8 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// Lists the users below a group. Each group is visited once, so cycles end.
+    /// Lists a group's users, including those of nested groups. Each group is visited once, so
+    /// cycles are harmless.
     fn flatten(&self, group: usize, direct: &HashMap<usize, Vec<usize>>) -> Vec<usize> {
         let (mut seen, mut waiting) = (HashSet::from([group]), vec![group]);
         while let Some(next) = waiting.pop() {
@@ -262,7 +264,7 @@ pub(super) fn same(one: &Address, other: &Address) -> bool {
     one == other || one.to_lowercase() == other.to_lowercase()
 }
 
-/// True for the addresses that every domain has.
+/// True for the reserved addresses that exist in every domain.
 pub(super) fn is_reserved(address: &Address) -> bool {
     let is_named = |name| address.local.as_str().eq_ignore_ascii_case(name);
     is_named(SETTING_POSTMASTER) || is_named(SETTING_ABUSE)

@@ -1,7 +1,8 @@
 //! Steps for groups.
 //!
 //! A group is one alias whose targets are the accounts of all its users, also those in nested
-//! groups. Cycles, deep nesting and groups without an address therefore need nothing of the store.
+//! groups. Cycles, deep nesting and groups without an address therefore need no support in the
+//! store.
 
 use std::collections::HashSet;
 
@@ -139,8 +140,9 @@ impl Planner<'_> {
 
     /// Plans the removal of the aliases of an entry that has no account and gets no main address.
     ///
-    /// A vanished group stays as an alias without members while anything refers to it. Otherwise it
-    /// would return without its grants, and open to all senders.
+    /// A group that is no longer in LDAP remains as an empty alias while anything refers to it.
+    /// Otherwise, if it reappeared, it would be recreated without its grants, and open to all
+    /// senders.
     pub(super) fn retire(&mut self, at: usize) {
         let entries = self.entries;
         let entry = &entries[at];

@@ -15,8 +15,8 @@ use super::{SyncService, report::clipped};
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl SyncService {
-    /// Probes all servers regularly, until the server stops. Fail-over would otherwise hide that
-    /// only one of them is left.
+    /// Probes all servers periodically until shutdown. Without probes, failover would hide server
+    /// failures until the last server fails.
     pub async fn probe(self: Arc<Self>, client: Arc<LdapClient>, mut shutdown: ShutdownSignal) {
         let interval = PROBE_INTERVAL.min(self.settings.interval);
         while !shutdown.is_requested() {

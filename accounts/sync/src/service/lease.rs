@@ -2,7 +2,7 @@
 //!
 //! The holder rewrites the state regularly. Another node takes over once it has seen the same value
 //! for [`LEASE`] on its own clock, so clocks are never compared. The lease only saves duplicate
-//! work: the directory itself refuses the writes of a sync that another one has overtaken.
+//! work: the directory itself refuses the writes of a sync that another sync has superseded.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl<'a> Lease<'a> {
         self.stored.is_some()
     }
 
-    /// Takes the lease if it is free, and the state is as last read.
+    /// Acquires the lease if it is free and the state is unchanged since the last read.
     pub async fn acquire(&mut self) -> Result<bool, StoreError> {
         // A node runs one sync at a time, so a lease in its own name is from an interrupted one.
         if self.state.holder.is_some() && !self.is_own() && self.seen_at.elapsed() < LEASE {
@@ -115,7 +115,7 @@ impl<'a> Lease<'a> {
         self.state.holder.as_ref() == Some(&self.service.node)
     }
 
-    /// Replaces the state if it is still as last seen.
+    /// Replaces the state if it is unchanged since the last read.
     async fn write(&mut self, mut state: State) -> Result<bool, StoreError> {
         state.revision = state.revision.wrapping_add(1);
         state.written = self.service.now();

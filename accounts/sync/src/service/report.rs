@@ -26,7 +26,7 @@ impl From<SyncReport> for AccountSyncReport {
             Outcome::Stopped(why) => (AccountSyncOutcome::Stopped, Some(why.as_str())),
             Outcome::Failed(why) => (AccountSyncOutcome::Failed, Some(why.as_str())),
             Outcome::Superseded => {
-                let why = "another sync or unlink changed the accounts meanwhile; try again";
+                let why = "another sync or unlink changed the accounts concurrently; try again";
                 (AccountSyncOutcome::Failed, Some(why))
             }
         };

@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 use super::{Job, SyncService, lease::Lease, report::failed, state::has_synced_accounts};
 use crate::{Progress, reconcile};
 
-/// Longest pause between two reads of the state.
+/// Maximum interval between reads of the replicated sync state.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Pause between attempts to get a lease that another node holds.
@@ -128,7 +128,7 @@ impl<'a> Runner<'a> {
                 Err(error) => failed(&format!("internal error: {error}")),
             },
             () = self.lease.renew_until_lost(), if !dry_run => {
-                failed("another node has taken over, and repeats the sync")
+                failed("another node has taken over the lease and will repeat the sync")
             }
         };
         drop(task);

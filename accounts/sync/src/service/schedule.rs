@@ -1,8 +1,8 @@
 //! The time at which a node starts the next scheduled sync.
 //!
-//! The node that ran the last sync is due first, so it keeps the job, and one LDAP server's view
-//! does not alternate with another's. Nodes whose settings differ from those of the last completed
-//! sync wait longer, or the nodes would undo each other's changes.
+//! The node that ran the last sync is due first, so it keeps the job, and syncs do not alternate
+//! between LDAP servers whose data may differ. Nodes whose settings differ from those of the last
+//! completed sync wait longer, or the nodes would undo each other's changes.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use super::state::State;
 /// Extra delay for the nodes that did not run the last sync.
 const STEP_IN_DELAY: Duration = Duration::from_secs(30);
 
-/// Pause after a failed sync. Other nodes, which may reach LDAP, try after half of it.
+/// Retry delay after a failed sync. Other nodes, which may still reach LDAP, wait only half as
+/// long.
 const RETRY_PAUSE: Duration = Duration::from_secs(120);
 
 /// Number of missed intervals after which the sync is stale, and nodes with different settings may

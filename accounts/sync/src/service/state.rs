@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const STATE_KEY: &[u8] = b"s";
 const RUN_KEY: &[u8] = b"r";
 
-/// Size to which a stored run is shortened, well below the limit of a table entry.
+/// Maximum size of a stored sync result, well below the limit for a table entry.
 const RUN_BYTES_MAX: usize = 256 << 10;
 
 /// Time without a lease renewal after which the sync is no longer shown as running.
@@ -34,7 +34,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct State {
-    /// Node that is syncing, or was when it stopped.
+    /// Node that holds the lease; it may have stopped since.
     pub holder: Option<String>,
     /// Increases with every write.
     pub revision: u64,
@@ -50,7 +50,7 @@ pub(super) struct Success {
     pub node: String,
     pub finished: Timestamp,
     pub stale_after_seconds: u64,
-    /// Digest of its settings.
+    /// Digest of the settings that the sync used.
     pub digest: String,
     /// Last time at which a node with these settings held the lease.
     pub digest_used: Timestamp,
