@@ -98,8 +98,8 @@ pub(crate) struct LogEnd {
     pub(crate) last_entries: BTreeMap<u32, u64>,
 }
 
-/// Stored versions of a [`LogEnd`]. A release that knows only the first version treats the second
-/// as absent.
+/// Stored versions of a [`LogEnd`]. A release that supports only version 1 ignores a version 2
+/// record.
 #[derive(Serialize, Deserialize)]
 enum StoredLogEnd {
     V1(i64),

@@ -1,4 +1,5 @@
-//! Damage that a verification has found, recorded in the repository for the next backup.
+//! Corrupt or missing files found by verification, recorded in the repository so that the next
+//! backup repairs them.
 //!
 //! A mark is an empty file, `removed/damaged.TIME.NAME`. TIME is that of the newest snapshot when
 //! the damage was found, and NAME is the damaged file's name with `/` replaced by `_`. Marks are

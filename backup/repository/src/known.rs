@@ -11,8 +11,8 @@ use crate::{
 /// Minimum number of recently added objects before they are merged into the sorted list. They must
 /// also exceed an eighth of that list.
 const RECENT_MIN: usize = 100_000;
-/// Divisor of the full pack size below which a pack counts as small. Small packs are merged once
-/// together they would fill one. Each backup leaves one partial pack per group.
+/// A pack counts as small below the full pack size divided by this value. Small packs are merged
+/// once their total size would fill a pack. Each backup leaves one partial pack per group.
 const SMALL_PART: u64 = 4;
 
 /// Maps object ids to the packs that contain them.
@@ -172,7 +172,7 @@ impl KnownObjects {
             .filter(|(pack, _)| pack.lasting && !pack.is_damaged)
     }
 
-    /// Every pack that has the object.
+    /// Returns every pack that contains the object.
     pub(crate) fn find(&self, id: ObjectId) -> impl Iterator<Item = &KnownPack> {
         self.copies(id).map(|(pack, _)| pack)
     }

@@ -78,7 +78,7 @@ impl Repository {
     }
 }
 
-/// Treats a damaged record as absent. It holds no mail, and verification reports it.
+/// Treats a corrupt metadata record as absent. It holds no mail, and verification reports it.
 pub(crate) fn unless_damaged<T>(
     read: Result<Option<T>, BackupError>,
 ) -> Result<Option<T>, BackupError> {

@@ -32,8 +32,8 @@ pub struct Pruned {
     pub kept: u64,
     /// Bytes freed.
     pub bytes: u64,
-    /// Unreferenced bytes that a later prune will free: after one day, or one week after they were
-    /// written if that is later.
+    /// Unreferenced bytes that a later prune will free, one day from now or one week after they
+    /// were written, whichever is later.
     pub bytes_to_come: u64,
 }
 

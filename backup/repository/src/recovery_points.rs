@@ -80,9 +80,9 @@ pub(crate) fn missing_after(
     })
 }
 
-/// Fails if the log has entries dated `until_ms` or earlier after `stop`, the position at which a
-/// later-dated entry ended the replay. This means that a clock ran ahead, and the state at `stop`
-/// is older than the requested time.
+/// Fails if entries with timestamps up to `until_ms` follow `stop`, the position at which an entry
+/// with a later timestamp ended the replay. This means that a clock ran ahead, and the state at
+/// `stop` is older than the requested time.
 pub(crate) fn check_none_later(
     group: u32,
     log: &GroupLog,

@@ -76,7 +76,7 @@ pub(crate) fn marked_packs(repository: &Repository) -> Result<HashSet<PackId>, B
         .collect())
 }
 
-/// Checks that all packs that a snapshot needs will exist long enough to commit it.
+/// Checks that none of a snapshot's packs can be removed before the snapshot is committed.
 pub(crate) fn check_lasting(repository: &Repository, uses: &PackUses) -> Result<(), BackupError> {
     let marks = marks(repository)?;
     let stored = usable_packs(repository)?;

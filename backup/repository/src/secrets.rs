@@ -34,8 +34,8 @@ impl RepositorySecrets {
         )
     }
 
-    /// Derives the object naming key for `recipients`. Other recipients get other ids, so that a
-    /// backup after a key rotation reuses no object that the new key cannot decrypt.
+    /// Derives the object naming key for `recipients`. Different recipients yield different ids, so
+    /// that a backup after a key rotation reuses no object that the new key cannot decrypt.
     pub(crate) fn object_names(&self, recipients: &[Recipient]) -> ObjectNames {
         let mut sorted = recipients.to_vec();
         sorted.sort();

@@ -1,7 +1,7 @@
 //! Creation order of snapshots, which differs from their date order if a clock was wrong.
 //!
 //! A snapshot's `previous` is the snapshot with the latest date at commit time. So after a snapshot
-//! dated in the future, all new snapshots refer to that one until its date has passed.
+//! dated in the future, all new snapshots refer to the future-dated one until its date has passed.
 
 use std::collections::HashMap;
 

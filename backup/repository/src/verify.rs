@@ -192,8 +192,8 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Checks that the inventory file `latest` and the files that it lists exist. Each file is
-    /// looked up after the file that implies its existence.
+    /// Checks that the inventory file `latest` and the files that it lists exist. To avoid races
+    /// with a writer, each file is looked up only after the file that implies its existence.
     fn inventory(&self) -> Result<(), BackupError> {
         let repository = self.repository;
         let is_missing = |name: &str| -> Result<bool, BackupError> {

@@ -283,7 +283,8 @@ impl AccountRestore<'_> {
         Ok(())
     }
 
-    /// Fails if a restore found nothing missing and that is unlikely to be what the user intended.
+    /// Fails if a restore found nothing to restore, in cases where the user probably chose the
+    /// wrong options.
     fn check_empty_result(
         &self,
         record: &AccountRecord,

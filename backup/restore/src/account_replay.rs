@@ -22,7 +22,7 @@ use super::{
     source::GroupSource,
 };
 
-/// Side results of replaying an account's Raft log entries.
+/// Secondary results of replaying an account's Raft log entries, besides its state.
 #[derive(Default)]
 pub(super) struct ReplayOutcome {
     /// Descriptions of how the replayed state may differ from the original.
@@ -167,7 +167,7 @@ impl Replay<'_> {
         }
     }
 
-    /// Prepares the state for replaying only additions after a lost command.
+    /// Switches to replaying only commands that add data, after a gap in the log.
     fn enter_gap(&mut self, view: &mut StateView<'_>, gap: &LogGap) -> Result<(), CliError> {
         if std::mem::replace(&mut self.adds_only, true) {
             return Ok(());

@@ -46,8 +46,8 @@ const PAGE: u32 = 1_000;
 /// interleaved in the packs, so a few large reads transfer less than many small ones.
 const READ_AHEAD_BYTES: u64 = 64 << 20;
 
-/// Size of a mailbox's first read-ahead, during which the server has nothing to do. Each further one
-/// is four times as large, up to [`READ_AHEAD_BYTES`].
+/// Size of a mailbox's first read-ahead, kept small because the server is idle until it completes.
+/// Each later read-ahead is four times as large, up to [`READ_AHEAD_BYTES`].
 const FIRST_READ_AHEAD_BYTES: u64 = 4 << 20;
 
 /// Account directory of the backed-up cluster as of the restore's point in time.
@@ -84,7 +84,7 @@ impl<'a> DirectoryState<'a> {
         })
     }
 
-    /// Builds the intact part of the directory. [`DirectoryState::report`] reports the rest.
+    /// Builds the intact part of the directory. [`DirectoryState::report`] reports the lost parts.
     pub(super) fn salvage<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
@@ -332,7 +332,7 @@ impl<'a> AccountState<'a> {
         })
     }
 
-    /// Builds the intact part of an account; [`ReplayOutcome::problems`] lists the rest. With
+    /// Builds the intact part of an account; [`ReplayOutcome::problems`] lists the lost parts. With
     /// `deleted_since`, also collects the messages deleted since that time.
     pub(super) fn salvage<T>(
         source: &dyn GroupSource,

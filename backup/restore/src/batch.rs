@@ -10,7 +10,8 @@ use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
 use super::account::unexpected;
 
 /// Maximum stored size of the messages in one request, unless a single message is larger. The
-/// buffers of both sides must stay below 8 MiB, from where jemalloc does not reuse them.
+/// buffers of both sides must stay below 8 MiB, the size from which jemalloc stops reusing
+/// allocations.
 const BATCH_BYTES: usize = 3 << 20;
 /// Maximum number of messages in one request.
 pub(super) const BATCH_MESSAGES: usize = 2_000;
@@ -18,7 +19,7 @@ pub(super) const BATCH_MESSAGES: usize = 2_000;
 /// Number of queued batches; enough to keep the server busy while the next bodies are read.
 pub(super) const BATCHES_AHEAD: usize = 10;
 
-/// Queue of batches. `None` takes up a slot for the excess size of the batch before it.
+/// Queue of batches. A `None` is padding that accounts for an oversized preceding batch.
 pub(super) type BatchQueue = mpsc::SyncSender<Option<EncodedBatch>>;
 
 /// Queues a batch, and blocks while the queue is full. Returns false if it is closed.
@@ -92,7 +93,7 @@ pub(super) struct EncodedBatch {
 }
 
 impl EncodedBatch {
-    /// Number of further full batches that this one is as large as, because of a large message.
+    /// Number of extra queue slots that this batch occupies because it contains a large message.
     fn excess_batches(&self) -> usize {
         (self.body.len() / BATCH_BYTES).saturating_sub(1)
     }

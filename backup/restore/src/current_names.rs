@@ -13,7 +13,8 @@ use super::{
     routes::{Route, RouteSource, past_domains, past_routes},
 };
 
-/// Present primary domain for each domain that is or was an alias, or was renamed.
+/// Maps each renamed domain, and each current or former alias domain, to its current primary
+/// domain.
 pub(super) struct CurrentNames(HashMap<Domain, Domain>);
 
 impl CurrentNames {
@@ -50,7 +51,7 @@ impl CurrentNames {
         }
     }
 
-    /// Returns every name that a subject may have in the backup.
+    /// Returns every name that a policy subject may have had in the backup.
     pub(super) fn past_subjects(&self, subject: &PolicySubject) -> Vec<PolicySubject> {
         let renamed = self.0.iter().filter_map(|(past, now)| match subject {
             PolicySubject::Domain(domain) if domain == now => {
@@ -65,7 +66,7 @@ impl CurrentNames {
         [subject.clone()].into_iter().chain(renamed).collect()
     }
 
-    /// Gives a backed-up account the address that it would have now.
+    /// Rewrites a backed-up account's address to its current domain.
     pub(super) fn record(&self, mut record: AccountRecord) -> AccountRecord {
         record.address = self.address(&record.address);
         record
@@ -86,7 +87,7 @@ impl CurrentNames {
         Ok(accounts.find(|record| self.address(&record.address).to_lowercase() == wanted))
     }
 
-    /// Returns all alias targets and catch-alls in the backup, under their present names.
+    /// Returns all alias targets and catch-alls in the backup, with their current addresses.
     pub(super) fn routes(&self, directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
         let translate = |route: Route| Route {
             from: match route.from {

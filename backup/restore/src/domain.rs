@@ -164,7 +164,7 @@ fn restore_domain(
     Ok(restored)
 }
 
-/// Restores a domain itself: its name, its alias domains, its Sieve scripts and its own settings.
+/// Restores the domain without its accounts: its name, alias domains, Sieve scripts and settings.
 fn restore_names(
     restore: &AccountRestore<'_>,
     names: &CurrentNames,

@@ -85,8 +85,8 @@ impl<'c> LiveAccount<'c> {
         Ok(account)
     }
 
-    /// Activates a staging account: sets its quota and home, enables login, and renames it to its real
-    /// address.
+    /// Activates a staging account: sets its quota and any external back end, enables login, and
+    /// renames it to its real address.
     pub(super) fn publish(&self, record: &AccountRecord) -> Result<(), CliError> {
         self.context.ask(&AdminRequest::AccountQuota {
             address: self.address.clone(),
@@ -105,7 +105,8 @@ impl<'c> LiveAccount<'c> {
             };
             match self.context.ask(&request) {
                 Err(CliError::Refused(why)) => self.context.output.warn(&format!(
-                    "{} lived at a back end, and now lives here with only the mail that the backup has: {why}",
+                    "{} was hosted on an external back end, but is now hosted on this cluster, \
+                     with only the mail from the backup: {why}",
                     record.address
                 )),
                 other => other.map(drop)?,
@@ -132,12 +133,14 @@ impl<'c> LiveAccount<'c> {
             .map(drop)
     }
 
-    /// Fails if another node may have begun a restore in place of this one.
+    /// Fails if this restore has lost its lease, in which case another node may have started a
+    /// restore.
     pub(super) fn check_lease(&self) -> Result<(), CliError> {
         if self.monitor.is_none_or(RestoreMonitor::holds_lease) {
             return Ok(());
         }
-        let text = "lost contact with the cluster. Start again: nothing is restored twice";
+        let text =
+            "lost contact with the cluster. Run the restore again: nothing is restored twice";
         Err(CliError::Unreachable(text.to_owned()))
     }
 

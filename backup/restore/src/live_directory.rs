@@ -59,7 +59,7 @@ impl LiveDirectory {
         Ok(live)
     }
 
-    /// Creates a directory of one account, which suffices to restore its mail.
+    /// Creates a directory with only the given account, which suffices to restore its mail.
     pub(super) fn of_account(info: AccountInfo) -> LiveDirectory {
         let mut live = LiveDirectory::default();
         live.add_account(info);

@@ -189,7 +189,7 @@ impl MailTransfer<'_, '_> {
         Ok(())
     }
 
-    /// Sends the UIDLs that the messages of INBOX had on another server.
+    /// Sends the POP3 UIDLs that the INBOX messages had on their previous server.
     fn send_uidls(&self, inbox: &MailboxInfo) -> Result<(), CliError> {
         let restored = |stored: &StoredUidl| RestoredUidl {
             uid: stored.uid,

@@ -1,4 +1,4 @@
-//! Commands that a restore applies to a shard's state itself, outside any log.
+//! Commands that a restore applies directly to a shard's state, bypassing the Raft log.
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{

@@ -29,12 +29,12 @@ pub(super) struct PolicyReport {
     pub(super) losses: Vec<String>,
 }
 
-/// Subject of the backup as it is in the running cluster.
+/// Policy subject from the backup, resolved in the running cluster.
 #[derive(Clone)]
 struct Located {
     /// Name in the backup.
     name: String,
-    /// `None` if it does not exist.
+    /// Current subject; `None` if it does not exist in the running cluster.
     now: Option<RestoredSubject>,
     /// True if it was absent when the restore began.
     was_absent: bool,
@@ -51,8 +51,8 @@ struct PolicyTransfer<'a> {
     report: PolicyReport,
 }
 
-/// Restores the wanted records that refer to `subjects`. Call it after these have been restored.
-/// `user` only names the restore in the audit log.
+/// Restores the wanted records that refer to `subjects`. Call it after the subjects have been
+/// restored. `user` only names the restore in the audit log.
 pub(super) fn restore_policies(
     restore: &AccountRestore<'_>,
     user: &Address,
@@ -151,7 +151,10 @@ impl PolicyTransfer<'_> {
             return Ok(());
         }
         if let Some(gone) = parties.iter().find(|party| party.now.is_none()) {
-            let note = format!("Left out, because {} is gone: {what}.", gone.name);
+            let note = format!(
+                "Not restored, because {} no longer exists: {what}.",
+                gone.name
+            );
             self.report.notes.push(note);
             return Ok(());
         }

@@ -52,8 +52,8 @@ fn refused(error: impl std::fmt::Display) -> CliError {
     CliError::Refused(error.to_string())
 }
 
-/// Converts a repository error, distinguishing an outage from a refusal. A restore treats a refusal
-/// as lost mail and continues.
+/// Converts a repository error into a temporary outage or a permanent failure. After a permanent
+/// failure, a restore reports the mail as lost and continues.
 fn read_error(error: BackupError) -> CliError {
     match error {
         BackupError::Unreachable { .. } => CliError::Unreachable(error.to_string()),
@@ -255,7 +255,7 @@ impl RepositorySource {
         }
     }
 
-    /// Texts of [`RepositorySource::warn_of_damage`].
+    /// Returns the warnings that [`RepositorySource::warn_of_damage`] prints.
     pub(super) fn damage_warnings(&self) -> Vec<String> {
         let damage = self.damage.borrow();
         let more = "more files are damaged: `mailrook backup verify` lists them all";
@@ -309,7 +309,7 @@ impl RepositorySource {
         }
     }
 
-    /// Text of [`RepositorySource::warn_if_short`].
+    /// Returns the warning that [`RepositorySource::warn_if_short`] prints.
     pub(super) fn shortfall(&self) -> Option<String> {
         let is_short = match self.until {
             Some(until) => until > self.complete_until,

@@ -24,7 +24,8 @@ use super::{
     losses::Losses,
 };
 
-/// Characters of a name that are kept before a suffix, so that the result is a valid name.
+/// Number of characters of a script name kept before a suffix is appended, so that the name stays
+/// valid.
 const NAME_CHARS_MAX: usize = 100;
 
 /// Sieve restore of one account.
@@ -83,7 +84,7 @@ impl SieveTransfer<'_> {
                 continue;
             }
             if name != info.name {
-                what += &format!(" as {name:?}, beside the newer one");
+                what += &format!(" as {name:?}, alongside the newer script");
             }
             let script = STANDARD.encode(past.text(info.id).ok_or_else(unexpected)?);
             self.report.creates = true;

@@ -69,8 +69,8 @@ pub(super) trait GroupSource {
         visit: EntryVisitor<'_>,
     ) -> Result<(), ReadError>;
 
-    /// Position at which the log resumes after the damage that follows `position`; `None` if
-    /// nothing follows.
+    /// Position at which the log resumes after the first corrupt or missing part following
+    /// `position`; `None` if no entries follow.
     fn skip_damage(
         &self,
         _shard: ShardId,

@@ -78,7 +78,7 @@ pub fn run(
                 "{}: {} with {} ({}) restored into memory, as the mail was {}, and matched the \
                  digests that the servers recorded.",
                 match source.has_damage() {
-                    true => "Files of the backup are damaged or missing (run `mailrook backup verify`), but the sample is intact",
+                    true => "Some backup files are damaged or missing (run `mailrook backup verify`), but the sample is intact",
                     false => "Restore test passed",
                 },
                 counted(compared.accounts as u64, "account", "accounts"),

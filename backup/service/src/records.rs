@@ -19,7 +19,7 @@ const SECRETS: &str = "backup-secrets";
 /// Name of the directory setting that stores the [`BackupRecords`].
 const RECORDS: &str = "backup-records";
 
-/// Secrets that servers write backups with, and the cluster that they belong to.
+/// Secrets used to write backups, with the id of the cluster that owns them.
 #[derive(Serialize, Deserialize)]
 struct SecretsRecord {
     cluster: String,

@@ -79,7 +79,7 @@ pub struct BackupService {
     /// Failure of the last scheduled snapshot, with the number of consecutive failures.
     failure: Mutex<Option<SnapshotFailure>>,
     maintenance: Mutex<MaintenanceState>,
-    /// Held while a repository is created: two at once would get different ids.
+    /// Held while a repository is created, because concurrent creations would assign different ids.
     creating: tokio::sync::Mutex<()>,
     /// See [`SharedRecords::updating`].
     updating: tokio::sync::Mutex<()>,

@@ -64,7 +64,7 @@ pub struct RunState {
     to: String,
     started: Timestamp,
     groups: AtomicU32,
-    /// Bytes read of each group, and whether the group is complete.
+    /// Bytes read per group, and whether the group is complete.
     read: Mutex<BTreeMap<ShardId, (u64, bool)>>,
     /// Log archiving progress of each Raft group whose backup has started.
     logs: Mutex<BTreeMap<ShardId, FollowedLog>>,
@@ -238,7 +238,7 @@ impl SnapshotMaker<'_> {
         }
     }
 
-    /// Reads all groups, each node a few at a time.
+    /// Reads all groups, a few at a time on each node.
     async fn read_all(
         &self,
         mut groups: Vec<BackedUpGroup>,
@@ -326,7 +326,7 @@ impl SnapshotMaker<'_> {
         }
     }
 
-    /// Archives the log of a group up to what is committed, and returns the last entry.
+    /// Archives a group's log up to its commit index, and returns the last entry.
     async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, String> {
         let mut cause = format!("no node has a running replica of shard {}", group.shard);
         for node in own_first(&group.nodes, self.job.only_seen_by(self.workers.own_id)) {

@@ -24,7 +24,7 @@ use super::{group_reader::back_up_group, job::BackupJob, progress::ReadProgress}
 /// machine.
 const NICENESS: i32 = 10;
 
-/// Size of the parts in which a log is archived.
+/// Size of the batches in which a log is archived.
 const LOG_PART_BYTES: usize = 8 << 20;
 
 /// Timeout for a replica to apply the entries that its leader has committed. An idle leader sends
@@ -56,7 +56,7 @@ pub enum GroupProgress {
 pub struct ArchivedLog {
     /// Last entry in the archive.
     pub index: u64,
-    /// Entries that were purged before they were archived: first and last.
+    /// First and last index of the entries that were purged before they were archived.
     #[serde(default)]
     pub gap: Option<(u64, u64)>,
 }

@@ -319,7 +319,10 @@ fn a_restore_brings_back_only_what_went_with_the_account() {
     let said = site.run(&format!("{restore} --dry-run"));
     assert!(said.contains("Missing: rule"), "{said}");
     let said = site.run(&restore);
-    assert!(said.contains("carol@example.org is gone"), "{said}");
+    assert!(
+        said.contains("carol@example.org no longer exists"),
+        "{said}"
+    );
     site.inbound("ad@spammer.example", BOB, "Offer", "550");
     site.submit(BOB, ALICE, BOB, "250");
     assert!(!(site.run("mailrook account send-as list")).contains("carol"));

@@ -113,7 +113,7 @@ pub(crate) fn sealed_len(plain_len: u64) -> u64 {
     plain_len + plain_len.div_ceil(CHUNK_BYTES as u64).max(1) * TAG_BYTES as u64
 }
 
-/// File that is filled in memory, and then encrypted in place.
+/// Age file that is assembled in memory and then encrypted in place.
 pub(crate) struct SealedFile {
     buffer: Vec<u8>,
     header_len: usize,

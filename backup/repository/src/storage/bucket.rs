@@ -133,7 +133,7 @@ impl BucketStorage {
             reason: reason.to_owned(),
         };
         if says(&["RequestTimeTooSkewed", "RequestExpired"]) {
-            return refused("this machine's clock is off: synchronize it, for example with NTP");
+            return refused("this machine's clock is wrong: synchronize it, for example with NTP");
         }
         if says(&[
             "InvalidAccessKeyId",
@@ -240,7 +240,7 @@ fn with_login(store: AmazonS3Builder, target: &BucketTarget) -> Option<AmazonS3B
     })
 }
 
-/// True for the statuses with which stores reject an unknown header.
+/// True for the HTTP statuses that S3 stores return for an unsupported header.
 fn may_be_about_checksum(error: &Error) -> bool {
     let text = error.to_string();
     text.contains("400 Bad Request") || text.contains("501 Not Implemented")

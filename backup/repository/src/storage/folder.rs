@@ -26,8 +26,8 @@ const UNFINISHED: &str = ".unfinished-";
 /// Age after which a temporary file is considered abandoned.
 const UNFINISHED_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// Maximum size of a read of several objects. The allocator reuses buffers of this size, and they
-/// are decrypted while still in the CPU's cache.
+/// Maximum size of a read that spans several objects. The allocator reuses buffers of this size,
+/// and they are decrypted while still in the CPU's cache.
 const RANGE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// `EIO`, the error of an unreadable sector.
@@ -108,8 +108,9 @@ impl FolderStorage {
         }
     }
 
-    /// Gives a new top-level subdirectory to the repository's owner, so that the server can write
-    /// to one that root has created. A deeper path could lead through a symbolic link.
+    /// Changes a new top-level subdirectory's owner to the repository's owner, so that the server
+    /// can write to it even if root created it. Deeper paths are skipped, because they could
+    /// traverse a symbolic link.
     fn inherit_owner(&self, folder: &Path) {
         if folder.parent() == Some(self.root.as_path())
             && let Ok(root) = fs::metadata(&self.root)

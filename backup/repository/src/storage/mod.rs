@@ -10,7 +10,8 @@ use bytes::Bytes;
 
 use crate::{BackupError, BackupTarget};
 
-/// Maximum size of a read of several objects, where each request has a high latency and a price.
+/// Maximum size of a read that spans several objects, for remote storage where each request is slow
+/// and billed.
 const REMOTE_RANGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Entry in a storage listing.

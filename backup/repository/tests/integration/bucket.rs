@@ -165,7 +165,7 @@ fn failures_are_repeated_within_a_bound_and_explained() {
     };
     let (endpoint, requests) = failing_store(|_, _| SKEWED);
     let error = open(&endpoint).to_string();
-    assert!(error.contains("clock is off"), "{error}");
+    assert!(error.contains("clock is wrong"), "{error}");
     assert_eq!(requests.load(Ordering::SeqCst), 1);
 
     let (endpoint, requests) = failing_store(|_, _| BUSY);

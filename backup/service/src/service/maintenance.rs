@@ -164,8 +164,8 @@ impl BackupService {
         self.records.lock().prune_failure = failure;
     }
 
-    /// Shares the time of a `backup verify` with all nodes, if `snapshot` is still the last one. A
-    /// newer snapshot may be in another repository.
+    /// Publishes the time of a `backup verify` to all nodes, if `snapshot` is still the latest
+    /// snapshot. A newer snapshot may be in another repository.
     async fn record_manual_verification(&self, snapshot: &str, time_ms: i64) {
         if self.records.lock().manually_verified_ms == Some(time_ms) {
             return;
