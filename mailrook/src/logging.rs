@@ -22,7 +22,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// Handle of the running log.
+/// Handle of the active logger.
 #[derive(Clone)]
 pub struct LogHandle {
     filter: reload::Handle<EnvFilter, Registry>,
@@ -38,7 +38,7 @@ const VARIABLE: &str = "MAILROOK_LOG";
 /// (systemd.exec(5)).
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
-/// Log filter that silences libraries that log their internal state. Their callers log what is
+/// Log filter that silences libraries that dump their internal state; the calling code logs what is
 /// relevant.
 const DUMPING: &str = "openraft=off,hickory_net=off,hickory_proto=off";
 

@@ -24,7 +24,7 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
         let fails = |why: String| {
             let name = user.name();
             CliError::Refused(format!(
-                "the check fails for the server's user, {name}: {why}"
+                "the check failed when run as the server's user, {name}: {why}"
             ))
         };
         // A reload reads the configuration again.

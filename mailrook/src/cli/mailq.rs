@@ -16,7 +16,7 @@ use mailrook_admin_cli::{Context, Output, one_line};
 use mailrook_sendmail::{FAILED_SUFFIX, all_spooled, own_spooled};
 use rustix::process::geteuid;
 
-/// Timeout for a page of the queue: Nagios gives `check_mailq` 15 seconds.
+/// Timeout for fetching one page of the queue listing; Nagios allows `check_mailq` 15 seconds.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of characters shown of a remote server's reply.
@@ -64,7 +64,7 @@ fn list_all(config: PathBuf, spool: &Path) -> Result<(), String> {
             Ok(page) => page?,
             Err(mpsc::RecvTimeoutError::Disconnected) => break,
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                return Err("the server does not respond".to_owned());
+                return Err("the server is not responding".to_owned());
             }
         };
         count += jobs.len();
@@ -100,7 +100,7 @@ fn read_queue(config: PathBuf, take: impl Fn(Vec<QueuedJobInfo>)) -> Result<(), 
             (Some(_), _) => {}
             (None, true) => return Ok(()),
             (None, false) => {
-                return Err("a shard does not respond; see `mailrook queue list`".to_owned());
+                return Err("a shard is not responding; see `mailrook queue list`".to_owned());
             }
         }
     }

@@ -120,8 +120,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// True if the command acts on this machine's server without the admin API. Commands of other
-    /// crates make this check themselves.
+    /// True if the command acts on this machine's server without the admin API. Commands defined in
+    /// other crates make this check themselves.
     fn is_local(&self) -> bool {
         match self {
             Command::Setup(_) | Command::Serve(_) | Command::Dev(_) | Command::Sendmail { .. } => {

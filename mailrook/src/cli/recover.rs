@@ -245,6 +245,8 @@ fn ask(question: &str, wanted: &str) -> Result<(), CliError> {
     if answer.trim() == wanted {
         Ok(())
     } else {
-        Err(CliError::Refused("nothing was changed".to_owned()))
+        Err(CliError::Refused(
+            "the confirmation did not match, so nothing was changed".to_owned(),
+        ))
     }
 }

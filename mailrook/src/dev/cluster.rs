@@ -51,7 +51,7 @@ const CONFIG: &str = "mailrook.toml";
 const NODE_PORTS: usize = SERVER_PORTS + 1;
 /// Number of consecutive ports per node with `--base-port`. The HTTPS ports come after the ranges
 /// of all nodes, so that the other ports stay where scripts expect them. ManageSieve and the
-/// console have free ports.
+/// console use free ports outside the range.
 const CONSECUTIVE_PORTS: usize = NODE_PORTS - 3;
 /// Lifetime of the join token in seconds, which covers the start of the next node.
 const TOKEN_SECONDS: u64 = 600;
@@ -169,8 +169,8 @@ fn has_ended(member: &mut ClusterProcess) -> bool {
     child.is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
 }
 
-/// Chooses a node's ports. A node from an earlier run keeps its ports, because the other nodes know
-/// it by them.
+/// Chooses a node's ports. A node from an earlier run keeps its ports, because the other nodes have
+/// stored those ports as its address.
 fn ports(arguments: &DevArgs, folder: &Path, number: u32) -> Result<Vec<u16>, String> {
     let kept = kept_ports(folder, number);
     let Some(base) = arguments.base_port else {
@@ -354,7 +354,7 @@ async fn until_answering(member: &mut ClusterProcess) -> Result<(), String> {
     if patience < START_MAX {
         Ok(())
     } else {
-        Err(format!("node {} does not respond", member.number))
+        Err(format!("node {} is not responding", member.number))
     }
 }
 
@@ -375,7 +375,7 @@ async fn ready(
         let missing = match &status {
             Some(status) if is_whole(status, members) => break,
             Some(status) => status.under_replicated.join(", "),
-            None => "the cluster's directory does not respond".to_owned(),
+            None => "the cluster's directory is not responding".to_owned(),
         };
         if begun.elapsed() > START_MAX {
             return Err(format!("not ready after {START_MAX:?}: {missing}"));
@@ -488,7 +488,7 @@ async fn start_again(member: &mut ClusterProcess, output: &Output) {
     }
 }
 
-/// Process ID of a node, even if another program started it. The kernel tells it also while the
+/// Process ID of a node, even if another program started it. The kernel reports it even while the
 /// node is too busy to answer a request.
 async fn process_of(member: &ClusterProcess) -> Option<u32> {
     let socket = UnixStream::connect(&member.config.admin.socket)

@@ -258,8 +258,8 @@ fn ports(base: Option<u16>, config: &Path) -> Result<Vec<u16>, String> {
     Ok(ports)
 }
 
-/// Chooses the ports of ManageSieve and the console outside the `count` ports from `base`. The range
-/// does not grow, as the next server's may follow it.
+/// Chooses the ports of ManageSieve and the console outside the `count` ports from `base`. The
+/// range is not extended, because another server's range may directly follow it.
 fn ports_outside_range(config: &Path, base: u16, count: usize) -> Result<[u16; 2], String> {
     let is_outside = |port: &u16| *port < base || usize::from(*port - base) >= count;
     let (managesieve, console) = Config::load(config)
@@ -270,7 +270,7 @@ fn ports_outside_range(config: &Path, base: u16, count: usize) -> Result<[u16; 2
     Ok([managesieve, console])
 }
 
-/// Chooses an allowed port: that of an earlier run if it is free, or else any.
+/// Chooses an allowed port: the one from an earlier run if it is free, otherwise any free port.
 fn earlier_or_free_port(
     earlier: &[ListenAddress],
     is_allowed: impl Fn(&u16) -> bool,

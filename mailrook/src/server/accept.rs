@@ -205,7 +205,7 @@ pub fn count_all(
     )
 }
 
-/// Gives mail clients a temporary error if the store is slow to open.
+/// Returns a temporary error to mail clients while the store is slow to open.
 pub async fn turn_away(ports: &[MailPort]) -> Infallible {
     sleep(OPENS_WITHIN).await;
     let turned_away = ports.iter().map(|port| {

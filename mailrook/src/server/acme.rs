@@ -136,7 +136,7 @@ pub(super) fn examined_names(config: &Config, tls: Option<&TlsAcceptor>) -> Vec<
         .collect()
 }
 
-/// Certificates of this node.
+/// ACME certificates that this node needs and serves.
 struct OwnCertificates {
     running: Weak<RunningServer>,
     tls: TlsAcceptor,
@@ -395,7 +395,10 @@ pub(super) async fn renew(
     };
     if needs_other_node {
         return Ok(format!(
-            "Renewal requested for {names}, but this node cannot order: it has no listener for ACME challenges. Nothing happens unless another node with such a port orders these names. To order here, set acme = [\"*:80\"] in [listen], and restart."
+            "Renewal requested for {names}, but this node cannot order certificates: it has no \
+             listener for ACME challenges. They are renewed only if another node with such a \
+             listener orders the same names. To order on this node, set acme = [\"*:80\"] in \
+             [listen], and restart."
         ));
     }
     Ok(format!(

@@ -147,7 +147,7 @@ async fn record_time_when_idle(running: &RunningServer) -> Infallible {
     }
 }
 
-/// Chooses a shard to write an entry to, if all of the node's Raft logs are idle.
+/// Chooses a shard in which to write a timestamp entry, if all of the node's Raft logs are idle.
 fn shard_to_tick(log_times: &[(ShardId, Timestamp)], now: Timestamp) -> Option<ShardId> {
     let newest = log_times.iter().map(|(_, time)| *time).max()?;
     let mut shards = log_times.iter().map(|(shard, _)| *shard);

@@ -26,7 +26,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// each shard once.
 const UNDO_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Interval at which expired rules are deleted. They stop matching without that.
+/// Interval at which expired rules are deleted. They stop matching on expiry, even before they are
+/// deleted.
 const RULE_EXPIRY_TICK: Duration = Duration::from_secs(10 * 60);
 
 /// Time after which a task that keeps failing is logged as an error, which `status` reports.
@@ -160,8 +161,8 @@ async fn sweep(running: &RunningServer, client: &StoreClient) -> Infallible {
     }
 }
 
-/// Deletes the mail of accounts whose removal was interrupted: at startup, and again whenever some
-/// may remain.
+/// Deletes the mail of accounts whose removal was interrupted: at startup, and again whenever such
+/// mail may remain.
 async fn remove_mail_of_removed(client: &StoreClient) -> Infallible {
     let mut failures = Failures::default();
     loop {

@@ -28,7 +28,7 @@ impl Ldap {
         Ok(Some(Ldap { client, config }))
     }
 
-    /// Creates the password checks for synced accounts.
+    /// Creates the password checker for synced accounts.
     pub fn logins(&self, store: &StoreClient) -> LdapLogins {
         let settings = LdapLoginSettings {
             cache_lifetime: self.config.password_cache_lifetime.0,
@@ -67,7 +67,7 @@ impl Ldap {
     }
 }
 
-/// Adds this node's password checks of synced accounts.
+/// Adds the metrics of this node's password checks for synced accounts.
 pub(super) fn add_login_metrics(page: &mut MetricsPage, passwords: &ForeignPasswords) {
     let Some(stats) = passwords.ldap_stats() else {
         return;

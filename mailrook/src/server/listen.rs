@@ -9,7 +9,7 @@ use mailrook_config::{Config, ListenAddress, ListenConfig};
 use mailrook_net::{BindAddress, InheritedSockets, Listener};
 use mailrook_privileges::UnixIdentity;
 
-/// Name of the service of `admin.listen_tls`.
+/// Service name of the `admin.listen_tls` listener.
 pub const CONSOLE: &str = "console";
 
 /// Mode of Unix sockets: accessible to the server's user and group.

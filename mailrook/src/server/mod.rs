@@ -105,7 +105,7 @@ pub struct StartOptions {
     pub config: Config,
     /// Path of the configuration file, for reloading.
     pub config_path: PathBuf,
-    /// Handle of the running log.
+    /// Handle of the active logger.
     pub log: LogHandle,
     /// True to keep root privileges; for throwaway servers only.
     pub keep_root: bool,
@@ -553,7 +553,7 @@ fn open_doors(config: &Config, keep_root: bool) -> Result<OpenedResources, Strin
     Ok(OpenedResources { tls, sockets, door })
 }
 
-/// DNS resolver with a cache that all parts share; `None` on nodes that accept no mail.
+/// DNS resolver with a cache shared by all components; `None` on nodes that accept no mail.
 fn resolver(config: &Config) -> Result<Option<Arc<dyn Resolve>>, String> {
     let is_front = config.has_role(NodeRole::Front);
     let open = || open_resolver(config.dns.resolver_settings(), config.dns.validation());

@@ -20,15 +20,15 @@ use super::{running_server::RunningServer, settings, web::mail_host};
 /// Interval at which the provider is probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Intervals for the keys of ID tokens if `[oauth]` uses introspection, and so sets none: the
-/// defaults of `jwks_refresh`, `jwks_keep` and `jwks_retry`.
+/// Key cache intervals for ID tokens if `[oauth]` uses introspection and therefore configures none:
+/// the defaults of `jwks_refresh`, `jwks_keep` and `jwks_retry`.
 const DEFAULT_KEY_TIMES: KeyCacheTimes = KeyCacheTimes {
     refresh: Duration::from_secs(3600),
     keep: Duration::from_secs(86_400),
     retry: Duration::from_secs(60),
 };
 
-/// Adds the routes that `[oauth]` calls for to the site, and starts probing the provider.
+/// Adds the HTTP routes that `[oauth]` requires to the site, and starts probing the provider.
 pub(super) fn extend_site(
     site: Router,
     running: &RunningServer,
@@ -112,7 +112,7 @@ pub(super) fn oidc_client(
     client.map_err(|error| error.to_string())
 }
 
-/// Reports a provider through which nobody can sign in at this node.
+/// Reports a problem if single sign-on is failing on this node.
 pub(super) fn problem(running: &RunningServer, host: &Domain) -> Option<Finding> {
     let reason = running.sign_on_client.get()?.problem()?;
     let found = format!("Single sign-on for the webmail is failing: {reason}.");

@@ -55,7 +55,7 @@ impl RunningServer {
 
     /// True if this node may be on the minority side of a partition: the directory is unreachable,
     /// and the unreachable nodes may be continuing without it. False if those nodes are down,
-    /// because no node is then a better choice.
+    /// because no other node could then serve clients better.
     fn is_cut_off(&self) -> bool {
         let store = self.store.read().clone();
         let others = store.as_ref().and_then(|store| store.others.as_ref());

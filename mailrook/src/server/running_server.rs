@@ -70,7 +70,7 @@ pub struct RunningServer {
     pub(super) tls: Option<TlsAcceptor>,
     /// ACME certificate manager; unset if `[acme]` is not configured.
     pub(super) certificate_orders: OnceLock<Arc<CertificateManager>>,
-    /// Numbers of this node's requests to push services.
+    /// Counters of this node's requests to push services.
     pub(super) web_push: Arc<mailrook_web::WebPushCounters>,
     /// Client of the webmail's identity provider; unset without single sign-on.
     pub(super) sign_on_client: OnceLock<Arc<mailrook_oauth::OidcClient>>,
@@ -96,7 +96,7 @@ pub struct RunningServer {
     pub(super) migrations: Arc<MigrationService>,
     /// Sync of accounts from LDAP; `None` without `[ldap]`.
     pub(super) account_sync: Option<Arc<SyncService>>,
-    /// Checks of the passwords that LDAP or a back end holds.
+    /// Verification of passwords that are held by LDAP or an external back end.
     pub(super) foreign_passwords: Arc<mailrook_auth::ForeignPasswords>,
     /// Scrub of this node's replicas.
     pub(super) scrub: Arc<ScrubService>,

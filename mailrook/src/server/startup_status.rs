@@ -52,7 +52,7 @@ impl StartupStatus {
         self.known.lock().neighbours = Some(neighbours);
     }
 
-    /// Adds this node's storage back end once its replicas are open.
+    /// Adds this node's storage back end to the status once its replicas are open.
     pub fn opened(&self, node: &Arc<Node>) {
         self.known.lock().node = Arc::downgrade(node);
     }

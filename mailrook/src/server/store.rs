@@ -192,7 +192,7 @@ impl StoreServices {
         Ok(store)
     }
 
-    /// Handles for the services that work on the open store.
+    /// Handles for the services that use the open store.
     pub fn local(&self) -> LocalNode {
         let others = self.others.as_ref();
         LocalNode {
@@ -293,7 +293,7 @@ impl StoreServices {
         }
     }
 
-    /// Enables the first shards of a new cluster for accounts.
+    /// Marks the initial shards of a new cluster as available for accounts.
     async fn announce_first_shards(&self) -> Result<(), String> {
         let text = |error: StoreError| match error {
             StoreError::Full(_) => {

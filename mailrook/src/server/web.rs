@@ -23,7 +23,8 @@ use tokio::sync::Mutex;
 
 use super::running_server::RunningServer;
 
-/// Services for mail clients with their standard ports, the preferred one of each protocol first.
+/// Services for mail clients with their standard ports, in order of preference within each
+/// protocol.
 const MAIL_SERVICES: [(&str, MailServerProtocol, ConnectionSecurity, u16); 6] = {
     use ConnectionSecurity::{StartTls, Tls};
     use MailServerProtocol::{Imap, Pop3, Submission};
@@ -70,7 +71,8 @@ pub(super) fn guarded_client(
     client.map(Some).map_err(|error| error.to_string())
 }
 
-/// Router of the requests that the server makes for the webmail: remote images and unsubscribing.
+/// Router for the outbound requests that the server makes on behalf of the webmail: remote images
+/// and unsubscribe links.
 pub(super) fn outbound_router(
     outbound: Option<(&GuardedClient, &Arc<dyn Resolve>)>,
     store: &StoreClient,
@@ -88,7 +90,8 @@ pub(super) fn outbound_router(
     ))
 }
 
-/// Dependencies of JMAP push subscriptions. Push services get the site as the operator's contact.
+/// Dependencies of JMAP push subscriptions. The site is sent to push services as the operator's
+/// contact.
 pub(super) fn web_push(
     running: &RunningServer,
     client: GuardedClient,

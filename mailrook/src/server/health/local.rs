@@ -16,7 +16,8 @@ use mailrook_types::{Domain, Timestamp};
 use crate::server::{clock, running_server::RunningServer};
 
 impl RunningServer {
-    /// Like [`RunningServer::local_status`], without the failure of a script that has been changed.
+    /// Like [`RunningServer::local_status`], but first clears the recorded failure of a Sieve
+    /// script that has since been changed.
     pub(in crate::server) async fn refreshed_local_status(&self) -> ServerStatus {
         if let Some(sieve) = &self.sieve_delivery {
             sieve.forget_outdated_failure().await;

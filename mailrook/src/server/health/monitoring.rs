@@ -1,4 +1,4 @@
-//! Connects the overview and the metric history to the running server.
+//! Connects the console's status overview and the metric history to the running server.
 
 use std::sync::{
     Arc,

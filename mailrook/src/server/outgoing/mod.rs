@@ -121,7 +121,7 @@ impl OutgoingMail {
         Arc::clone(&self.sieve)
     }
 
-    /// Transport to external back ends, for its health.
+    /// Transport to external back ends, for health reporting.
     pub fn backends(&self) -> BackendTransport {
         self.backends.clone()
     }
