@@ -18,13 +18,13 @@ const ADMIN_SOCKET: &str = "admin.sock";
 pub struct AdminConfig {
     /// Unix socket that admin commands connect to.
     pub socket: PathBuf,
-    /// Loopback TCP addresses for admin commands. Only these accept the token stored next to the
-    /// socket.
+    /// Loopback TCP addresses for admin commands. Only these listeners accept the token stored next
+    /// to the socket.
     pub listen: Vec<ListenAddress>,
     /// Addresses that serve the admin API and the console over TLS.
     pub listen_tls: Vec<ListenAddress>,
-    /// Origin of the console that the identity provider returns to; `None` turns single sign-on off
-    /// for administrators.
+    /// Origin of the console to which the identity provider redirects; `None` turns single sign-on
+    /// off for administrators.
     pub single_sign_on_url: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use super::{
     reader::TableReader, relay::has_strangers,
 };
 
-/// Maximum length of a zone's name that the meta group accepts.
+/// Maximum length of a zone name that the meta group accepts.
 const ZONE_BYTES_MAX: usize = 63;
 
 /// Services that use implicit TLS.
@@ -219,7 +219,7 @@ fn console(config: &Config, admin: &TableReader<'_, '_>) {
     }
     let has_client = (config.oauth.as_ref()).is_some_and(|oauth| oauth.webmail.is_some());
     if config.admin.single_sign_on_url.is_some() && !has_client {
-        let text = "needs the identity provider's client: add [oauth.webmail]";
+        let text = "needs a client registered at the identity provider: add [oauth.webmail]";
         report("single_sign_on_url", text);
     }
 }

@@ -32,7 +32,7 @@ pub struct LdapConfig {
     /// CA certificates for the servers, replacing the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Time that one server has to check a password.
+    /// Timeout for a password check on one server.
     pub timeout: TimeSpan,
     /// Interval between syncs.
     pub sync_interval: TimeSpan,
@@ -43,12 +43,12 @@ pub struct LdapConfig {
     pub group_domain: Option<Domain>,
     /// Time for which an accepted password is trusted without asking a server.
     pub password_cache_lifetime: TimeSpan,
-    /// Time for which the last accepted password works while no server answers.
+    /// Time for which the last accepted password stays valid while no LDAP server responds.
     pub outage_password_lifetime: TimeSpan,
-    /// Maximum number of wrong passwords in a row that the cluster sends for one account; 0 for no
+    /// Maximum number of consecutive failed binds that the cluster makes for one account; 0 for no
     /// limit.
     pub failed_binds_max: u64,
-    /// Time after which the server forgets wrong passwords.
+    /// Time after which the LDAP server resets its count of failed binds.
     pub failed_binds_window: TimeSpan,
     /// Filter that selects users.
     pub user_filter: String,
@@ -189,7 +189,11 @@ impl LdapUrl {
                 ip.to_string()
             }
             // The LDAP library cannot match a certificate against an IPv6 address.
-            (_, Ok(_)) => return Err(wrong("needs the host name in the server's certificate")),
+            (_, Ok(_)) => {
+                return Err(wrong(
+                    "has an IPv6 address, but needs the host name in the server's certificate",
+                ));
+            }
             (_, Err(_)) => value::hostname(host.strip_suffix('.').unwrap_or(host))
                 .map_err(|_| wrong("has no valid host name"))?
                 .as_str()
@@ -285,7 +289,7 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<LdapConfig> {
     (section.exists() && has_required_keys(section)).then_some(config)
 }
 
-/// Covers a long weekend, and a user who was away for some days before it.
+/// One week: covers a long weekend, plus a few days since the user's last login.
 const WEEK: TimeSpan = minutes(7 * 24 * 60);
 
 /// Reports each missing key. An invalid value has already been reported.
@@ -407,7 +411,7 @@ fn search_filter(text: &str) -> Result<String, String> {
             continue;
         }
         if depth == 0 && !filter.is_empty() {
-            return Err(wrong("continues after its last closing parenthesis"));
+            return Err(wrong("has text after its last closing parenthesis"));
         }
         match c {
             '(' => (depth, in_item) = (depth + 1, false),

@@ -123,7 +123,7 @@ pub(super) fn read(
     listen
 }
 
-/// Enables ManageSieve if the configuration does not mention it, and IMAP is on its default address.
+/// Enables ManageSieve if the configuration does not mention it and IMAP is on its default address.
 /// A site that has moved or restricted IMAP gets no new public port, and a configuration that is
 /// valid without ManageSieve stays valid.
 pub(super) fn default_managesieve(config: &mut Config, section: &TableReader<'_, '_>) {

@@ -16,8 +16,8 @@ use super::{
 pub struct OauthConfig {
     /// Issuer of the tokens.
     pub issuer: HttpUrl,
-    /// Accepted audiences. Empty with [`TokenVerificationConfig::Keys`] only if the provider serves
-    /// the webmail alone.
+    /// Accepted audiences. Empty with [`TokenVerificationConfig::Keys`] only if the provider is
+    /// used for nothing but the webmail.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audience: Vec<String>,
     /// Claim that names the account.
@@ -34,7 +34,7 @@ pub struct OauthConfig {
     /// CA certificates for the issuer, replacing the system trust store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
-    /// Public client that autoconfig names for mail clients.
+    /// ID of the public OAuth client that autoconfig advertises to mail clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mail_client_id: Option<String>,
     /// Token verification method.
@@ -373,7 +373,7 @@ fn issuer(text: &str) -> Result<HttpUrl, String> {
     }
 }
 
-/// Reads the URL of the webmail, and returns its origin as browsers spell it.
+/// Reads the URL of the webmail, and returns its origin as browsers serialise it.
 pub(super) fn origin(text: &str) -> Result<String, String> {
     let url = HttpUrl::parse(&text.trim().to_ascii_lowercase()).ok();
     let Some(url) = url.filter(|url| url.is_tls() && url.path() == "/") else {

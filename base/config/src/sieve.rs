@@ -19,7 +19,7 @@ pub struct SieveConfig {
     pub actions_max: u64,
     /// Maximum number of redirects for one message, and of an account's forwarding targets.
     pub redirects_max: u64,
-    /// Maximum recipients per hour of an account's remote redirects, replies and notifications;
+    /// Maximum remote recipients per hour for an account's redirects, replies and notifications;
     /// zero is unlimited.
     pub recipients_per_hour: u64,
     /// Allows forwarding and redirects to addresses outside the cluster's domains.

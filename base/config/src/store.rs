@@ -66,7 +66,7 @@ pub struct ClusterConfig {
     pub may_differ: Vec<String>,
     /// Failure domain of this node.
     pub zone: String,
-    /// True for a witness, which votes but serves no clients and does not keep leadership.
+    /// True for a witness, which votes but serves no clients and hands off any leadership.
     pub witness: bool,
     /// Time for which a node keeps serving after it reports not ready at shutdown, so that load
     /// balancers can react.

@@ -29,7 +29,8 @@ pub(crate) struct RenderedLine<'t> {
     pub(crate) is_quoted: bool,
 }
 
-/// Renders `markup` as a reader sees it, and passes each line to `give` until that breaks off.
+/// Renders `markup` as a reader sees it, and passes each line to `give` until `give` returns
+/// `Break`.
 pub(crate) fn render_lines<B>(
     markup: &str,
     mut give: impl FnMut(RenderedLine<'static>) -> ControlFlow<B>,

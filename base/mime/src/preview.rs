@@ -90,8 +90,8 @@ fn is_full(preview: &str) -> bool {
 struct LineReader<'t> {
     lines: Vec<RenderedLine<'t>>,
     unquoted_bytes: usize,
-    /// Value of `unquoted_bytes` from which a preview is attempted. It doubles, which bounds the
-    /// number of attempts.
+    /// Value of `unquoted_bytes` at which the next preview is attempted. It doubles each time,
+    /// which bounds the number of attempts.
     attempt_bytes: usize,
 }
 
@@ -104,7 +104,7 @@ impl<'t> LineReader<'t> {
         }
     }
 
-    /// Adds a line. Breaks off with the preview once that is full and final.
+    /// Adds a line. Returns `Break` with the preview once the preview is full and final.
     fn push(&mut self, line: RenderedLine<'t>) -> ControlFlow<String> {
         let mut is_due = false;
         if !line.is_quoted {
@@ -129,7 +129,7 @@ impl<'t> LineReader<'t> {
 }
 
 /// True for a line that can be part of neither an attribution nor a forwarded message's header.
-/// Later lines do not change what [`author_lines`] makes of it and of those before it.
+/// Later lines do not change how [`author_lines`] treats this line and earlier ones.
 fn is_ordinary(line: &str) -> bool {
     !(has_no_words(line)
         || is_rule(line)

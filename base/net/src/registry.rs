@@ -193,7 +193,7 @@ impl SessionRegistration {
         self.record.set_credentials_version(version);
     }
 
-    /// Records the account and credentials version of a master who logged in for the user.
+    /// Records the account and credentials version of a master user who logged in as this user.
     pub fn set_master(&self, master: Option<(AccountId, u64)>) {
         self.record.set_master(master);
     }

@@ -28,8 +28,9 @@ impl Trust {
         Trust::new(Some(roots), Vec::new())
     }
 
-    /// Trusts only the CAs in a PEM text. A server that presents one of these very certificates is
-    /// accepted whatever its names and dates: old servers often have a self-signed one.
+    /// Trusts only the CAs in a PEM text. A server that presents exactly one of these certificates
+    /// is accepted regardless of its names and validity period, because old servers often have a
+    /// self-signed certificate.
     ///
     /// # Errors
     /// Fails if the text contains no usable certificate.
@@ -50,7 +51,7 @@ impl Trust {
         Trust::new(None, Vec::new())
     }
 
-    /// Returns a connector that verifies in this way.
+    /// Returns a TLS connector that verifies servers with these trust settings.
     pub fn connector(&self) -> TlsConnector {
         TlsConnector::from(self.0.clone())
     }

@@ -43,14 +43,14 @@ impl UnixIdentity {
             Some(name) => match User::from_name(name) {
                 Ok(Some(user)) if user.uid.is_root() => Err(format!("the user {name:?} is root; choose an unprivileged user")),
                 Ok(Some(user)) => Ok(Some(UnixIdentity { name: name.to_owned(), uid: user.uid, gid: user.gid })),
-                Ok(None) => Err(format!("there is no user {name:?}: adduser --system --group {name}")),
+                Ok(None) => Err(format!("there is no user {name:?}; create it with: adduser --system --group {name}")),
                 Err(error) => Err(format!("cannot look up the user {name:?}: {error}")),
             },
         }
     }
 
-    /// Owner of a data directory, which is the server's user if the configuration names none.
-    /// `None` if root owns it, or if it does not exist yet.
+    /// Returns the owner of a data directory; the server runs as that user if the configuration
+    /// specifies none. `None` if root owns the directory, or if it does not exist yet.
     pub fn owner(data_dir: &Path) -> Option<UnixIdentity> {
         let uid = Uid::from_raw(fs::metadata(data_dir).ok()?.uid());
         let user = User::from_uid(uid).ok()??;

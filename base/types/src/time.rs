@@ -104,7 +104,7 @@ impl Timestamp {
         Timestamp(self.0.saturating_add(millis(duration)))
     }
 
-    /// Time since `earlier`; zero if that is not earlier.
+    /// Time elapsed since `earlier`; zero if `earlier` is not before this time.
     pub fn saturating_since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }

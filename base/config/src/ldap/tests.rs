@@ -59,8 +59,8 @@ fn invalid_values_are_reported_with_their_line() {
         ("id_attribute = \"a)(b\"", "is not an attribute name"),
         ("user_filter = \"\"", "compares nothing"),
         ("user_filter = \"(&(a=b)\"", "lacks a closing parenthesis"),
-        ("user_filter = \"(a=b)(c=d)\"", "continues after"),
-        ("user_filter = \"(a=b))\"", "continues after"),
+        ("user_filter = \"(a=b)(c=d)\"", "has text after"),
+        ("user_filter = \"(a=b))\"", "has text after"),
         ("user_filter = \"(uid=%u)\"", "has a variable"),
         ("user_filtr = \"(a=b)\"", "did you mean \"user_filter\""),
     ] {

@@ -31,7 +31,7 @@ pub struct DnssecProbingResolver {
 
 #[derive(Clone, Copy)]
 struct ProbeState {
-    /// Generation of the server list that was probed.
+    /// Version of the server list that was probed.
     generation: u64,
     signatures: SignatureSupport,
 }
@@ -141,7 +141,7 @@ impl DnssecProbingResolver {
         if self.are_signatures_missing().await == Some(true) {
             tracing::error!(
                 "the DNS servers have stopped returning DNSSEC signatures: outbound mail is \
-                 deferred to prevent a DANE downgrade; fix the servers or set others in \
+                 deferred to prevent a DANE downgrade; fix the servers or replace them in \
                  dns.servers, or restart to send mail without DANE"
             );
         }

@@ -117,7 +117,7 @@ pub struct Resolver {
     signed_hosts: Mutex<HashSet<DnsName>>,
     upstream: Upstream,
     cache: AnswerCache,
-    /// Generation number of the name server list that the cached answers came from.
+    /// Version of the name server list that the cached answers came from.
     generation: AtomicU64,
     timeout: Duration,
 }
@@ -186,7 +186,7 @@ impl Resolver {
         }
     }
 
-    /// Generation of the server list. Clears the caches if it has changed.
+    /// Returns the version of the name server list, and clears the caches if it has changed.
     pub(super) fn generation(&self) -> u64 {
         let generation = self.upstream.generation();
         if self.generation.swap(generation, Ordering::Relaxed) != generation {

@@ -72,7 +72,7 @@ impl ServerList {
         }
     }
 
-    /// Current servers, and the generation of the list.
+    /// Returns the current servers and the version of the list.
     pub(super) fn current(&self) -> (Arc<[Arc<NameServer>]>, u64) {
         let mut current = self.current.lock();
         if let Some(file) = &self.file

@@ -146,7 +146,7 @@ impl Upstream {
         }))
     }
 
-    /// Generation of the server list.
+    /// Version of the name server list, incremented with each change.
     pub(super) fn generation(&self) -> u64 {
         self.0.servers.current().1
     }

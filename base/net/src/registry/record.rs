@@ -75,7 +75,7 @@ pub struct SessionEntry {
     /// Credentials version of the account at login; `None` if each request is authenticated
     /// separately.
     pub credentials_version: Option<u64>,
-    /// Account and credentials version of the master who logged in for the user.
+    /// Account and credentials version of the master user who logged in as this user.
     pub master: Option<(AccountId, u64)>,
     /// External back end to which the session is proxied.
     pub backend: Option<String>,

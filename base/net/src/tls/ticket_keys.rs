@@ -88,7 +88,7 @@ impl TicketKey {
         self.expires.saturating_duration_since(now)
     }
 
-    /// True if the key issues tickets now and for at least `period`.
+    /// True if the key can encrypt new tickets now and for at least `period`.
     fn issues_for(&self, period: Duration, now: Instant) -> bool {
         self.remaining(now) > LIFETIME - ISSUING_PERIOD + period
     }
