@@ -7,7 +7,7 @@ use mailrook_types::AccountId;
 
 /// Source of the exemptions for one message. They depend on SPF and DKIM, which the filter checks.
 pub trait SpamExemptions: Sync {
-    /// Returns the recipients that are exempt, given these results.
+    /// Returns the recipients that are exempt, given these authentication results.
     fn exemption(&self, authentication: &AuthenticationResults) -> SpamExemption;
 }
 
@@ -24,10 +24,12 @@ pub struct SpamExemption {
     pub accounts: Vec<AccountId>,
     /// True if any account or remote address is exempt.
     pub is_for_any: bool,
-    /// True if all of them are.
+    /// True if all accounts and remote addresses are exempt.
     pub is_for_all: bool,
-    /// True if a remote address or a user at a back end gets the message without being exempt.
+    /// True if a remote address or a user at an external back end gets the message without being
+    /// exempt.
     pub has_other_forwards: bool,
-    /// True if nobody is exempt, but a DNS failure may have prevented the proof that a rule needs.
+    /// True if no recipient is exempt, but a DNS failure may have prevented the sender
+    /// authentication that an allow rule requires.
     pub awaits_proof: bool,
 }

@@ -40,8 +40,8 @@ pub type FilterResult = Result<(), SmtpReply>;
 
 /// Filter callbacks for the stages of one SMTP connection.
 pub trait FilterSession: Send {
-    /// Called first if the client's mail may be exempt from the spam verdict. A block list must then
-    /// reject the message instead of the connection.
+    /// Called before all other callbacks if the client's mail may be exempt from the spam verdict.
+    /// A blocklist must then reject the message instead of the connection.
     fn expect_exemptions(&mut self) {}
 
     /// Called before the greeting, which is delayed until this returns. The delay exposes early
@@ -95,7 +95,7 @@ pub trait FilterSession: Send {
     fn on_reset(&mut self) {}
 }
 
-/// Moment at which a client talked too early (RFC 5321 §3.1, RFC 2920 §3.1).
+/// Stage at which an early talker sent data (RFC 5321 §3.1, RFC 2920 §3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlyTalk {
     /// Before the greeting.
@@ -120,7 +120,7 @@ pub struct RecipientInfo<'a> {
     pub address: &'a Address,
     /// Local accounts that the address resolves to.
     pub accounts: Vec<AccountId>,
-    /// True if the address also leads to remote recipients, or to users at a back end.
+    /// True if the address also resolves to remote recipients, or to users at an external back end.
     pub is_forwarded: bool,
 }
 

@@ -5,7 +5,7 @@ use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 
 use crate::assessment::MessageAssessment;
 
-/// Findings that an exemption interacts with.
+/// Filter results that determine the effect of an exemption.
 #[derive(Clone, Copy)]
 pub(crate) struct Findings {
     /// True if a block list or the score would have rejected the message.
@@ -14,7 +14,7 @@ pub(crate) struct Findings {
     pub(crate) is_disowned: bool,
 }
 
-/// Rejects spam with `reply`, or defers it if a retry could prove an allowed sender.
+/// Rejects spam with `reply`, or defers it if a retry could authenticate an allowed sender.
 pub(crate) fn refusal(exemption: &SpamExemption, reply: SmtpReply) -> MessageVerdict {
     MessageVerdict::Refuse(match exemption.awaits_proof {
         true => SmtpReply::new(
@@ -26,8 +26,8 @@ pub(crate) fn refusal(exemption: &SpamExemption, reply: SmtpReply) -> MessageVer
     })
 }
 
-/// Lifts the spam verdict for the exempt recipients. SMTP has one reply for all recipients, so the
-/// others get a message in Junk that would have been rejected.
+/// Overrides the spam verdict for exempt recipients. SMTP has one reply for all recipients, so a
+/// message that would have been rejected goes to Junk for the non-exempt ones.
 pub(crate) fn apply(
     exemption: &SpamExemption,
     findings: Findings,

@@ -18,7 +18,7 @@ use crate::{
     monitored_resolver::MonitoredResolver, session::SpamFilterSession,
 };
 
-/// Services of the node that the spam filter depends on.
+/// Node services that the spam filter depends on.
 pub struct SpamFilterDependencies {
     /// DNS resolver.
     pub dns: Arc<dyn Resolve>,

@@ -38,7 +38,8 @@ pub(crate) struct InboundConnection {
     pub(crate) address: IpAddr,
     client_lookup: BackgroundTask<ClientLookup>,
     pub(crate) spoke_early: bool,
-    /// True if an allow rule may apply, so that block lists wait for the message.
+    /// True if an allow rule may apply, so that a blocklist rejection is postponed until the
+    /// message has been received.
     pub(crate) may_be_exempt: bool,
     /// Set after MAIL.
     pub(crate) spf: Option<PendingSpf>,
@@ -505,7 +506,8 @@ fn is_refused_by_score(
     limit.is_some_and(|limit| score >= limit && !is_for_abuse_contact(message))
 }
 
-/// Adds the results of SPF, DKIM, DMARC and ARC to the message's trace, as the header field has them.
+/// Adds the results of SPF, DKIM, DMARC and ARC to the message's trace, in the format of
+/// `Authentication-Results`.
 fn trace_authentication(state: &FilterState, results: &AuthenticationResults) {
     let text = std::fmt::from_fn(|f| {
         let field = state.authenticator.results_header(results);

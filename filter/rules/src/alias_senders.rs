@@ -1,4 +1,4 @@
-//! Restrictions on the senders who may write to an alias.
+//! Restrictions on who may send to an alias.
 //!
 //! A restricted alias owns one record without a target, and one for each account or group that is
 //! named as a sender. The directory keeps those references, so a permission follows a rename, and
@@ -16,14 +16,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::MailboxPattern;
 
-/// Senders who may write to an alias. A record with a target has the default value.
+/// Senders who may send to an alias. A record with a target account or group holds the default
+/// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AliasSenders {
-    /// True for all users, devices and local programs.
+    /// True to permit all local users, relay devices and local programs.
     pub local: bool,
-    /// True for everyone whom the alias resolves to.
+    /// True to permit the alias's own members.
     pub members: bool,
-    /// Further senders.
+    /// Patterns for additional permitted senders.
     pub patterns: Vec<MailboxPattern>,
 }
 
@@ -36,20 +37,20 @@ impl Policy for AliasSenders {
 pub enum AliasSender<'a> {
     /// Logged-in user, or the owner of a Sieve script, with the account's address.
     User(AccountId, &'a Address),
-    /// Device with a relay permission, or a local program. Its sender address is only a claim.
+    /// Device with a relay permission, or a local program. Its sender address is not authenticated.
     Device,
-    /// Another server, with the envelope sender that it claims.
+    /// Remote host, with its unverified envelope sender.
     Remote(&'a ReversePath),
 }
 
-/// Permission of a sender to write to a recipient.
+/// Result of checking whether a sender may send to a recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AliasAccess {
-    /// No restriction stands in the way.
+    /// No restriction forbids the sender.
     Permitted,
-    /// This alias permits the envelope sender, if SPF or DKIM proves it.
+    /// The given alias permits the envelope sender only if SPF or DKIM authenticates it.
     NeedsProof(Address),
-    /// This alias does not permit the sender.
+    /// The given alias does not permit the sender.
     Denied(Address),
 }
 
@@ -70,7 +71,7 @@ impl Default for AliasRestrictions {
 }
 
 impl AliasRestrictions {
-    /// Checks the sender against every alias that mail for `recipient` passes.
+    /// Checks the sender against every alias in the expansion of `recipient`.
     pub async fn check(
         &self,
         directory: &dyn AccountDirectory,
@@ -133,7 +134,8 @@ impl Restriction {
     }
 }
 
-/// A member with a mailbox here counts only with a login; any other by its address.
+/// True if the sender is a member of the group. Members with a mailbox in this cluster must be
+/// logged in; other members are also matched by their address.
 fn is_member(group: &RecipientResolution, account: Option<AccountId>, address: &Address) -> bool {
     let RecipientResolution::Local {
         accounts,

@@ -17,12 +17,12 @@ const SEARCHED_BYTES_MAX: usize = 1 << 20;
 
 const WILDCARD: char = '*';
 
-/// Header field that contains a text, without regard to letter case, encoding and folding.
+/// Substring match on a header field, ignoring case, encoding and folding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeaderPattern {
     /// Field name in lower case.
     name: String,
-    /// Folded text, in which `*` stands for any text. Empty for any field of this name.
+    /// Case-folded text, in which `*` is a wildcard. If empty, any field with this name matches.
     text: String,
 }
 
@@ -60,7 +60,7 @@ impl HeaderPattern {
         Ok(HeaderPattern { name, text })
     }
 
-    /// Rank among header patterns: the longest text is highest, and none is 0.
+    /// Specificity among header patterns: the longest text ranks highest. Never 0.
     pub(crate) fn specificity(&self) -> usize {
         1 + self.text.len()
     }
@@ -137,12 +137,12 @@ impl HeaderSearch {
     }
 }
 
-/// Form in which the automaton sees a field. A folded value has no line feed.
+/// Formats a field as input for the automaton. The normalised value contains no line feed.
 fn searched_line(name: &str, value: &str) -> String {
     format!("\n{name}:{value}")
 }
 
-/// Folds the letter case, and reduces each run of white space to one blank.
+/// Case-folds the text, and collapses each run of white space to a single space.
 fn folded(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     match words.join(" ") {

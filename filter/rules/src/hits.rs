@@ -1,7 +1,8 @@
 //! Hit counts of rules, in a cluster-wide table.
 //!
 //! Hits are counted in memory and written in batches, so a node that dies loses its last second.
-//! The table has two entries for each rule that has decided: the count, and the time of the last hit.
+//! The table has two entries for each rule that has been applied: the count, and the time of the
+//! last hit.
 
 use std::{collections::HashMap, mem, sync::Arc, time::Duration};
 
@@ -14,23 +15,23 @@ use parking_lot::Mutex;
 /// Delay before hits are written.
 const FLUSH_DELAY: Duration = Duration::from_secs(1);
 
-/// Time after the last hit at which the entries expire. This removes those of rules that were
+/// Time after the last hit at which the entries expire. Expiry cleans up after rules that were
 /// deleted together with their domain or account.
 const RETENTION: Duration = Duration::from_secs(2 * 365 * 86_400);
 
 const COUNT_TAG: u8 = b'c';
 const LAST_TAG: u8 = b't';
 
-/// Use of one rule.
+/// Hit statistics of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hits {
-    /// Number of decisions.
+    /// Number of times that the rule was applied.
     pub count: u64,
-    /// Time of the last decision.
+    /// Time at which the rule was last applied.
     pub last: Option<Timestamp>,
 }
 
-/// Counter of this process's hits.
+/// Counts rule hits in this process.
 pub struct HitCounter {
     tables: Arc<dyn SharedTables>,
     /// Unwritten count and last hit by rule id. A write is scheduled whenever this is not empty.

@@ -1,4 +1,4 @@
-//! Index over all rules. Each rule is filed under one of its patterns, and then under its scope.
+//! Index of all rules. Each rule is keyed by one of its patterns, and then by its scope.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -13,7 +13,7 @@ use crate::{
     Action, ClientPattern, HeaderPattern, MailboxPattern, Origin, Rule, header::HeaderSearch,
 };
 
-/// Rules that are filed under one pattern, by scope.
+/// Rules that are indexed under the same pattern, by scope.
 pub(crate) type RulesByScope = HashMap<PolicySubject, Vec<Rule>>;
 
 /// All rules of the cluster, compiled for matching.
@@ -26,7 +26,7 @@ pub struct RuleIndex {
     by_client: HashMap<ClientPattern, RulesByScope>,
     /// Prefix lengths that occur in client patterns.
     prefix_lens: BTreeSet<u8>,
-    /// Latest expiry of the allow rules for inbound mail, by the client that they require.
+    /// Latest expiry of the allow rules for inbound mail, by their client pattern.
     allowed_until: HashMap<Option<ClientPattern>, Timestamp>,
     is_empty: bool,
     uses_canonical_address: bool,
@@ -75,7 +75,7 @@ impl RuleIndex {
         required.any(|client| (self.allowed_until.get(&client)).is_some_and(|until| *until > now))
     }
 
-    /// Rules that are filed under a network that contains `client`.
+    /// Rules that are indexed under a network that contains `client`.
     pub(crate) fn of_client(&self, client: IpAddr) -> impl Iterator<Item = &RulesByScope> {
         let networks = self.networks_around(client);
         networks.filter_map(move |network| self.by_client.get(&network))

@@ -1,7 +1,7 @@
-//! Access rules for mail, and restrictions on the senders who may write to an alias.
+//! Access rules for mail, and restrictions on the senders who may send to an alias.
 //!
 //! A [`Rule`] is a policy record of the site, a domain or an account. Front ends compile all rules
-//! into a [`RuleIndex`]; for each message, a [`RuleMatcher`] finds the rule that decides at each
+//! into a [`RuleIndex`]; for each message, a [`RuleMatcher`] finds the rule that applies to each
 //! [`Destination`]. The cost depends on the number of matching rules, not of all rules.
 //!
 //! *Architecture Invariant:* this crate decides and counts. It knows no SMTP session, verifies

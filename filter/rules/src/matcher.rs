@@ -17,7 +17,7 @@ use crate::{
     index::RulesByScope,
 };
 
-/// Facts about a message that are known before its data.
+/// Envelope and client of a message, as known before DATA.
 #[derive(Clone, Copy, Debug)]
 pub struct Envelope<'a> {
     /// Sender in MAIL.
@@ -45,17 +45,17 @@ pub struct Destination<'a> {
     pub account: Option<AccountId>,
 }
 
-/// Senders of a message that are proven, by SPF, DKIM or a login.
+/// Sender addresses of a message that are authenticated by SPF, DKIM or a login.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SenderProof {
-    /// True if the envelope sender is proven.
+    /// True if the envelope sender is authenticated.
     pub envelope: bool,
-    /// True if `From` has a single address, and that is proven.
+    /// True if `From` has a single address, which is authenticated.
     pub author: bool,
 }
 
 impl SenderProof {
-    /// Proof of both senders.
+    /// Both the envelope sender and the `From` address are authenticated.
     pub const ALL: SenderProof = SenderProof {
         envelope: true,
         author: true,
@@ -76,7 +76,7 @@ pub struct RuleMatch<'a> {
 }
 
 impl RuleMatch<'_> {
-    /// False for an allow rule whose sender is not proven.
+    /// False for an allow rule whose sender is not authenticated.
     pub fn holds(&self, proof: SenderProof) -> bool {
         self.rule.action != Action::Allow
             || self.rule.conditions.sender.is_none()
@@ -84,7 +84,8 @@ impl RuleMatch<'_> {
             || (self.by_author && proof.author)
     }
 
-    /// Reason why this rule takes precedence over a weaker one, to follow "rule ID".
+    /// Explains why this rule takes precedence over a weaker one. The text is shown after "rule
+    /// ID".
     pub fn advantage_over(&self, weaker: &RuleMatch<'_>) -> &'static str {
         let (own, other) = (precedence(*self), precedence(*weaker));
         if own.0 != other.0 {
@@ -110,12 +111,12 @@ pub struct RuleMatcher<'a> {
     authors: BTreeSet<MailboxPattern>,
     /// Header patterns that match; `None` before the message data.
     headers: Option<HashSet<&'a HeaderPattern>>,
-    /// Rules that are filed under the message's senders, client or header patterns.
+    /// Rules that are indexed under the message's senders, client or header patterns.
     pub(crate) candidates: Vec<&'a RulesByScope>,
 }
 
 impl<'a> RuleMatcher<'a> {
-    /// Looks up the envelope.
+    /// Looks up the candidate rules for an envelope.
     pub fn new(index: &'a RuleIndex, envelope: Envelope<'_>) -> RuleMatcher<'a> {
         let of_sender = match envelope.sender {
             ReversePath::Address(sender) => MailboxPattern::matching(sender),
@@ -142,7 +143,7 @@ impl<'a> RuleMatcher<'a> {
         }
     }
 
-    /// Looks up the header of `message`, whose `From` has the addresses `authors`.
+    /// Adds the candidate rules for the header of `message`. `authors` are its `From` addresses.
     #[must_use]
     pub fn with_header(mut self, message: &[u8], authors: &[Address]) -> RuleMatcher<'a> {
         let index = self.index;
@@ -156,14 +157,15 @@ impl<'a> RuleMatcher<'a> {
         self
     }
 
-    /// Returns the rule that decides at a destination.
+    /// Returns the rule that applies to a destination.
     pub fn decide(&self, to: Destination<'_>, proof: SenderProof) -> Option<&'a Rule> {
         let mut matches = self.matches(to).into_iter();
         matches.find(|one| one.holds(proof)).map(|one| one.rule)
     }
 
-    /// Returns the rule that rejects a destination by the envelope alone. There is none if a rule
-    /// with a higher precedence matches the envelope, and waits for a proof or for the header.
+    /// Returns the rule that rejects a destination based on the envelope alone. Returns `None` if a
+    /// higher-precedence rule matches the envelope but depends on sender authentication or the
+    /// header.
     pub fn early_rejection(&self, to: Destination<'_>) -> Option<&'a Rule> {
         let mut rules = self.matches(to).into_iter().map(|one| one.rule);
         let first =
@@ -171,7 +173,7 @@ impl<'a> RuleMatcher<'a> {
         first.filter(|rule| rule.action == Action::Reject)
     }
 
-    /// Returns the rules whose patterns match at a destination, the strongest first. Before the
+    /// Returns the rules whose patterns match a destination, the strongest first. Before the
     /// message data, the header pattern of a rule that has other patterns counts as matching.
     pub fn matches(&self, to: Destination<'_>) -> Vec<RuleMatch<'a>> {
         let index = self.index;
@@ -231,7 +233,7 @@ impl<'a> RuleMatcher<'a> {
     }
 }
 
-/// The id comes last, so that all nodes agree on a tie.
+/// Sort key of a match. The rule id breaks ties, so that all nodes choose the same rule.
 fn precedence(of: RuleMatch<'_>) -> (u8, usize, [usize; 4], Action, &str) {
     let scope = match of.scope {
         PolicySubject::Account(_) => 2,

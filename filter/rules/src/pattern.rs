@@ -30,7 +30,7 @@ const USUAL_PATTERNS: usize = 10;
 pub struct MailboxPattern(String);
 
 impl MailboxPattern {
-    /// Parses a pattern as people type it.
+    /// Parses a pattern from user input.
     ///
     /// # Errors
     /// Returns a message that shows the valid forms.
@@ -73,15 +73,16 @@ impl MailboxPattern {
         Address::parse_lenient(&self.0).ok()
     }
 
-    /// The domain that the pattern names. Without one, SPF and DKIM cannot prove a match.
+    /// The domain in the pattern. Without a domain, SPF and DKIM cannot authenticate a matching
+    /// sender.
     pub fn domain(&self) -> Option<Domain> {
         let text = self.0.rsplit('@').next()?;
         Domain::parse_lenient(text.strip_prefix("*.").unwrap_or(text)).ok()
     }
 
-    /// Rank among the patterns that match one address: the narrowest is highest, and none is 0.
+    /// Specificity among the patterns that match an address: the narrowest ranks highest. Never 0.
     pub(crate) fn specificity(&self) -> usize {
-        /// Above the rank of any domain, which has at most 127 labels.
+        /// Specificity of a full address: above that of any domain, which has at most 127 labels.
         const ADDRESS: usize = 1000;
         let of_domain = |domain: &str, extra| 3 * domain.split('.').count() + extra;
         match self.0.rsplit_once('@') {
@@ -177,7 +178,7 @@ impl ClientPattern {
         }
     }
 
-    /// Network of this size that contains `address`; `None` if the prefix is too long.
+    /// Network with this prefix length that contains `address`; `None` if the prefix is too long.
     pub(crate) fn around(address: IpAddr, prefix_len: u8) -> Option<ClientPattern> {
         let address = address.to_canonical();
         let host_bits = u32::from(width(address).checked_sub(prefix_len)?);

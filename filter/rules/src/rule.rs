@@ -22,7 +22,7 @@ pub struct Rule {
     pub id: String,
     /// Mail that the rule applies to.
     pub conditions: Conditions,
-    /// Treatment of that mail.
+    /// Action to take on matching mail.
     pub action: Action,
     /// Time from which the rule no longer applies.
     pub expires: Option<Timestamp>,
@@ -45,24 +45,24 @@ pub struct Conditions {
     pub recipient: Option<MailboxPattern>,
     /// Header field.
     pub header: Option<HeaderPattern>,
-    /// Way in which the mail arrives.
+    /// Source of the mail: inbound, submitted or either.
     pub origin: Origin,
 }
 
-/// Way in which mail arrives.
+/// Source of the mail that a rule applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Origin {
-    /// From another server.
+    /// Inbound mail from a remote host.
     #[default]
     Inbound,
     /// From a user, a device with a relay permission, or a local program.
     Submitted,
-    /// Either way.
+    /// Both inbound and submitted mail.
     Any,
 }
 
-/// Treatment of mail, from the mildest to the strictest.
+/// Action of a rule, ordered from the mildest to the strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
@@ -96,7 +96,7 @@ impl Rule {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
-    /// Checks that the rule can have an effect, and that a stranger cannot exploit it.
+    /// Checks that the rule can have an effect, and that an untrusted sender cannot exploit it.
     ///
     /// # Errors
     /// Returns a message that names the cause.
@@ -108,20 +108,20 @@ impl Rule {
         let is_printable = |text: &String| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         let mut texts = self.comment.iter().chain(&self.message);
         let problem = if self.conditions.count() == 0 {
-            "a rule needs a sender, a client, a recipient or a header"
+            "a rule needs at least one condition: a sender, a client, a recipient or a header"
         } else if *recipient == Some(MailboxPattern::null_sender()) {
-            "<> is the sender of bounces, and never a recipient"
+            "<> is the sender of bounces and cannot be used as a recipient"
         } else if allows && sender.as_ref().is_some_and(|one| one.domain().is_none()) {
-            "an allow rule for a sender needs a domain, because SPF or DKIM must prove it"
+            "an allow rule for a sender needs a domain, because SPF or DKIM must authenticate it"
         } else if allows && self.conditions.count() == 1 && self.conditions.header.is_some() {
-            "anyone can write any header field: add a sender or a client to this allow rule"
+            "anyone can forge a header field: add a sender or a client to this allow rule"
         } else if self.message.is_some() && self.action != Action::Reject {
-            "only a reject rule has a message for the sender; use a comment for a note"
+            "only a reject rule can have a message for the sender; use a comment for a note"
         } else if !self.message.iter().all(is_printable) {
-            "the message must be one line of ASCII text, as SMTP replies are"
+            "the message must be one line of ASCII text, because it is sent in an SMTP reply"
         } else if texts.any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(format!(
-                "a comment or message has at most {TEXT_BYTES_MAX} bytes"
+                "a comment or message must be at most {TEXT_BYTES_MAX} bytes"
             ));
         } else {
             return Ok(());
@@ -137,7 +137,7 @@ impl Conditions {
         given.filter(|rank| *rank > 0).count()
     }
 
-    /// Rank of each pattern in the order of precedence; 0 if there is none.
+    /// Specificity of each pattern, in order of precedence; 0 for an absent pattern.
     pub(crate) fn specificity(&self) -> [usize; 4] {
         let of_client = |client: ClientPattern| 1 + usize::from(client.prefix_len());
         [

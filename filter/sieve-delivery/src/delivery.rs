@@ -1,5 +1,5 @@
-//! The delivery loop: run the scripts, send the result, and repeat for recipients whose shard
-//! corrected an assumption.
+//! Delivery loop: runs the scripts and sends their actions to the shard. Repeats for recipients
+//! whose shard reports that the run relied on stale cached state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,18 +31,20 @@ use crate::{
     scripts::{ScriptCache, ScriptSet},
 };
 
-/// Maximum attempts for one recipient. Each corrects an assumption, and there are few kinds.
+/// Maximum attempts per recipient. Each retry corrects one kind of stale assumption, and there are
+/// only a few kinds.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Time after which no further command is sent, well within the two minutes for which a shard
 /// recognises a late delivery.
 const DURATION_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum heavy runs that wait for a thread; each is for another account.
+/// Maximum number of expensive script runs waiting for a thread; at most one per account.
 const HEAVY_QUEUE_MAX: usize = 256;
 
-/// Maximum size of the edited copies of one message, over all recipients. They are in memory at the
-/// same time, and a site script that adds a field makes one for every member of a group.
+/// Maximum size of the edited copies of one message, over all recipients. All copies are in memory
+/// at the same time, and a site script that adds a field creates a copy for every member of a
+/// group.
 const EDITED_BYTES_MAX: u64 = 256 << 20;
 
 /// Maximum tracking IDs that this process caches: about 20 MB.
@@ -58,7 +60,7 @@ const VERSION_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Result for each recipient of a delivery, in order.
 pub type DeliveryOutcomes = Vec<Result<DeliveryOutcome, StoreError>>;
 
-/// Parts of the node that [`SieveDelivery`] uses.
+/// Node services that [`SieveDelivery`] depends on.
 pub struct SieveDependencies {
     /// Scripts and settings.
     pub store: SieveStore,
@@ -83,7 +85,8 @@ pub struct SieveDelivery {
     pub(crate) heavy_pool: BlockingPool,
     pub(crate) edited_bytes_max: u64,
     scripts: ScriptCache,
-    /// Tracking IDs that are probably recorded. A wrong guess costs a round trip.
+    /// Cache of the tracking IDs that the shard has probably recorded. A wrong entry costs a round
+    /// trip.
     guesses: Cache<(AccountId, TrackingId), ()>,
     /// Last failure of a shared script, with the version of the scripts and the time.
     shared_failure: Mutex<Option<(SharedScriptFailure, u64, Instant)>>,
@@ -107,7 +110,7 @@ pub(crate) struct Attempt<'a> {
     pub(crate) copy: &'a MailboxRecipient,
     pub(crate) text: &'a Arc<MessageText>,
     pub(crate) now: Timestamp,
-    /// Version of the shared scripts.
+    /// Version of the site and domain scripts.
     version: u64,
 }
 
@@ -116,7 +119,7 @@ pub(crate) struct Attempt<'a> {
 pub(crate) struct Knowledge {
     scripts: Option<Arc<ScriptSet>>,
     is_stale: bool,
-    /// True if the scripts exceed the budget of an async thread.
+    /// True if the scripts exceed the step budget for running on an async thread.
     pub(crate) is_heavy: bool,
     /// Tracking IDs that were guessed wrongly, each with the shard's answer: true if it is
     /// recorded.
@@ -168,15 +171,16 @@ impl SieveDelivery {
         (at.elapsed() < FAILURE_SHOWN_FOR).then_some(failure)
     }
 
-    /// Forgets the failure of a site or domain script if those scripts have changed since. It stays
-    /// if the directory does not answer in time.
+    /// Clears the recorded failure of a site or domain script if those scripts have changed since.
+    /// The failure is kept if the directory lookup times out.
     pub async fn forget_outdated_failure(&self) {
         if self.shared_script_failure().is_some() {
             let _ = timeout(VERSION_WAIT_MAX, self.shared_version()).await;
         }
     }
 
-    /// Reads the version of the shared scripts, and forgets the failure of another version.
+    /// Reads the version of the site and domain scripts, and clears a failure recorded for another
+    /// version.
     async fn shared_version(&self) -> Result<u64, StoreError> {
         let version = self.dependencies.store.shared_version().await?;
         (self.shared_failure.lock()).take_if(|(_, failed, _)| *failed != version);
@@ -187,7 +191,8 @@ impl SieveDelivery {
     /// those of `request`, which needs a key and a start time.
     ///
     /// The only [`SieveDeliveryRefusal`] among the outcomes is `Rejected`, for a recipient with
-    /// [`IncomingRecipient::may_reject`]. An error is never a script's fault: it defers.
+    /// [`IncomingRecipient::may_reject`]. A failing script never causes an error; any error defers
+    /// the delivery.
     pub async fn deliver(
         &self,
         sequence: &mut OperationTracker,
@@ -293,7 +298,11 @@ impl SieveDelivery {
             .unwrap_or_else(|error| vec![Err(error); sent.len()])
             .into_iter();
         for (attempt, knowledge, plan) in sent {
-            let missing = || Err(StoreError::Internal("a result is missing".to_owned()));
+            let missing = || {
+                Err(StoreError::Internal(
+                    "a delivery result is missing".to_owned(),
+                ))
+            };
             let outcome = outcomes.next().unwrap_or_else(missing);
             attempt.learn(knowledge, plan.as_deref(), outcome);
         }
@@ -301,7 +310,8 @@ impl SieveDelivery {
 }
 
 impl Attempt<'_> {
-    /// Guesses if a tracking ID is recorded, and notes the guess for the shard to check.
+    /// Predicts whether a tracking ID is recorded, and saves the prediction for the shard to
+    /// verify.
     pub(crate) fn is_tracked(&self, id: TrackingId, knowledge: &mut Knowledge) -> bool {
         let corrected = knowledge.corrected.get(&id).copied();
         let guess = || self.service.guesses.contains_key(&(self.copy.account, id));
@@ -341,7 +351,8 @@ impl Attempt<'_> {
         Ok(Preparation::Planned(Box::new(plan)))
     }
 
-    /// Takes the shard's reply as the outcome, or as a correction for the next attempt.
+    /// Processes the shard's reply, which is either the final outcome or a correction for the next
+    /// attempt.
     fn learn(
         &self,
         knowledge: &mut Knowledge,

@@ -1,7 +1,8 @@
 //! Runs a recipient's script chain, and performs the lookups that the scripts need.
 //!
-//! A run starts on the async thread with a small budget, which ordinary scripts never exhaust. One
-//! that does starts again on a separate thread, where each account has one run at a time.
+//! A run starts on the async thread with a small budget, which ordinary scripts never exhaust. A
+//! run that exhausts it is restarted on a separate thread, limited to one such run per account at a
+//! time.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -31,8 +32,9 @@ use crate::{
 /// Step budget per script on an async thread: about a millisecond.
 const INLINE_STEPS_MAX: u64 = 1_000_000;
 
-/// Maximum deliveries to one account that wait for a heavy run, and their maximum wait. Further
-/// ones are deferred, so that they do not occupy the connections of a sending MTA.
+/// Maximum deliveries to one account that may wait for a thread for expensive scripts, and their
+/// timeout. Further deliveries are deferred, so that they do not occupy the connections of a
+/// sending MTA.
 const HEAVY_WAITING_MAX: usize = 16;
 const HEAVY_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -124,7 +126,9 @@ impl Attempt<'_> {
         let service = self.service;
         let busy = || {
             count(&service.metrics.throttled);
-            StoreError::Unavailable("the account's Sieve scripts are busy".to_owned())
+            StoreError::Unavailable(
+                "too many deliveries are waiting for the account's Sieve scripts".to_owned(),
+            )
         };
         let lock = service.heavy_accounts.get(self.copy.account);
         if Arc::strong_count(&lock) > HEAVY_WAITING_MAX {
@@ -176,7 +180,7 @@ impl Attempt<'_> {
 }
 
 impl Job {
-    /// Returns `None` if the run needs more than an async thread can spare.
+    /// Runs the scripts on the async thread. Returns `None` if they exceed its budget.
     fn run_inline(
         &self,
         facts: &mut Facts,

@@ -11,7 +11,8 @@ pub struct IncomingMail<'a> {
     pub log_id: &'a str,
     /// Envelope sender.
     pub sender: &'a ReversePath,
-    /// Results of the checks at reception. [`IncomingRecipient::is_junk`] overrides its `is_junk`.
+    /// Spam and authentication results from the SMTP session. [`IncomingRecipient::is_junk`]
+    /// overrides its `is_junk`.
     pub provenance: MessageProvenance,
     /// Full authentication results, which only the receiving session has.
     pub authentication: Option<&'a SenderAuthentication>,
@@ -40,8 +41,8 @@ pub struct IncomingRecipient<'a> {
     pub notify: Option<QueuedDsnNotify>,
     /// True if the filter sends this account's copy to Junk.
     pub is_junk: bool,
-    /// True if the sender awaits a reply that concerns this account alone, so that `reject` can
-    /// refuse the message.
+    /// True if the pending reply to the sender covers only this account, so that `reject` can
+    /// refuse the message in the SMTP session.
     pub may_reject: bool,
 }
 

@@ -1,12 +1,13 @@
-//! Delivery of incoming mail through Sieve scripts. Every way into a mailbox calls
+//! Delivery of incoming mail through Sieve scripts. Every delivery path calls
 //! [`SieveDelivery::deliver`].
 //!
 //! For each recipient, `scripts` supplies the compiled chain, `evaluation` runs it, and `plan`
-//! turns its actions into one store command. The run relies on caches and guesses; the shard checks
-//! them, and `delivery` repeats the run if one was wrong. See `docs/design/sieve.md`.
+//! turns its actions into one store command. The run relies on cached and predicted state; the
+//! shard verifies that state, and `delivery` repeats the run if it was wrong. See
+//! `docs/design/sieve.md`.
 //!
-//! *Architecture Invariant:* this crate sends nothing and keeps no state that matters. All effects
-//! of a script are committed with the delivery, or not at all. It knows no SMTP session.
+//! *Architecture Invariant:* this crate sends nothing and keeps no durable state. All effects of a
+//! script are committed with the delivery, or not at all. It knows no SMTP session.
 
 mod account_locks;
 mod delivery;

@@ -54,7 +54,7 @@ impl MessageText {
         Ok((is_whole || !Message::parse(&first).body().is_empty()).then_some(first))
     }
 
-    /// Returns the whole message. For a large one this takes long, and blocks.
+    /// Returns the whole message. Blocks while decompressing, which is slow for a large message.
     pub(crate) fn whole(&self) -> Result<Bytes, StoreError> {
         match self.start(true)? {
             Some(whole) => Ok(whole),

@@ -25,9 +25,11 @@ mailrook_filter_api::counters! {
         site_errors,
         /// Runs that were moved to a separate thread because of their cost.
         heavy_runs,
-        /// Deliveries deferred because the account's heavy runs were backed up.
+        /// Deliveries deferred because too many of the account's expensive script runs were
+        /// waiting.
         throttled,
-        /// Deliveries that were sent again because the shard corrected an assumption.
+        /// Deliveries that were repeated because the shard found the scripts' cached state to be
+        /// stale.
         reruns,
     }
 }

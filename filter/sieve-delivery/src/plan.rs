@@ -30,11 +30,11 @@ const COMMAND_BYTES_MAX: usize = 320 << 10;
 /// Maximum edited versions of one message. Each is a full copy in memory.
 const EDITED_VERSIONS_MAX: usize = 4;
 
-/// Cause of a failure when the recipients of a message have made too many edited copies.
+/// Error text for when the recipients' scripts have created too many edited copies of a message.
 const EDITS_REFUSED: &str =
     "the message is too large to change its header for each of its many recipients";
 
-/// Command for one recipient, with what to report once it has taken effect.
+/// Command for one recipient, with the events to log once it is committed.
 pub(crate) struct Plan {
     pub(crate) actions: PreparedActions,
     pub(crate) events: Vec<Event>,
@@ -259,7 +259,7 @@ impl Planner<'_> {
         self.plan.events.push(Event::Kept);
     }
 
-    /// Notes that an action cannot be carried out as the script's author meant it.
+    /// Records that an action cannot be carried out as the script intended.
     fn fail(&mut self, action: &Action, cause: &str) {
         let failure = self.chain.failure(action.chain_index, action.line, cause);
         self.plan.failures.push(failure);
@@ -270,8 +270,8 @@ impl Planner<'_> {
         entry.is_none_or(|entry| entry.is_users)
     }
 
-    /// Counts the recipients of a user's action against the hourly limit, or explains that they
-    /// exceed it.
+    /// Counts the recipients of a user's action against the hourly limit, or returns an error text
+    /// if they would exceed it.
     fn reserve_recipients(&mut self, action: &Action, recipients: usize) -> Result<(), String> {
         if !self.is_users(action) || recipients == 0 {
             return Ok(());
@@ -289,7 +289,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the account whose lockout holds this action's mail in the queue.
+    /// Returns the account whose outbound hold applies to the mail that this action sends.
     fn sending_account(&self, action: &Action) -> Option<AccountId> {
         self.is_users(action).then_some(self.attempt.copy.account)
     }
@@ -305,7 +305,7 @@ impl Planner<'_> {
         Ok(index)
     }
 
-    /// Returns the message with another header.
+    /// Returns the message with its header replaced.
     async fn with_header(&self, header: &[u8]) -> Result<Bytes, StoreError> {
         let text = self.attempt.text;
         let (old, whole) = (text.read_header().await?, text.read_whole().await?);

@@ -25,10 +25,10 @@ const ENTRY_OVERHEAD_BYTES: usize = 512;
 
 type Compiled = Result<Arc<Script>, CompileErrors>;
 
-/// Scripts of an account, a domain or the site.
+/// Compiled scripts of an account, a domain or the site.
 #[derive(Default)]
 pub(crate) struct ScriptSet {
-    /// Sieve state of the account, or version of the shared scripts.
+    /// State number of the account's Sieve data, or version of the site and domain scripts.
     pub(crate) state: u64,
     by_name: BTreeMap<String, Compiled>,
     /// An account's forwarding, vacation and active script.
@@ -85,7 +85,8 @@ impl ScriptCache {
         }
     }
 
-    /// Returns the account's cached scripts. On `None`, delivery assumes that it has none.
+    /// Returns the account's cached scripts. On a cache miss, delivery assumes that it has no
+    /// scripts.
     pub(crate) fn cached(&self, account: AccountId) -> Option<Arc<ScriptSet>> {
         self.accounts.get(&account)
     }
@@ -95,7 +96,8 @@ impl ScriptCache {
         self.accounts.invalidate(&account);
     }
 
-    /// Returns the account's scripts after the shard has refused the state `stale`.
+    /// Reloads the account's scripts after the shard has rejected the state number `stale` as
+    /// outdated.
     pub(crate) async fn reload(
         &self,
         account: AccountId,

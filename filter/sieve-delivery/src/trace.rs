@@ -1,4 +1,4 @@
-//! Steps of a message's trace: the actions of a recipient's scripts, and the mailbox of its copy.
+//! Trace steps for a recipient: the actions of its scripts, and the mailbox that stored its copy.
 
 use mailrook_store_api::{StoreError, shard::DeliveryOutcome};
 use mailrook_trace::note_for;

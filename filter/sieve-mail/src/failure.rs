@@ -1,4 +1,4 @@
-//! The notice that tells an owner that a script failed (RFC 5228 §2.10.6).
+//! Notice to the owner of a failed script (RFC 5228 §2.10.6).
 
 use std::slice;
 
@@ -30,8 +30,8 @@ pub struct ScriptFailure<'a> {
 }
 
 impl ScriptFailure<'_> {
-    /// Key under which the account remembers, for a day, that the owner has been told. It leaves
-    /// out the error, whose text can differ for every message.
+    /// Key under which the account remembers, for a day, that the owner has been notified. It
+    /// leaves out the error, whose text can differ for every message.
     pub fn tracking_key(&self) -> [u8; 32] {
         let kind: &[u8] = match self.setting {
             Some(_) => b"setting failure",

@@ -12,7 +12,7 @@
 //! message never becomes header syntax. The same [`Trigger`] always gives the same octets.
 //!
 //! *Architecture Invariant:* this crate has no I/O, clock or randomness, and remembers nothing. The
-//! caller tracks who has had a reply, and signs and queues the mail.
+//! caller tracks which senders have received a reply, and signs and queues the mail.
 
 mod failure;
 mod notify;

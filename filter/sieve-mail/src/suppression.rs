@@ -35,7 +35,7 @@ pub enum Suppression {
     /// The message fails the SPF or DMARC policy of the sender's domain.
     #[error("the sender's address is forged")]
     ForgedSender,
-    /// Nothing proves that the sender sent the message.
+    /// The sender is not authenticated.
     #[error("the sender's address is not verified, so a notice could be backscatter")]
     UnverifiedSender,
     /// The notification has no valid recipient.

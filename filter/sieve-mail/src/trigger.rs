@@ -1,4 +1,4 @@
-//! The delivery that a script runs for.
+//! Incoming message and recipient that a script is run for.
 
 use mailrook_mime::{HeaderField, decode_header, parse_address_list, parse_header_fields};
 use mailrook_types::{Address, Domain, HeaderAddress, ReversePath, Timestamp};
@@ -41,7 +41,7 @@ pub struct Trigger<'a> {
 pub enum SenderTrust {
     /// The sender logged in, is a trusted host, or passed SPF or DKIM for its domain.
     Verified,
-    /// Nothing is known: the domain publishes no policy, or the message came by LMTP.
+    /// The sender is unverified: the domain publishes no policy, or the message arrived by LMTP.
     Unknown,
     /// The message fails the SPF or DMARC policy of the sender's domain.
     Forged,
@@ -121,7 +121,7 @@ fn member_address(member: &HeaderAddress) -> Option<Address> {
     Address::parse_lenient(&format!("\"{local}\"@{host}")).ok()
 }
 
-/// Compares without case, as the directory does.
+/// Compares addresses case-insensitively, as the directory does.
 pub(crate) fn is_same(one: &Address, other: &Address) -> bool {
     one.domain == other.domain && one.local.to_lowercase() == other.local.to_lowercase()
 }

@@ -15,7 +15,7 @@ use crate::{
     writer::{HeaderWriter, digest, multipart, one_line, text_entity, with_crlf},
 };
 
-/// Period without `:days` or `:seconds` (RFC 5230 §4.1).
+/// Default reply period, used if neither `:days` nor `:seconds` is given (RFC 5230 §4.1).
 const PERIOD_DEFAULT_SECS: u64 = 7 * 86_400;
 
 /// Longest period, as in Pigeonhole.
@@ -60,8 +60,8 @@ pub fn check_vacation<'a>(
     Ok(sender)
 }
 
-/// Key under which an account remembers that `sender` has had this response (RFC 5230 §4.2). It is
-/// stored, so its derivation must not change.
+/// Key under which an account remembers that `sender` has received this response (RFC 5230 §4.2).
+/// It is stored, so its derivation must not change.
 pub fn vacation_key(vacation: &Vacation, sender: &Address) -> [u8; 32] {
     let sender = sender.to_lowercase().to_string();
     digest(&[b"vacation", vacation.handle.as_bytes(), sender.as_bytes()])
@@ -116,7 +116,7 @@ pub fn vacation_mime_reason(text: Option<&str>, html: &str) -> String {
     String::from_utf8_lossy(&entity).into_owned()
 }
 
-/// RFC 5230 §4.6.
+/// True for the address of a mail system or list manager, which gets no reply (RFC 5230 §4.6).
 fn is_system_sender(sender: &Address) -> bool {
     let local = sender.local.as_str().to_ascii_lowercase();
     matches!(&*local, "mailer-daemon" | "listserv" | "majordomo")

@@ -84,7 +84,7 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// Marks the message as an automatic reply to the trigger (RFC 3834 §3.1.6, §3.1.7).
+    /// Marks the message as an automatic reply to the incoming message (RFC 3834 §3.1.6, §3.1.7).
     pub(crate) fn auto_reply(mut self) -> Self {
         if let Some(id) = original_id(self.trigger) {
             let ancestors = parse_threading_headers(self.trigger.message).references;
@@ -112,7 +112,7 @@ impl<'a> HeaderWriter<'a> {
     }
 }
 
-/// `Message-ID` of the trigger, if it can be quoted safely.
+/// `Message-ID` of the incoming message, if it can be quoted safely.
 pub(crate) fn original_id(trigger: &Trigger<'_>) -> Option<String> {
     bracketed(&parse_threading_headers(trigger.message).message_id?)
 }

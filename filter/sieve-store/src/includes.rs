@@ -7,7 +7,8 @@ use mailrook_types::AccountId;
 
 use crate::{AFTER, BEFORE, SieveError, SieveStore};
 
-/// Missing includes reported for one script; more would not fit a ManageSieve response.
+/// Maximum number of missing includes reported per script; more would not fit in a ManageSieve
+/// response.
 const MISSING_INCLUDES_MAX: usize = 10;
 
 impl SieveStore {
@@ -68,7 +69,7 @@ impl SieveStore {
             line,
             column: 1,
             message: format!(
-                "the included script {:?} does not exist; this one fails until it is stored",
+                "the included script {:?} does not exist; this script will fail until that script is stored",
                 included.name
             ),
         });

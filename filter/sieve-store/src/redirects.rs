@@ -13,7 +13,7 @@ use crate::{ScriptSelection, SieveError, SieveStore};
 /// all of them anyway.
 const REDIRECT_LOOKUPS_MAX: usize = 100;
 
-/// Treatment of a new `redirect` whose target is allowed, but cannot be reached.
+/// Handling of a new `redirect` whose target is allowed but undeliverable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadTarget {
     Warn,
@@ -84,7 +84,8 @@ impl SieveStore {
     }
 
     /// Returns warnings about a script's literal redirects, or refuses the first new one that the
-    /// site forbids or that `bad_target` rules out. Targets of the `stored` scripts are not new.
+    /// site forbids or that `bad_target` rules out. A target that occurs in the `stored` scripts
+    /// does not count as new.
     pub(crate) async fn check_redirects(
         &self,
         account: AccountId,

@@ -1,5 +1,5 @@
 //! Restore of an account's data from a backup. The data was valid when it was saved, so it is not
-//! checked against today's configuration and addresses; delivery enforces those.
+//! checked against the current configuration and addresses; delivery enforces those.
 
 use mailrook_store_api::shard::{ScriptText, SieveChange, limits::SCRIPTS_MAX};
 use mailrook_types::AccountId;

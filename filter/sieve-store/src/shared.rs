@@ -1,5 +1,5 @@
-//! Scripts of the site and of domains. Those named [`BEFORE`] and [`AFTER`] run around every
-//! user's own; the site's other scripts are for `include :global` (RFC 6609).
+//! Scripts of the site and of domains. Those named [`BEFORE`] and [`AFTER`] run before and after
+//! every user's script; the site's other scripts are for `include :global` (RFC 6609).
 
 use mailrook_store_api::{
     StoreError,
@@ -22,7 +22,7 @@ pub const AFTER: &str = "after";
 impl SieveStore {
     /// Returns a number that changes with every change of a site or domain script; zero if there
     /// has never been one. This is a local read under the node's directory lease. Scripts read
-    /// afterwards are at least as new, and may be cached under it.
+    /// afterwards are at least as new, and may be cached with this number as the key.
     pub async fn shared_version(&self) -> Result<u64, StoreError> {
         let value = self.directory.setting(SETTING_SHARED_SCRIPTS_VERSION);
         let Some(value) = value.await? else {

@@ -1,4 +1,4 @@
-//! The service, and its methods for users' scripts.
+//! [`SieveStore`] and its methods for users' scripts.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub struct SieveStore {
     pub(crate) mailstore: Arc<dyn Mailstore>,
     pub(crate) directory: Arc<dyn AccountDirectory>,
     config: Arc<SieveConfig>,
-    /// Domains with a route of their own, in lower case.
+    /// Domains that have a configured route, in lower case.
     pub(crate) routed_domains: Arc<[String]>,
     compilations: Arc<Semaphore>,
 }
@@ -75,7 +75,7 @@ impl SieveStore {
         }
     }
 
-    /// Accepts targets in the domains that these routes name, even without a dot.
+    /// Accepts redirect targets in the domains of these routes, even if the domain name has no dot.
     pub fn with_routes(mut self, routes: &[MailRouteConfig]) -> SieveStore {
         let named = routes.iter().filter_map(|route| match &route.domain {
             MailRouteDomain::Exactly(name) => Some(name.to_string().to_lowercase()),

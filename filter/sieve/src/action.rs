@@ -54,7 +54,8 @@ pub struct Store {
     pub flags: Vec<String>,
     /// `:create` (RFC 5490 §3.2).
     pub create: bool,
-    /// `:specialuse` (RFC 8579 §4), such as `\Junk`: a mailbox with it wins over `mailbox`.
+    /// `:specialuse` (RFC 8579 §4), such as `\Junk`: a mailbox with this attribute takes precedence
+    /// over `mailbox`.
     pub special_use: Option<String>,
 }
 

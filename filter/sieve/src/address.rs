@@ -8,7 +8,7 @@ use crate::modifier::escape;
 /// Maximum length of an address (RFC 5321 §4.5.3.1.3).
 const ADDRESS_BYTES_MAX: usize = 254;
 
-/// RFC 5228 §2.7.4 and RFC 5233 §4.
+/// Part of an address that a test compares (RFC 5228 §2.7.4, RFC 5233 §4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AddressPart {
     All,
@@ -22,7 +22,7 @@ pub(crate) enum AddressPart {
 #[derive(Debug)]
 pub(crate) struct Address {
     all: Vec<u8>,
-    /// Without quotes. Like `domain`, absent if the address is invalid.
+    /// Local part, unquoted. Like `domain`, `None` if the address is invalid.
     local: Option<Vec<u8>>,
     domain: Option<Vec<u8>>,
 }

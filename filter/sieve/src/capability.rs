@@ -39,10 +39,10 @@ pub const CAPABILITIES: &[&str] = &[
 /// URI schemes that `notify` supports.
 pub const NOTIFY_METHODS: &[&str] = &["mailto"];
 
-/// Drafts that old scripts require. They are accepted, but not announced.
+/// Draft extensions that old scripts require. They are accepted, but not advertised.
 const DEPRECATED: &[&str] = &["imapflags", "notify"];
 
-/// Extensions that another one brings with it.
+/// Extensions that are implicitly enabled by another extension.
 const IMPLIED: &[(&str, &str)] = &[
     ("imapflags", "imap4flags"),
     ("spamtestplus", "spamtest"),

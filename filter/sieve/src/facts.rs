@@ -1,14 +1,14 @@
 //! Stored state that a run depends on, fetched by the caller between runs.
 //!
-//! A run that lacks a fact notes it, assumes "no" and continues, so one round usually finds all
-//! that a script needs. Its actions are then dropped.
+//! If a lookup result is missing, the run records the lookup, assumes "no" and continues, so one
+//! round usually finds all the lookups that a script needs. The actions of that run are discarded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{CompileErrors, DuplicateId, Script};
 
-/// Fact that a run lacks.
+/// Lookup that the caller must perform before the next run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Answered with [`Facts::set_answer`].
@@ -26,7 +26,7 @@ pub enum Question {
     SpecialUseExists {
         /// Mailbox that must have the attribute; any if `None`.
         mailbox: Option<String>,
-        /// Attribute such as `\Junk`, to be compared without case.
+        /// Attribute such as `\Junk`, to be compared case-insensitively.
         attribute: String,
     },
     /// True if an earlier delivery recorded this id and it has not expired (RFC 7352 §3).
@@ -42,13 +42,13 @@ pub struct ScriptRef {
     pub name: String,
 }
 
-/// Facts for one message and one recipient. Also counts the rounds, so do not reuse it.
+/// Lookup results for one message and one recipient. Also counts the rounds, so do not reuse it.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub(crate) answers: BTreeMap<Question, bool>,
     pub(crate) scripts: BTreeMap<ScriptRef, Option<Result<Arc<Script>, CompileErrors>>>,
     pub(crate) rounds: u32,
-    /// Work of the rounds so far.
+    /// Steps used by all rounds so far.
     pub(crate) steps: u64,
 }
 

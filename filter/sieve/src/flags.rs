@@ -1,4 +1,4 @@
-//! IMAP flag lists (RFC 5232 §2): names separated by spaces, compared without case.
+//! IMAP flag lists (RFC 5232 §2): names separated by spaces, compared case-insensitively.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ pub(crate) fn is_valid(flag: &[u8]) -> bool {
     system_flag(flag).is_some() || is_atom(flag)
 }
 
-/// Returns the valid flags of `list` that are not in `without`, each once, as many as a variable
-/// holds.
+/// Returns the valid flags of `list` that are not in `without`, deduplicated and limited to the
+/// size of a variable.
 pub(crate) fn normalize(list: &[u8], without: &[u8]) -> Vec<u8> {
     let mut seen: BTreeSet<Vec<u8>> = words(without).map(<[u8]>::to_ascii_lowercase).collect();
     let mut result = Vec::new();

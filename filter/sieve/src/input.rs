@@ -28,7 +28,7 @@ impl<'a> ChainEntry<'a> {
     }
 }
 
-/// Message and circumstances of one delivery to one recipient.
+/// Message and context of one delivery to one recipient.
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
     /// Message, which all recipients can share.
@@ -74,7 +74,7 @@ pub struct Envelope<'a> {
     pub auth: Option<&'a str>,
 }
 
-/// Facts about the delivery that are not in the message.
+/// Delivery context that is not part of the message.
 #[derive(Clone, Copy, Debug)]
 pub struct Environment<'a> {
     /// Seconds since the Unix epoch.

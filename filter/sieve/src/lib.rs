@@ -6,7 +6,7 @@
 //! behaviour is Pigeonhole's.
 //!
 //! Some commands depend on stored state: mailboxes, duplicates, included scripts. A run that lacks
-//! such a fact returns [`Run::Needs`]; the caller adds the answers to its [`Facts`] and runs again.
+//! such state returns [`Run::Needs`]; the caller adds the answers to its [`Facts`] and runs again.
 //!
 //! ```text
 //! let mut facts = Facts::default();

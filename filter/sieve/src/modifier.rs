@@ -13,7 +13,7 @@ pub(crate) enum Modifier {
     UpperFirst,
     QuoteWildcard,
     QuoteRegex,
-    /// RFC 5435 §6.
+    /// `:encodeurl` (RFC 5435 §6).
     EncodeUrl,
     Length,
 }

@@ -9,7 +9,7 @@ use crate::{Action, Need};
 pub enum Run {
     /// The chain has ended.
     Done(Outcome),
-    /// The chain must run again with these facts; never empty.
+    /// The chain must run again after these lookups; never empty.
     Needs(Vec<Need>),
 }
 
@@ -20,8 +20,8 @@ pub struct Outcome {
     pub actions: Vec<Action>,
     /// Ids to record once the delivery has succeeded (RFC 7352 §3).
     pub duplicates: Vec<DuplicateRecord>,
-    /// Error that ended the chain. The failed script has no effect, earlier scripts keep theirs,
-    /// and `actions` has a keep (RFC 5228 §2.10.6).
+    /// Error that ended the chain. The failed script has no effect, the effects of earlier scripts
+    /// remain, and `actions` has a keep (RFC 5228 §2.10.6).
     pub error: Option<RuntimeError>,
     /// Tests and actions in the order of evaluation, if [`Input::trace`](crate::Input::trace).
     pub trace: Vec<TraceEntry>,

@@ -25,7 +25,7 @@ pub(crate) enum CommandKind {
         optional: bool,
     },
     ForEveryPart(Block),
-    /// Leaves the innermost loop and this many more.
+    /// Breaks out of the innermost loop and this number of enclosing loops.
     Break(usize),
     Error(Text),
     Change(Box<Change>),
@@ -261,7 +261,7 @@ pub(crate) enum MimeOption {
     Parameters(Vec<Text>),
 }
 
-/// RFC 5173 §5.
+/// Body transform of the `body` test (RFC 5173 §5).
 #[derive(Debug)]
 pub(crate) enum BodyTransform {
     Raw,

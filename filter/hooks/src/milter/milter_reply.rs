@@ -119,7 +119,7 @@ impl MilterReply {
     }
 }
 
-/// Parses a change of the envelope.
+/// Parses a request to change the envelope.
 fn parse_envelope_change(letter: u8, address: &[u8], parameters: &[u8]) -> MilterReply {
     let text = String::from_utf8_lossy(address);
     let text = text.trim();

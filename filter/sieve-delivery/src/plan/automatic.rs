@@ -49,7 +49,7 @@ impl Planner<'_> {
             _ => None,
         };
         if id.is_some_and(|id| attempt.is_tracked(id, self.knowledge)) {
-            let why = "the sender already has one".to_owned();
+            let why = "the sender has already received one".to_owned();
             self.plan.events.push(Event::NotReplied(why));
             return Ok(());
         }
@@ -111,7 +111,8 @@ impl Planner<'_> {
         self.send(action, mail, "n").await
     }
 
-    /// Rejects a message that has been accepted. Only a verified sender is told (RFC 5429 §2.1).
+    /// Rejects a message that has been accepted. Only a verified sender is notified
+    /// (RFC 5429 §2.1).
     pub(super) async fn reject_late(
         &mut self,
         action: &Action,
@@ -209,8 +210,8 @@ impl Planner<'_> {
 }
 
 impl Attempt<'_> {
-    /// Returns the addresses that reach only this account, among `candidates`, the envelope
-    /// recipient and an action's `:from`. The address of a group is not the user's to send from.
+    /// Returns the addresses that resolve to this account alone, among `candidates`, the envelope
+    /// recipient and an action's `:from`. A user may not send from a group's address.
     async fn own(
         &self,
         mut candidates: Vec<Address>,

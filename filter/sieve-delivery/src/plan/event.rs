@@ -9,7 +9,7 @@ use crate::SieveMetrics;
 /// Effect of an action. String fields give the reason why mail was not sent.
 pub(crate) enum Event {
     Kept,
-    /// Kept because a failed redirect would cause no bounce.
+    /// The message was kept, because no bounce would be sent if the redirect failed.
     KeptForLackOfBounce,
     Filed(MailboxName),
     Discarded,
@@ -17,7 +17,8 @@ pub(crate) enum Event {
     NotRedirected(String, String),
     /// The account has already redirected this message to the address.
     RedirectedBefore(Address),
-    /// Rejected in the SMTP dialogue, or later with this note.
+    /// Rejected in the SMTP dialogue, or after acceptance; the note describes the notification to
+    /// the sender.
     Rejected(Option<String>),
     Replied(Address),
     NotReplied(String),
@@ -26,7 +27,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// True if the event says where the message itself went.
+    /// True if the event describes the disposition of the message itself, not of generated mail.
     pub(crate) fn disposes_of_message(&self) -> bool {
         matches!(
             self,

@@ -22,8 +22,8 @@ use mailrook_types::{Address, ReversePath};
 use super::{EDITS_REFUSED, Planner, event::Event};
 use crate::{ForwardedFields, RemoteRedirect, evaluation::tracking_id};
 
-/// Time for which an account remembers that it has passed on another account's redirect, as in
-/// Pigeonhole.
+/// Time for which an account remembers that it has redirected a message that another account
+/// redirected to it, as in Pigeonhole.
 const PASSED_ON_SECS: u32 = 12 * 3600;
 
 /// Redirect whose target the site allows.
@@ -39,7 +39,7 @@ struct Redirect<'a> {
 
 /// Reason for not redirecting.
 enum Refusal {
-    /// The owner is told, because the redirect will not work as intended.
+    /// The redirect cannot work as intended, so the owner is notified.
     Fault(String),
     /// This message is deliberately not redirected; the owner is not notified.
     Expected(&'static str),
@@ -83,7 +83,7 @@ impl Planner<'_> {
             own_count += usize::from(self.is_users(action));
             let checked = match self.check(action, address, &original).await? {
                 Ok(_) if self.is_users(action) && own_count > max => Err(Refusal::Fault(format!(
-                    "forwarding and filter together may have at most {max} targets"
+                    "forwarding and the mail filter may redirect to at most {max} targets in total"
                 ))),
                 checked => checked,
             };

@@ -8,7 +8,7 @@ pub(super) struct Arguments<'n> {
     node: &'n Node,
     rest: &'n [(Position, Argument)],
     tags: Vec<&'n str>,
-    /// Position of the argument read last, or else of the name.
+    /// Position of the last argument read, or else of the command or test name.
     pub at: Position,
 }
 

@@ -11,7 +11,8 @@ use crate::modifier::Modifier;
 use crate::program::{Change, FlagOperation, Text, Variable};
 
 impl Compiler<'_> {
-    /// Returns `None` for any other command.
+    /// Compiles a command that changes variables, flags or the header. `None` for any other
+    /// command.
     pub(super) fn change(&mut self, arguments: &mut Arguments<'_>) -> Compiled<Option<Change>> {
         let flagged = |operation| Change::Flags {
             operation,

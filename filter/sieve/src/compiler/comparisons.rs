@@ -29,7 +29,7 @@ const TESTS: &[&str] = &[
     "string",
 ];
 
-/// Groups of tags of which a test may have one each.
+/// Groups of mutually exclusive tags.
 const EXCLUSIVE_TAGS: &[&[&str]] = &[
     &["all", "localpart", "domain", "user", "detail"],
     &["type", "subtype", "contenttype", "param"],
@@ -44,7 +44,7 @@ pub(super) struct MatchOptions {
     comparator: Option<Comparator>,
 }
 
-/// Options of all these tests.
+/// Options shared by all tests with a match type.
 #[derive(Default)]
 struct Options {
     matching: MatchOptions,

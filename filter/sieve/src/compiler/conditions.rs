@@ -65,7 +65,8 @@ impl Compiler<'_> {
         Ok(kind)
     }
 
-    /// Decides `ihave`, which enables its extensions for the rest of the script (RFC 5463 §4).
+    /// Evaluates `ihave` at compile time. It enables its extensions for the rest of the script
+    /// (RFC 5463 §4).
     fn ihave(&mut self, arguments: &mut Arguments<'_>) -> Compiled<bool> {
         let mut extensions = Vec::new();
         for (_, name) in arguments.strings("the extensions")? {

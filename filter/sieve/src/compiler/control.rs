@@ -98,7 +98,7 @@ impl Compiler<'_> {
         })
     }
 
-    /// Returns `None` for a declaration.
+    /// Compiles a command. Returns `None` for a declaration.
     fn command(&mut self, node: &Node) -> Compiled<Option<CommandKind>> {
         let name = node.name.as_str();
         if let Some(extension) = extension_of_command(name, self.has("notify")) {

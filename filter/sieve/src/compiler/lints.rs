@@ -2,7 +2,8 @@
 
 use crate::bytes::quoted;
 
-/// RFC 5228 §2.1 prescribes UTF-8, but old scripts in Latin-1 must keep running.
+/// Warns of a string that is not UTF-8. RFC 5228 §2.1 requires UTF-8, but old scripts in Latin-1
+/// must keep running.
 pub(super) fn check_utf8(text: &[u8]) -> Result<(), String> {
     match std::str::from_utf8(text) {
         Ok(_) => Ok(()),

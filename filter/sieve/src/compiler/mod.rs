@@ -70,7 +70,7 @@ type Compiled<T> = Result<T, Problem>;
 struct Compiler<'c> {
     disabled: &'c [String],
     enabled: Vec<&'static str>,
-    /// Collects what the caller may ask about the script.
+    /// The script being built, including the metadata that callers can query.
     script: Script,
     errors: Vec<Problem>,
     warnings: Vec<Problem>,
@@ -87,7 +87,7 @@ impl Compiler<'_> {
         self.enabled.contains(&extension)
     }
 
-    /// Checks that the script has required the extension that defines something.
+    /// Checks that the script has required the extension that defines a command, test or tag.
     fn need(&self, extension: &str, at: Position, name: &str) -> Compiled<()> {
         if self.has(extension) {
             return Ok(());
@@ -134,7 +134,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Compiles code that can never run if `is_unreachable`.
+    /// Compiles a branch. If `is_unreachable`, its errors become warnings.
     fn branch<T>(&mut self, is_unreachable: bool, compile: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.is_unreachable;
         self.is_unreachable |= is_unreachable;

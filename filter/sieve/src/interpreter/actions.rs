@@ -14,7 +14,7 @@ pub(super) const INBOX: &str = "INBOX";
 /// Maximum length of a mailbox name that is passed on; the store's own limit is lower.
 const MAILBOX_NAME_BYTES_MAX: usize = 4 << 10;
 
-/// Action of a script that has not ended.
+/// Action of a script that is still running.
 pub(super) struct PendingAction {
     pub action: Action,
     /// `:id` of the old `notify`, by which `denotify` cancels it.
@@ -175,7 +175,7 @@ pub(super) fn mailbox_name(bytes: &[u8]) -> Fallible<String> {
     }
 }
 
-/// True if carrying out both actions would do something twice.
+/// True if both actions have the same target, so that the second would be a duplicate.
 pub(super) fn is_same_target(first: &ActionKind, second: &ActionKind) -> bool {
     match (first, second) {
         (ActionKind::Store(first), ActionKind::Store(second)) => first.mailbox == second.mailbox,

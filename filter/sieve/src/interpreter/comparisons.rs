@@ -80,7 +80,8 @@ impl<'i> Interpreter<'i, '_> {
         Ok(Search::new(matcher.rule, patterns.into(), self.budget))
     }
 
-    /// Returns false if the test fails whatever its keys, even with `:count`.
+    /// Passes the test's values to the search. Returns false if the test fails regardless of its
+    /// keys, even with `:count`.
     fn offer_values(&self, source: &Source, search: &mut Search<'_>) -> Fallible<bool> {
         let environment = &self.round.input.environment;
         match source {
@@ -218,7 +219,7 @@ impl<'i> Interpreter<'i, '_> {
         })
     }
 
-    /// RFC 5703 §4.1.
+    /// Passes the selected part of a MIME field to the search (RFC 5703 §4.1).
     fn offer_mime_option(
         &self,
         field: &Field<'_>,
@@ -305,7 +306,7 @@ impl<'i> Interpreter<'i, '_> {
         Ok(())
     }
 
-    /// RFC 5173 §4, §5.
+    /// Passes the body to the search (RFC 5173 §4, §5).
     fn offer_body(&self, transform: &BodyTransform, search: &mut Search<'_>) -> Fallible<()> {
         let message = self.round.input.message;
         let types = match transform {
@@ -330,7 +331,8 @@ impl<'i> Interpreter<'i, '_> {
         Ok(())
     }
 
-    /// RFC 5260 §4, §5. An invalid zone counts as the local one, as in Pigeonhole.
+    /// Passes a date part to the search (RFC 5260 §4, §5). An invalid zone is treated as the local
+    /// one, as in Pigeonhole.
     fn offer_date(
         &self,
         fields: Option<&Fields>,
@@ -368,7 +370,7 @@ impl<'i> Interpreter<'i, '_> {
     }
 }
 
-/// Names a test for the trace, with the header names that it has without variables.
+/// Describes a test for the trace, including those header names that contain no variables.
 fn describe(source: &Source) -> String {
     let (test, names) = match source {
         Source::Header(fields, _) => ("header", &fields.names[..]),

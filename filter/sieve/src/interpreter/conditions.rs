@@ -89,7 +89,8 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    /// Tests every item of a list. It does not stop early, so one round asks all its questions.
+    /// Tests every item of a list. It does not short-circuit, so that one round collects all
+    /// lookups.
     fn all(
         &mut self,
         test: &str,
@@ -124,7 +125,7 @@ impl Interpreter<'_, '_> {
         })
     }
 
-    /// RFC 7352 §3. Without an id or a period, nothing is a duplicate.
+    /// Evaluates `duplicate` (RFC 7352 §3). False if there is no id or no period.
     fn duplicate(&mut self, test: &DuplicateTest) -> Fallible<bool> {
         let id = match &test.unique_id {
             Some(id) => self.expand_string(id)?,

@@ -7,11 +7,11 @@ use crate::limits::{INCLUDE_DEPTH_MAX, INCLUDES_MAX};
 use crate::program::{Block, Command, CommandKind, Test, Text};
 use crate::{Need, Script, ScriptRef};
 
-/// Way in which a command ends.
+/// Control flow after a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     Next,
-    /// Leaves the innermost loop and this many more.
+    /// Breaks out of the innermost loop and this number of enclosing loops.
     Break(usize),
     Return,
     Stop,
@@ -63,7 +63,8 @@ impl<'r> Interpreter<'_, 'r> {
         ))
     }
 
-    /// Visits the whole message, or inside another loop the descendants of its part.
+    /// Iterates over all parts of the message or, in a nested loop, over the descendants of the
+    /// current part.
     fn for_every_part(&mut self, block: &'r [Command]) -> Fallible<Flow> {
         let (outer, parts) = (self.part, self.round.input.message.parts());
         let mut flow = Flow::Next;

@@ -117,7 +117,7 @@ impl<'r> Header<'r> {
     }
 }
 
-/// Returns the steps for finding a name among some fields.
+/// Returns the step cost of looking up a name among the given fields.
 pub(super) fn lookup_steps(fields: usize, name: &[u8]) -> usize {
     fields.saturating_mul(4 + name.len() / 2)
 }

@@ -25,7 +25,7 @@ use variables::Variables;
 struct Round<'r> {
     input: &'r Input<'r>,
     facts: &'r Facts,
-    /// True if no more facts can be fetched.
+    /// True in the last round, after which the caller performs no more lookups.
     is_last: bool,
     needs: Vec<Need>,
     header: Header<'r>,
@@ -38,7 +38,7 @@ struct Interpreter<'i, 'r> {
     chain_index: usize,
     /// Script at the start of the chain entry.
     top_level: &'r Script,
-    /// Script and line being evaluated. They stay as they are on an error.
+    /// Script and line being evaluated. After an error, they identify its location.
     script: &'r Script,
     script_name: &'r str,
     line: u32,
@@ -67,7 +67,8 @@ impl Interpreter<'_, '_> {
         let round = &mut *self.round;
         if round.is_last {
             return Err(
-                "too many lookups of mailboxes, duplicates or scripts depend on each other".into(),
+                "too many lookups in a dependency chain of mailboxes, duplicates or includes"
+                    .into(),
             );
         }
         self.budget.charge_parsing(round.needs.len())?;

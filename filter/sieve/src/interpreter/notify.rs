@@ -29,7 +29,7 @@ impl Interpreter<'_, '_> {
         self.add_notification(notify, Vec::new())
     }
 
-    /// The old command's message is the body of the notification.
+    /// Runs the draft's `notify`, whose message becomes the body of the notification.
     pub(super) fn old_notify(&mut self, command: &OldNotifyCommand) -> Fallible<()> {
         let mut recipients = Vec::new();
         for recipient in &command.recipients {

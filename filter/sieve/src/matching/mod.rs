@@ -40,7 +40,8 @@ pub(crate) struct Pattern {
 #[derive(Clone, Debug)]
 enum Form {
     Ordered(Relation),
-    /// Like the literals of a wildcard, in lower case if the comparator ignores case.
+    /// Substring to find. Like a wildcard's literals, it is lowercased if the comparator ignores
+    /// case.
     Substring(Vec<u8>),
     Wildcard(Wildcard),
     Regex(PosixRegex),

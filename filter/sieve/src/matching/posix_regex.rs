@@ -94,7 +94,8 @@ fn cache_bytes_max(atoms: usize) -> usize {
 const TOO_COMPLEX: &str = "it is too large or nests too deeply";
 const OPEN_BRACKET: &str = "'[' has no closing ']'";
 
-/// Each method appends to `output`, and returns the size in atoms where it has one.
+/// Translator from POSIX syntax. Each method appends to `output` and, where applicable, returns the
+/// size in atoms.
 struct Translator<'p> {
     rest: &'p [u8],
     output: String,

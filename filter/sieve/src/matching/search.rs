@@ -7,7 +7,7 @@ use crate::budget::{Budget, Fallible};
 use crate::bytes::{quoted, truncated};
 use crate::limits::VARIABLE_BYTES_MAX;
 
-/// Steps for comparing a value with a key, apart from their lengths.
+/// Fixed step cost of comparing a value with a key, in addition to the cost of their lengths.
 const COMPARISON_STEPS: usize = 20;
 
 /// Maximum values, and maximum keys, that the explanation of a failed test lists.
@@ -35,7 +35,7 @@ pub(crate) struct Search<'a> {
     count: usize,
     /// The current value in lower case, if needed.
     folded: Vec<u8>,
-    /// The first values, quoted, if `explain`.
+    /// The first few values, quoted; collected only if `explain` is set.
     values: Vec<String>,
     verdict: Verdict,
 }
@@ -65,7 +65,7 @@ impl<'a> Search<'a> {
         matches!(self.rule.match_type, MatchType::Count(_))
     }
 
-    /// Counts a value or compares it.
+    /// Compares a value with the keys, or counts it for `:count`.
     pub fn offer(&mut self, value: &[u8]) -> Fallible<()> {
         self.budget.charge(COMPARISON_STEPS)?;
         self.count += 1;

@@ -1,8 +1,8 @@
 //! `:matches` (RFC 5228 §2.7.1), without backtracking.
 //!
-//! Stars split a pattern into segments of fixed length. The first and last are anchored, and each
-//! other takes its leftmost place, so every `*` matches as little as it can (RFC 5229 §3.2). A `?`
-//! matches one byte, which is what our comparators call a character.
+//! Stars split a pattern into segments of fixed length. The first and last are anchored, and every
+//! other segment matches at its leftmost position, so every `*` matches as little as it can
+//! (RFC 5229 §3.2). A `?` matches one byte, which is what our comparators call a character.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ pub(super) struct Wildcard {
     bytes: Vec<u8>,
     /// True where `bytes` has a `?` that is not escaped.
     is_any: Vec<bool>,
-    /// Offsets in `bytes` before which a star stands.
+    /// Offsets in `bytes` that are preceded by a `*`.
     stars: Vec<usize>,
 }
 

@@ -3,7 +3,7 @@
 use crate::bytes::{is_identifier, is_word_byte, lossy, quoted, truncated};
 use crate::diagnostic::{Position, Problem};
 
-/// Maximum length of a command's or tag's name, which errors repeat.
+/// Maximum length of a command's or tag's name, which error messages quote.
 const IDENTIFIER_BYTES_MAX: usize = 64;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl<'s> Lexer<'s> {
         }
     }
 
-    /// Names the cause if an editor saved the script in a form that Sieve does not allow.
+    /// Reports an encoding or line ending that Sieve does not allow.
     pub fn check_text_format(&self) -> Result<(), Problem> {
         let text = self.rest();
         let cause = match text {

@@ -1,4 +1,4 @@
-//! Rewriting of the mailbox names in a script, for an account that changes servers.
+//! Rewriting of the mailbox names in a script, for an account that is migrated to another server.
 
 use super::lexer::{Lexer, Token};
 use super::{Argument, Node, parse};
