@@ -83,7 +83,8 @@ fn offered_uri(message: &Message<'_>) -> Option<String> {
     uris.find(is_https).map(str::to_owned)
 }
 
-/// Returns a field that occurs exactly once. Of two, the signature might cover only the lower one.
+/// Returns a field that occurs exactly once. If it occurred twice, the signature might cover only
+/// the lower instance.
 fn only_field<'a>(message: &Message<'a>, name: &str) -> Option<HeaderField<'a>> {
     let mut fields = message.fields_named(name).copied();
     fields.next().filter(|_| fields.next().is_none())

@@ -88,8 +88,9 @@ impl ActiveJob {
         }
     }
 
-    /// Returns a job that has been put on hold. Unlike a release of the claim, a result does not
-    /// wait for the claim's other jobs, so held mail takes no place from others at its destination.
+    /// Returns a job that has been put on hold to the queue. It is stored as a result, because
+    /// releasing the claim would wait for the claim's other jobs, and held mail must not occupy its
+    /// destination's job slots.
     pub(crate) fn finish_held(mut self, shared: &RunnerState) {
         let job = &self.attempt.job;
         let (id, destination) = (&job.envelope.log_id, &job.destination);

@@ -33,7 +33,7 @@ pub(crate) fn admit_claimed(
     });
 }
 
-/// Admits a job again whose policies have changed while it waited for a connection.
+/// Re-admits a job whose sender policies changed while it waited for a connection.
 pub(crate) fn admit_again(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>, job: ActiveJob) {
     if let Some(admission) = Admission::new(shared, dispatcher) {
         tokio::spawn(async move { admission.admit(vec![job]).await });
@@ -89,7 +89,7 @@ impl Admission {
     }
 
     async fn defer(&self, jobs: Vec<ActiveJob>, error: &StoreError) {
-        tracing::debug!(%error, "cannot apply the holds and relay hosts of senders");
+        tracing::debug!(%error, "cannot apply sender holds and sender-dependent relay hosts");
         // RFC 3463 §3.4: other mail system status.
         let status = DeliveryDiagnostic::local("4.3.0", "temporary directory lookup failure");
         let deferred = DeliveryResult::Deferred(status);

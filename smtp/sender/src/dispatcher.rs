@@ -1,5 +1,6 @@
 //! Assigns jobs to connections. Messages for one destination share its connections, and each
-//! connection sends them sequentially. Each relay host and login of a sender has its own connections.
+//! connection sends them sequentially. Each combination of sender-dependent relay host and
+//! credentials has its own connections.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -271,8 +272,8 @@ impl DestinationConnection {
         connection.close().await;
     }
 
-    /// True unless the job's sender has been put on hold or given another relay host since the job
-    /// was accepted, or that cannot be ruled out.
+    /// True if the job may still use this connection. False if its sender has been put on hold or
+    /// given another relay host since the job was accepted, or if that cannot be ruled out.
     async fn is_still_for_here(&self, shared: &RunnerState, active_job: &ActiveJob) -> bool {
         let Some(policies) = &shared.settings.sender_policies else {
             return true;

@@ -97,8 +97,8 @@ impl DsnWriter<'_> {
         DisclosedRecipient::new(&line.recipient, self.job.envelope.origin)
     }
 
-    /// Original sender of the message, instead of the SRS address of a forwarded one. `None` if only the store knows
-    /// it.
+    /// Original sender of the message, instead of the SRS address of a forwarded one. `None` if it
+    /// can only be looked up in the store.
     fn sender(&self) -> Option<Address> {
         match srs::is_srs_address(&self.dsn.to) {
             true => srs::claimed_sender(&self.dsn.to),

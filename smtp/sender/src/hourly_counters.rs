@@ -19,10 +19,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// Interval at which local counts are added to the cluster's counters.
 pub(crate) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Age up to which a known total is used. Above the interval, so that a busy sender causes no reads.
+/// Maximum age of a cached total. It exceeds the sync interval, so that a busy sender causes no
+/// reads.
 const TOTAL_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Maximum delay of a submission for reading a total.
+/// Maximum time that a submission waits for a total to be read.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 const HOUR_MS: i64 = 3_600_000;
@@ -49,7 +50,8 @@ pub struct CounterName {
     pub account: AccountId,
     /// Counted quantity.
     pub unit: CountedUnit,
-    /// Time of the last reset. A reset starts a new counter, so it holds on all front ends at once.
+    /// Time of the last reset. A reset starts a new counter, so it takes effect on all front ends
+    /// at once.
     pub reset_at: Option<Timestamp>,
 }
 
@@ -106,7 +108,7 @@ impl CounterName {
 }
 
 impl HourlyCounters {
-    /// Creates counters that know nothing of other front ends yet.
+    /// Creates counters without any counts from other front ends.
     pub fn new(tables: Arc<dyn SharedTables>) -> Arc<HourlyCounters> {
         Arc::new(HourlyCounters {
             tables,
@@ -125,14 +127,14 @@ impl HourlyCounters {
         }
     }
 
-    /// Returns the count as far as this process knows it.
+    /// Returns this process's current view of the count.
     pub fn count(&self, name: CounterName) -> u64 {
         let state = self.state.lock();
         let count = state.counts.get(&CounterKey::current(name));
         count.map_or(0, |count| count.in_cluster + count.not_synced)
     }
 
-    /// Reads the cluster's total, unless it is known or about to be learned.
+    /// Reads the cluster's total, unless it is cached or a pending sync will return it.
     pub async fn refresh(&self, name: CounterName) {
         let key = CounterKey::current(name);
         let known = self.state.lock().counts.get(&key).copied();

@@ -1,4 +1,5 @@
-//! Keeps journal reports queued. Nobody gets a bounce for one, so a permanent failure would lose it.
+//! Keeps journal reports queued after a failure. They have the null sender and cannot bounce, so a
+//! permanent failure would lose them.
 
 use std::borrow::Cow;
 

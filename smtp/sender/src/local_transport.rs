@@ -1,6 +1,6 @@
 //! Transport for local domains: delivers DSNs to local users, mail whose shard was unreachable when
 //! it arrived, and mail for users at back ends. Recipients are resolved at each attempt, so queued
-//! mail follows a change of home.
+//! mail follows an account that migrates to or from an external back end.
 //!
 //! Retrying after a lost response does not create a duplicate: the shard deduplicates each delivery
 //! by a key derived from the queued message's id, or by the key of its transmission.
@@ -43,11 +43,11 @@ use crate::{
 /// typical size.
 const PREPARED_KIB_MAX: u32 = 64 << 10;
 
-/// Time for which an attempt waits for a recipient's change of home. A cutover is much shorter than
-/// the delay before the next attempt.
+/// Time for which an attempt waits while a recipient migrates to or from an external back end. A
+/// cutover is much shorter than the delay before the next attempt.
 const SWITCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Interval at which a switching recipient is resolved again.
+/// Interval at which a recipient is resolved again during a migration cutover.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Transport that delivers to local mailboxes.
@@ -235,7 +235,7 @@ impl LocalTransport {
         }
     }
 
-    /// Like [`Self::resolve`], but waits briefly while a recipient is changing its home.
+    /// Like [`Self::resolve`], but waits briefly while a recipient is in a migration cutover.
     async fn resolve_after_switch(
         &self,
         job: &ClaimedDeliveryJob,

@@ -17,7 +17,7 @@ pub(crate) fn incoming_mail(envelope: &QueuedEnvelope) -> IncomingMail<'_> {
     }
 }
 
-/// Returns the findings about the origin of the message with this envelope.
+/// Returns the spam and authentication results stored in this envelope.
 pub(crate) fn provenance(envelope: &QueuedEnvelope) -> MessageProvenance {
     let ours = |sender| MessageProvenance {
         sender,

@@ -257,8 +257,8 @@ impl SmtpConnection {
         }
     }
 
-    /// Offers a recipient with the null sender, and sends no message. Returns the reply to RCPT if
-    /// it is a failure, and an error if there was none.
+    /// Verifies a recipient by sending MAIL with the null sender and RCPT, but no message. Returns
+    /// the reply to RCPT if it is a failure, and an error if there was no reply.
     pub(crate) async fn probe(
         &mut self,
         path: ForwardPath,
@@ -285,7 +285,7 @@ impl SmtpConnection {
             Some(Spoken::NotSent(ended)) => Err(disconnect_status(&self.remote, &ended)),
             _ => Err(DeliveryDiagnostic::local(
                 "4.5.0",
-                "cannot offer the recipient",
+                "cannot send RCPT to verify the recipient",
             )),
         }
     }

@@ -37,7 +37,7 @@ pub struct SrsRewriter {
 }
 
 impl SrsRewriter {
-    /// Creates a rewriter. The directory knows the local domains and the keys.
+    /// Creates a rewriter that reads the local domains and the SRS keys from the directory.
     pub fn new(directory: Arc<dyn AccountDirectory>, tables: Arc<dyn SharedTables>) -> SrsRewriter {
         SrsRewriter {
             directory,

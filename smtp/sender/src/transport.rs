@@ -28,7 +28,8 @@ pub trait MailTransport: Send + Sync + 'static {
         _destination: &'a Domain,
         _relay: &'a SenderRelay,
     ) -> BoxFuture<'a, Result<Box<dyn TransportConnection>, UnreachableDestination>> {
-        let status = DeliveryDiagnostic::local("4.3.5", "the transport has no relay hosts");
+        let status =
+            DeliveryDiagnostic::local("4.3.5", "the transport does not support relay hosts");
         Box::pin(async { Err(UnreachableDestination::Temporary(status)) })
     }
 }

@@ -43,8 +43,8 @@ const SMALL_MAIL_MAX: u64 = 1 << 20;
 /// File name suffix of a rejected message that is kept.
 pub const FAILED_SUFFIX: &str = ".failed";
 
-/// Timeout for a full spool. A program that writes faster than the server picks up mail waits, as
-/// long as a message is picked up at least this often.
+/// Timeout for a full spool. A program that writes faster than the server picks up mail keeps
+/// waiting, provided that at least one message is picked up within this time.
 const FULL_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Interval between checks for free space in a full spool.

@@ -42,7 +42,8 @@ pub(crate) struct TransactionRules {
     pub(crate) index: Option<Arc<RuleIndex>>,
     /// Recipients in an alias domain, with the address that each stands for.
     canonical: HashMap<Address, Address>,
-    /// Recipients that need a proof of the envelope sender, with the alias that demands it.
+    /// Recipients that require an authenticated envelope sender, each with the alias that requires
+    /// it.
     pub(crate) needs_proof: HashMap<Address, Address>,
 }
 
@@ -125,8 +126,8 @@ pub(crate) async fn may_allow(shared: &SmtpServerState, client: IpAddr) -> bool 
     }
 }
 
-/// Rejects a recipient if the sender may not write to it, or if the envelope shows that rules
-/// reject all of its destinations.
+/// Rejects a recipient if the sender may not send to it, or if the envelope shows that rules reject
+/// all of its destinations.
 pub(crate) async fn check_recipient(
     shared: &SmtpServerState,
     client: RuleClient<'_>,
@@ -194,13 +195,14 @@ async fn alias_access(
     Ok(access)
 }
 
-/// Reply of a reject rule. It names the rule, so that a complaint leads to it.
+/// Builds the reply for a reject rule. It includes the rule's id, so that a complaint can be traced
+/// to the rule.
 pub(crate) fn rule_rejection(rule: &Rule) -> SmtpReply {
     let text = rule.message.as_deref().unwrap_or("access denied");
     rejection(format!("{text} (rule {})", rule.id))
 }
 
-/// RFC 3463 §3.8: delivery not authorised, message refused.
+/// Builds the reply "delivery not authorised, message refused" (RFC 3463 §3.8).
 pub(crate) fn rejection(text: String) -> SmtpReply {
     SmtpReply::new(
         ReplyCode::MailboxUnavailable550,

@@ -24,7 +24,7 @@ use crate::{SmtpEndpoint, SmtpServer, policy, read_reply};
 /// Timeout for a submission. It is longer than the store waits for a shard without a leader.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Buffer of the session in each direction.
+/// Buffer size of the in-memory session, in each direction.
 const BUFFER_LEN: usize = 64 << 10;
 
 /// Message from a user who authenticated outside SMTP.
@@ -80,7 +80,7 @@ impl DirectDelivery {
             Ok(false) => Err(SmtpReply::new(
                 ReplyCode::LocalError451,
                 EnhancedCode::OTHER,
-                "another attempt of this request was rejected: submit the message in a new request",
+                "another attempt at this request was rejected: submit the message in a new request",
             )),
             Err(error) => Err(policy::store_unreachable(&error)),
         }

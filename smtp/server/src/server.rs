@@ -33,7 +33,7 @@ use crate::{
 #[derive(Clone)]
 pub struct SmtpServer(Arc<SmtpServerState>);
 
-/// Parts of the node that the server uses.
+/// Node services that the server depends on.
 #[derive(Clone)]
 pub struct SmtpServerDependencies {
     /// Mailboxes.

@@ -31,7 +31,8 @@ pub(crate) struct MailTransaction {
     /// Time of the last reply before MAIL, if the entire transaction could have been sent right
     /// after it: unlike DATA, BDAT need not wait for any reply (RFC 3030 §2).
     pub(crate) earliest_begin: Option<TransmissionBegin>,
-    /// Revision of the accounts' homes before the first recipient was resolved, if known.
+    /// Revision of the account-to-back-end assignments before the first recipient was resolved, if
+    /// known.
     pub(crate) homes_revision: Option<u64>,
     /// Journals as of the first recipient. The directory may be unavailable at the end of data.
     pub(crate) journals: Option<Arc<JournalIndex>>,

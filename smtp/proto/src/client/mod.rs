@@ -181,7 +181,7 @@ pub struct SmtpClient {
     login: Option<mailrook_sasl::SaslClient>,
     /// True if the remote may still hold part of a transaction: RSET precedes the next one.
     needs_reset: bool,
-    /// A 421 that came in reply to the end of a message. The connection ends after the transaction.
+    /// A 421 reply to the end of data. The connection is closed after the transaction.
     closing: Option<RemoteReply>,
     messages_sent: u32,
     deadline: Option<Duration>,

@@ -140,7 +140,7 @@ impl MailCommand {
             }
             ("SIZE" | "BODY" | "RET" | "ENVID" | "AUTH" | "SMTPUTF8" | "REQUIRETLS", _) => {
                 return Err(syntax_error(
-                    "a value for each of SIZE, BODY, RET, ENVID, AUTH, none for SMTPUTF8 and REQUIRETLS",
+                    "a value for SIZE, BODY, RET, ENVID and AUTH, and no value for SMTPUTF8 and REQUIRETLS",
                 ));
             }
             _ => return Err(parameters::unknown_parameter(keyword)),

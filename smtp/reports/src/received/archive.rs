@@ -1,4 +1,4 @@
-//! Totals of received reports, in a cluster-wide table.
+//! Aggregated counts from received reports, stored in a cluster-wide table.
 //!
 //! ```text
 //! key                              value (postcard; the variant's number is the format's version)
@@ -6,10 +6,10 @@
 //! 'u', day (u32)                   StoredUnreadable: mail with reports that were not counted
 //! ```
 //!
-//! A report's fingerprint and its counts are in one entry, which changes by compare-and-set. A
-//! report therefore counts once, whichever nodes add it and however often. A sender chooses no part
-//! of a key except a local domain and a recent day, and an entry has a maximum size, so the table
-//! is bounded.
+//! A report's fingerprint and its counts are in one entry, which is updated by compare-and-set. A
+//! report therefore counts once, whichever nodes add it and however often. A sender controls no
+//! part of a key except a local domain and a recent day, and an entry has a maximum size, so the
+//! table is bounded.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,30 +27,31 @@ use crate::day::UtcDay;
 
 /// Number of days for which reports are kept.
 pub const RETENTION_DAYS: u32 = 180;
-/// The same as a duration.
+/// [`RETENTION_DAYS`] as a duration.
 pub(super) const RETENTION: Duration = Duration::from_secs(RETENTION_DAYS as u64 * 86_400);
 /// Maximum number of reports of one kind for a domain and a day.
 const REPORTS_PER_DAY_MAX: usize = 500;
 /// Maximum size of an entry. It holds the maximum number of reports without their details, at up to
 /// 270 bytes each, or about 10,000 rows.
 pub(super) const ENTRY_BYTES_MAX: usize = 160 << 10;
-/// Maximum number of detailed rows that are kept of one report.
+/// Maximum number of detailed rows kept per report.
 const ROWS_PER_REPORT_MAX: usize = 4_000;
-/// Maximum number of unreadable reports that are named per day. The rest are only counted.
+/// Maximum number of unreadable reports that are listed individually per day. The rest are only
+/// counted.
 const NAMED_PER_DAY_MAX: usize = 50;
-/// Number of one domain's days that are read concurrently.
+/// Number of daily entries of a domain that are read concurrently.
 const DAYS_AT_ONCE: usize = 32;
 /// Maximum number of entries per scan of all domains.
 const PAGE_ENTRIES_MAX: u32 = 2_000;
 /// Maximum number of labels of a local domain that a subdomain's reports are attributed to.
 const LABELS_MAX: usize = 8;
-/// Maximum number of attempts to change an entry that others change too.
+/// Maximum number of attempts to update an entry under contention.
 const ATTEMPTS_MAX: usize = 20;
 
 /// Store of received reports.
 #[derive(Clone)]
 pub struct ReportArchive {
-    /// Directory that says which domains are local.
+    /// Directory for checking which domains are local.
     pub directory: Arc<dyn AccountDirectory>,
     /// Tables that hold the totals.
     pub tables: Arc<dyn SharedTables>,
@@ -59,15 +60,15 @@ pub struct ReportArchive {
 /// Result of adding a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveOutcome {
-    /// The report now counts.
+    /// The report was added to the totals.
     Added,
     /// The report was counted before.
     Duplicate,
-    /// The report does not count, for this reason.
+    /// The report was not added, for this reason.
     Refused(String),
 }
 
-/// Report as it is kept.
+/// Stored form of a report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedReport {
     fingerprint: [u8; 16],
@@ -95,9 +96,9 @@ pub struct UnreadableReport {
 /// Messages of one day with reports that were not counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreadableMail {
-    /// First messages of the day.
+    /// The first such messages of the day, listed individually.
     pub named: Vec<UnreadableReport>,
-    /// Number of further messages. One that is read twice counts twice.
+    /// Number of further messages. A message that is read twice is counted twice.
     pub more: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the reports in an account's new mail. It changes no mail, not even a flag.
+//! Reads the reports in an account's new mail. Messages and their flags are never modified.
 //!
 //! The table of cursors has an entry per account, with the first unread UID of each mailbox. A cursor
 //! advances only after its reports are stored. If it is lost or overwritten, mail is read again, and
@@ -24,7 +24,7 @@ use super::{
 
 /// Maximum size of a message with reports.
 const MESSAGE_BYTES_MAX: u32 = 16 << 20;
-/// Maximum number of reports in a message. Each rewrites a day's entry, and a stranger can pack a
+/// Maximum number of reports in a message. Each rewrites a day's entry, and an attacker can pack a
 /// thousand into a few kilobytes.
 const REPORTS_PER_MESSAGE_MAX: usize = 50;
 /// Number of messages whose metadata is read at once.

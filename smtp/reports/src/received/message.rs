@@ -5,9 +5,9 @@ use mailrook_types::{BodyPart, Envelope, PartContent};
 
 use super::report::bounded_line;
 
-/// Start of the subject that the RFCs prescribe, in lower case.
+/// Subject prefix that the RFCs prescribe, in lower case.
 const SUBJECT: &str = "report domain:";
-/// Endings of the names of report files.
+/// File name extensions of reports.
 const EXTENSIONS: [&str; 6] = [".xml", ".json", ".gz", ".gzip", ".zip", ".tlsrpt"];
 
 /// Likelihood that a message is a report.
@@ -15,7 +15,7 @@ const EXTENSIONS: [&str; 6] = [".xml", ".json", ".gz", ".gzip", ".zip", ".tlsrpt
 pub(super) enum Resemblance {
     /// The message is ordinary mail.
     None,
-    /// The message may be a report. If it is not, that is no error.
+    /// The message may be a report; it is not an error if it contains none.
     Possible,
     /// The subject, a file name or a media type says that the message is a report.
     Declared,

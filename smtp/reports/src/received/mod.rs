@@ -1,4 +1,4 @@
-//! DMARC and TLS reports that other domains send about ours.
+//! DMARC and TLS reports that remote domains send about local domains.
 //!
 //! [`read_reports`] finds the reports in a file or a message, [`ReportArchive`] keeps their totals,
 //! and [`ReportMailboxReader`] feeds it from an account's mail. Anyone can send a report, so every

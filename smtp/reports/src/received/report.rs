@@ -73,7 +73,7 @@ pub enum ReportedDisposition {
 /// Policy that a sender applied to its sessions. The variant index is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReportedTlsPolicy {
-    /// Neither of the others.
+    /// Neither MTA-STS nor DANE.
     None,
     /// MTA-STS.
     Sts,
@@ -81,7 +81,7 @@ pub enum ReportedTlsPolicy {
     Tlsa,
 }
 
-/// Result that a number of messages or sessions had. A detail is `None` if the report lacks it, or
+/// Result shared by a group of messages or sessions. A detail is `None` if the report lacks it, or
 /// if it was dropped to save space. The variant index is persisted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ReportedResult {
@@ -185,7 +185,7 @@ impl ReportRows {
     }
 }
 
-/// Reduces a stranger's text to one short line.
+/// Reduces untrusted text to one short line.
 pub(super) fn short_text(text: &str) -> String {
     bounded_line(text, TEXT_BYTES_MAX)
 }

@@ -54,7 +54,7 @@ impl Unpacker {
         }
     }
 
-    /// Records an error, unless it repeats the last one, as an exceeded limit does.
+    /// Records an error, unless it equals the previous one, as happens once a limit is exceeded.
     fn fail(&mut self, error: ReportError) {
         let error = Err(error);
         if self.found.last() != Some(&error) {

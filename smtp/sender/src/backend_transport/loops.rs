@@ -1,15 +1,17 @@
-//! Loop detection for mail that a back end hands back to this cluster (RFC 5321 §6.3).
+//! Loop detection for mail that an external back end sends back to this cluster (RFC 5321 §6.3).
 //!
-//! A message for a back end gets a field that names its recipient. `Delivered-To` would not do: the
-//! back end's own loop detection would bounce the message. If there are several recipients, the
-//! field names none, so that they are not disclosed to each other. Should such a message come back,
-//! it is sent to each recipient separately, and so a loop ends in its second round.
+//! A message for a back end gets a field that names its recipient. `Delivered-To` is unsuitable,
+//! because the back end's own loop detection would bounce the message. If there are several
+//! recipients, the field names none, so that they are not disclosed to each other. Should such a
+//! message come back, it is sent to each recipient separately, so a loop is detected on the second
+//! pass.
 
 use mailrook_types::Address;
 
 const ROUTED_FIELD: &str = "X-Mailrook-Routed-To";
 
-/// Number of header octets searched. The hop count ends a loop that pushes the field beyond them.
+/// Number of header octets searched. If a loop pushes the field beyond this limit, the hop count
+/// ends the loop.
 pub(super) const HEADER_LEN_MAX: usize = 64 << 10;
 
 /// True if this message has already been sent to a back end for `address`.
@@ -23,7 +25,7 @@ pub(super) fn was_routed(message: &[u8]) -> bool {
     routed_fields(message).next().is_some()
 }
 
-/// Formats the field for a transaction with this only recipient, or with several.
+/// Formats the loop detection field, which names the recipient if the transaction has only one.
 pub(super) fn routed_field(only: Option<&Address>) -> String {
     // The field must not make a message depend on SMTPUTF8.
     let only = only.map(Address::to_string).filter(|only| only.is_ascii());

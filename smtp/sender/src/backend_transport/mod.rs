@@ -1,7 +1,9 @@
-//! Transport to external back ends, for users of local domains whose mail is not stored here.
+//! Transport to external back ends, for users of local domains whose mail is not stored in this
+//! cluster.
 //!
-//! Their mail is queued like any deferred local delivery, so [`LocalTransport`](crate::LocalTransport)
-//! finds the recipient's home anew at each attempt. The envelope sender is not rewritten.
+//! Their mail is queued like any deferred local delivery, so
+//! [`LocalTransport`](crate::LocalTransport) looks up which server holds the recipient's mail at
+//! each attempt. The envelope sender is not rewritten.
 //!
 //! - `server`: a back end's LMTP or SMTP server, and connections to it.
 //! - `verification`: asks the server whether a recipient exists.
@@ -47,7 +49,7 @@ pub struct BackendTransport {
     denials: RelayDenials,
 }
 
-/// Recipient as its back end knows it.
+/// Recipient address and server at an external back end.
 struct BackendTarget {
     server: Arc<DeliveryServer>,
     /// Forward-path for RCPT.
@@ -73,13 +75,14 @@ impl BackendTransport {
         }
     }
 
-    /// Lists the relay denials of the last hour that no accepted recipient has followed.
+    /// Lists the last hour's relay denials, except those after which the back end accepted a
+    /// recipient in the domain.
     pub fn relay_denials(&self) -> Vec<RelayDenial> {
         self.denials.list()
     }
 
-    /// Finds a recipient's server, and its name there. All errors are temporary. Spam loses an
-    /// account's subaddress, which may name the Junk mailbox here.
+    /// Finds a recipient's server and the name to use in RCPT. All errors are temporary. For spam,
+    /// an account's subaddress is dropped, because it may name this cluster's Junk mailbox.
     async fn locate(
         &self,
         recipient: &ExternalRecipient,

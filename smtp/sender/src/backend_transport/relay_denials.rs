@@ -6,7 +6,7 @@ use std::time::Duration;
 use mailrook_types::Domain;
 use moka::sync::Cache;
 
-/// Time for which a denial is reported. Queued mail repeats it.
+/// Time for which a denial is reported. Retries of queued mail renew it.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Maximum number of denials that are remembered.
@@ -43,7 +43,7 @@ impl RelayDenials {
         RelayDenials(cache.time_to_live(LIFETIME).build())
     }
 
-    /// Records a negative reply if it is a denial, and returns true then.
+    /// Records a failure reply if it is a relay denial. Returns true if it is.
     pub(super) fn record(&self, backend: &str, domain: &Domain, reply: &str) -> bool {
         let is_denial = is_denial(reply);
         if is_denial {
@@ -69,8 +69,8 @@ impl RelayDenials {
     }
 }
 
-/// A reply about the address (RFC 3463 §3.2) does not count: it may quote any text that the sender
-/// put there.
+/// True for a relay denial. Replies with an addressing status (RFC 3463 §3.2) are excluded, because
+/// they may quote arbitrary text from the sender.
 fn is_denial(reply: &str) -> bool {
     let reply = reply.to_ascii_lowercase();
     let status = reply.split(' ').nth(1).unwrap_or_default();

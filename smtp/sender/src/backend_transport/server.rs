@@ -31,13 +31,14 @@ use crate::{
     smtp_connection::disconnect_status,
 };
 
-/// Timeout for everything before the first command. A back end is near, and answers within seconds.
+/// Timeout for connection setup. A back end is on a nearby network and responds within seconds.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Like [`SETUP_TIMEOUT`], for all primary MX hosts of a domain together.
 const MX_SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Duration from which a failed connection attempt starts a backoff. Quick failures cost nothing.
+/// Minimum duration of a failed connection attempt that starts a backoff. Fast failures delay
+/// nothing.
 const SLOW_FAILURE: Duration = Duration::from_secs(5);
 
 /// Time for which a server is not tried after a slow failure. Local deliveries in the same domain
@@ -47,7 +48,7 @@ const BACKOFF: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent probes, so that a dictionary attack does not exhaust the server.
 const PROBES_MAX: usize = 8;
 
-/// Server that takes a back end's mail.
+/// LMTP or SMTP server that accepts mail for an external back end.
 pub(super) struct DeliveryServer {
     pub(super) backend: Backend,
     pub(super) epoch: u64,
@@ -101,8 +102,9 @@ impl DeliveryServer {
         self.delivery.protocol == DeliveryProtocol::Lmtp
     }
 
-    /// True if the server is told the address of a message's client. An MTA is not: it would apply
-    /// its own restrictions to that client, and bounce mail that this cluster has accepted.
+    /// True if the original client's address is passed to the server. An MTA does not get it,
+    /// because it would apply its own restrictions to that client, and bounce mail that this
+    /// cluster has accepted.
     pub(super) fn takes_client_address(&self) -> bool {
         self.is_lmtp() && self.backend.client_address != ClientAddressForwarding::Off
     }
@@ -191,12 +193,12 @@ impl DeliveryServer {
         Ok(stream)
     }
 
-    /// RFC 3463 §3.5: no answer from host.
+    /// Builds the status "no answer from host" (RFC 3463 §3.5).
     fn no_connection(&self, why: &dyn std::fmt::Display) -> DeliveryDiagnostic {
         self.failure("4.4.1", &format!("no connection: {why}"))
     }
 
-    /// RFC 3463 §3.8: cryptographic failure.
+    /// Builds the status "cryptographic failure" (RFC 3463 §3.8).
     fn tls_failure(&self, why: &dyn std::fmt::Display) -> DeliveryDiagnostic {
         self.failure("4.7.5", &format!("TLS failed: {why}"))
     }

@@ -32,9 +32,9 @@ struct OpenConnection {
 struct BackendCopy<'a> {
     target: BackendTarget,
     address: Address,
-    /// First of the job's recipients that lead to the user.
+    /// First of the job's recipients that resolve to the user.
     recipient: &'a QueuedRecipient,
-    /// Indices of all of them.
+    /// Indices of all the job's recipients that resolve to the user.
     places: Vec<usize>,
 }
 
@@ -121,7 +121,7 @@ impl BackendSession {
         result
     }
 
-    /// Sends copies, at least one, that have the same server.
+    /// Sends one or more copies that go to the same server.
     async fn send(
         &mut self,
         attempt: &DeliveryAttempt,
@@ -184,7 +184,8 @@ fn envelope(
     envelope
 }
 
-/// Reads the client's address from the `Received` field with which the SMTP server begins a prefix.
+/// Reads the client's address from the `Received` field that the SMTP server puts first in the
+/// prepended header fields.
 fn original_client(prefix: &[u8]) -> Option<IpAddr> {
     let line = prefix.split(|byte| *byte == b'\r').next()?;
     let line = std::str::from_utf8(line).ok()?;

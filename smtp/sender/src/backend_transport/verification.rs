@@ -1,8 +1,8 @@
 //! Recipient verification: asks a back end whether it accepts a recipient, so that mail for unknown
 //! users is rejected at RCPT and causes no backscatter.
 //!
-//! Concurrent questions about an address share one probe. That also ends the recursion if a back end
-//! verifies the address here in turn, or is this cluster itself.
+//! Concurrent verifications of an address share one probe. That also ends the recursion if a back
+//! end in turn verifies the address with this cluster, or is this cluster itself.
 
 use std::time::Duration;
 
@@ -23,10 +23,11 @@ use super::{
 };
 use crate::TransportConnection as _;
 
-/// Time for which RCPT waits for a probe. The probe goes on, for the sender's next attempt.
+/// Time for which RCPT waits for a probe. The probe continues, so that its result is ready for the
+/// sender's retry.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Timeout for a probe, including its wait for a turn.
+/// Timeout for a probe, including the wait for a free probe slot.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Time for which a probe's result is reused. It is short, so that a new user gets mail soon.
@@ -70,8 +71,8 @@ pub(super) struct VerificationCache {
 }
 
 impl BackendTransport {
-    /// Verifies an address that leads to a single user at a back end. Any other resolution is returned
-    /// as it is: a group exists even if one of its members does not.
+    /// Verifies an address that resolves to a single user at a back end. Any other resolution is
+    /// returned unchanged, because a group exists even if one of its members does not.
     pub async fn verify(&self, resolution: RecipientResolution) -> VerifiedResolution {
         let (verdict, has_account) = match only_external(&resolution) {
             Some(only) => (self.exists(only).await, only.account.is_some()),

@@ -1,7 +1,8 @@
 //! Holds on the outbound mail of accounts.
 //!
-//! A hold is a policy record. Whoever holds a job because of it reads the record again afterwards,
-//! and a release changes the record before it releases the jobs. So no job stays held by a race.
+//! A hold is a policy record. A task that puts a job on hold reads the record again afterwards, and
+//! a release updates the record before it releases the jobs. A race therefore cannot leave a job on
+//! hold.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -24,11 +25,12 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of concurrent lookups for one page of jobs.
 const CONCURRENT_LOOKUPS_MAX: usize = 64;
 
-/// Start of the fields that are added to mail when it is passed on after its delivery. Mail that a
-/// user sends to a forwarding alias starts with `Received` instead.
+/// Start of the header fields that are added to mail that is redirected after its delivery. Mail
+/// that a user sends to a forwarding alias starts with `Received` instead.
 const REDIRECT_MARK: &[u8] = b"Delivered-To:";
 
-/// Hold state of an account. The record outlives a release, because it names the counters.
+/// Hold state of an account. The record is kept after a release, because the release time
+/// identifies the current counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HoldRecord {
@@ -57,7 +59,7 @@ pub enum HoldCause {
     Spike,
     /// Too many bounces within an hour.
     Bounces,
-    /// A command of an administrator.
+    /// An administrator placed the hold.
     Manual,
 }
 
@@ -196,8 +198,8 @@ pub async fn retain_outbound(
     Ok(())
 }
 
-/// Keeps the jobs of mail that an account has received and redirected, or with `wanted` false all
-/// others. The queue may have the only copy of such mail.
+/// Keeps only the jobs for mail that an account received and redirected or, if `wanted` is false,
+/// only the other jobs. The queue may have the only copy of redirected mail.
 pub async fn retain_redirected(
     queue: &dyn MailQueue,
     shard: ShardId,

@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 /// One of the hourly limits of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendingLimit {
-    /// Messages above which submission is deferred.
+    /// Message count above which submission is deferred.
     Messages,
-    /// Recipients above which submission is deferred.
+    /// Recipient count above which submission is deferred.
     Recipients,
-    /// Remote recipients above which outbound mail is held.
+    /// Remote recipient count above which outbound mail is held.
     HoldRecipients,
-    /// Bounces above which outbound mail is held.
+    /// Bounce count above which outbound mail is held.
     HoldBounces,
 }
 
-/// Limits that one owner sets. `None` inherits a limit, and zero is unlimited.
+/// Limits set for the site, a domain or an account. `None` inherits a limit, and zero is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LimitOverrides {
@@ -42,7 +42,7 @@ impl LimitOverrides {
         *self.get_mut(limit)
     }
 
-    /// Returns the place of a limit's value.
+    /// Returns a mutable reference to a limit's value.
     pub fn get_mut(&mut self, limit: SendingLimit) -> &mut Option<u64> {
         match limit {
             SendingLimit::Messages => &mut self.messages,

@@ -1,7 +1,7 @@
 //! Replicated settings that depend on the sender of outbound mail: limits, holds and relay hosts.
 //!
 //! The queue runner applies holds and relay hosts just before each delivery attempt. They therefore
-//! cover every way into the queue, and mail that is already there.
+//! cover all mail however it was queued, including mail queued before a change.
 
 mod holds;
 mod limits;
@@ -98,7 +98,7 @@ impl SenderPolicies {
         Ok(disposition)
     }
 
-    /// True if the mail of some senders takes another route than that of others.
+    /// True if any sender has its own relay host, so that routes depend on the sender.
     pub(crate) fn has_relays(&self) -> bool {
         self.has_relays.load(Ordering::Relaxed)
     }

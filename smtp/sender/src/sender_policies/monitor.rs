@@ -1,7 +1,8 @@
 //! Counts remote recipients and bounces by account, and places a hold above a threshold.
 //!
 //! Only mail that the account submitted counts. Forwarded mail, automatic replies and DSNs that
-//! arrive from other servers do not, or a stranger could put an account on hold.
+//! arrive from other servers do not, because otherwise an outside sender could put an account on
+//! hold.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -31,7 +32,7 @@ const THRESHOLDS: [(SendingLimit, CountedUnit, HoldCause, &str); 2] = [
     ),
 ];
 
-/// Account whose counters a message goes into, and the time at which the message was received.
+/// Account that a message is counted against, and the time at which the message was received.
 #[derive(Clone, Copy)]
 struct Submitter(AccountId, Timestamp);
 
@@ -126,7 +127,7 @@ impl SenderPolicies {
                 Ok(()) => {}
                 Err(StoreError::Unavailable(_)) => self.check_later(account),
                 Err(error) => {
-                    tracing::error!(%account, %error, "cannot check an account's sending")
+                    tracing::error!(%account, %error, "cannot check an account's hold thresholds")
                 }
             }
         }
@@ -157,7 +158,9 @@ impl SenderPolicies {
                 tracing::warn!(%user, reason, "outbound mail is on hold");
                 tokio::spawn(Arc::clone(self).hold_queued(account));
             }
-            Err(refusal) => tracing::debug!(%account, %refusal, "a hold was not placed"),
+            Err(refusal) => {
+                tracing::debug!(%account, %refusal, "cannot put the account's outbound mail on hold")
+            }
         }
         Ok(())
     }
@@ -184,7 +187,7 @@ impl SenderPolicies {
         })
     }
 
-    /// Holds what the account has in the queue. A job that this misses is held when it is due.
+    /// Puts the account's queued mail on hold. Any job that is missed is held when it becomes due.
     async fn hold_queued(self: Arc<Self>, account: AccountId) {
         for shard in self.queue.shards().await.unwrap_or_default() {
             if let Err(error) = self.holds.hold_queued(&*self.queue, account, shard).await {

@@ -19,7 +19,7 @@ use crate::SmtpRoute;
 /// Port of submission over implicit TLS (RFC 8314 §3.3).
 const SUBMISSIONS_PORT: u16 = 465;
 
-/// Relay host for a sender's outbound mail. Only equal values share connections.
+/// Relay host for a sender's outbound mail. Connections are shared only if all settings are equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SenderRelay {
     /// Host name or address literal.
@@ -55,7 +55,7 @@ pub struct RelayCredentials {
     pub password: String,
 }
 
-/// Mail that a relay host is set for.
+/// Sender whose mail is routed through a relay host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RelayedSender {
     /// Mail with this envelope sender, in lower case.

@@ -150,7 +150,7 @@ fn unreachable_destination(domain: &Domain, error: &MailRouteError) -> Unreachab
 /// route and the mail need not bounce.
 fn broken_route(domain: &Domain, error: &MailRouteError) -> UnreachableDestination {
     if *error == MailRouteError::LookupFailed(LookupError::Bogus) {
-        tracing::warn!(%domain, "mail is deferred: the route's host fails DNSSEC validation; add an internal zone to dns.insecure_zones");
+        tracing::warn!(%domain, "mail is deferred: the route's host fails DNSSEC validation; if its zone is internal, add the zone to dns.insecure_zones");
     }
     if !error.is_permanent() {
         return unreachable_destination(domain, error);

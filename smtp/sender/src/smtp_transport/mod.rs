@@ -53,7 +53,7 @@ pub struct SmtpTransport {
     dependencies: Arc<SmtpTransportDependencies>,
 }
 
-/// Parts of the node that the transport uses.
+/// Node services that the transport depends on.
 pub struct SmtpTransportDependencies {
     /// Configured settings.
     pub settings: SmtpTransportSettings,
@@ -83,8 +83,9 @@ impl SmtpTransport {
         Ok(Box::new(connection.await?))
     }
 
-    /// Connects to an MX host of `domain` that is preferred to this cluster, its backup MX.
-    /// Configured routes do not apply: a relay host would send the mail back here.
+    /// Connects to an MX host of `domain` that is more preferred than this cluster, which is the
+    /// domain's backup MX. Configured routes do not apply, because a relay host would send the mail
+    /// back.
     pub(crate) async fn connect_to_primary_mx(
         &self,
         domain: &str,
@@ -131,7 +132,8 @@ impl MailTransport for SmtpTransport {
         .boxed()
     }
 
-    /// A route that names the destination takes precedence, as transport maps do in Postfix.
+    /// A route configured for the destination takes precedence over a sender's relay host, like
+    /// Postfix's transport maps.
     fn allows_sender_relay(&self, destination: &Domain) -> bool {
         let routes = &self.dependencies.settings.routes;
         !DnsName::parse(destination.as_str()).is_ok_and(|name| routes.find_named(&name).is_some())

@@ -28,7 +28,7 @@ pub(crate) struct DeliveryConditions<'a> {
     pub(crate) has_queue: bool,
     /// True for a client without its own queue: a mail client, or a device with a relay permission.
     pub(crate) is_mail_program: bool,
-    /// True if the queue has copies on hold, which a failure reply would disown.
+    /// True if copies have been queued on hold, which a failure reply would contradict.
     pub(crate) has_held_copies: bool,
 }
 

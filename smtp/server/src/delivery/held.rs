@@ -14,11 +14,12 @@ use crate::{outgoing::Enqueued, transaction::AcceptedRecipient};
 /// Accounts and remote addresses to hold, each with the index of its recipient.
 pub(super) type HeldDestinations = HashSet<(usize, Address)>;
 
-/// Moves the held destinations out of the recipients, and queues the message for them on hold. This
+/// Removes the held destinations from the recipients, and queues the message for them on hold. This
 /// comes before any other delivery, so that a failure defers the message for all recipients.
 ///
 /// A destination that another recipient reaches without a hold is not held. It would get a second
-/// copy on release; or, if its own copy is queued too, the queue would take that for a retry.
+/// copy on release; or, if its own copy is queued too, the queue would mistake that copy for a
+/// retry.
 pub(super) async fn enqueue_held(
     context: &DeliveryContext<'_>,
     prepared: &mut PreparedDelivery,

@@ -1,4 +1,4 @@
-//! Follows accounts that leave for a back end between RCPT and the end of data.
+//! Handles accounts that migrate to an external back end between RCPT and the end of data.
 //!
 //! A migration also fences the account's shard, which closes the remaining gap: the refused copy is
 //! queued, and resolved again.
@@ -11,11 +11,12 @@ use tokio::time::timeout;
 use super::DeliveryContext;
 use crate::transaction::AcceptedRecipient;
 
-/// Timeout for all lookups. An unavailable directory must not hold up mail that was resolved.
+/// Timeout for all lookups. An unavailable directory must not delay mail whose recipients are
+/// already resolved.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Turns local targets into external ones if their home has changed since `revision`. Costs nothing
-/// while the directory is unchanged.
+/// Turns local targets into external ones if their accounts have moved to an external back end
+/// since `revision`. Costs nothing while the directory is unchanged.
 pub(super) async fn follow_changes(
     context: &DeliveryContext<'_>,
     revision: Option<u64>,
@@ -44,6 +45,6 @@ pub(super) async fn follow_changes(
         }
     };
     if timeout(LOOKUP_TIMEOUT, Box::pin(lookups)).await.is_err() {
-        tracing::debug!("cannot check the recipients' homes again: timed out");
+        tracing::debug!("timed out checking whether recipients have moved to an external back end");
     }
 }

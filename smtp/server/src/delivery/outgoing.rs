@@ -192,8 +192,8 @@ pub(super) async fn enqueue(
     Ok(enqueued)
 }
 
-/// True if the cluster has Sieve. Once known, that takes no request; until then, an unavailable
-/// directory must not hold up the queue.
+/// True if the cluster's feature level supports Sieve. Once that is known, no request is needed;
+/// until then, an unavailable directory must not delay queueing.
 async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
     let mailstore = &context.shared.dependencies.mailstore;
     let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature_level(LEVEL_SIEVE));

@@ -44,7 +44,7 @@ pub(super) struct JudgedMessage {
     memory: Option<MemoryReservation>,
     /// Recipients that were excluded because of a loop or a rule, with their replies.
     pub(super) looping: Vec<(usize, SmtpReply)>,
-    /// Destinations that rules hold.
+    /// Destinations that access rules put on hold.
     pub(super) held: HeldDestinations,
     instructions: DeliveryInstructions,
 }

@@ -1,9 +1,9 @@
 //! Applies the access rules to a complete message.
 //!
 //! Each account or remote address has a verdict of its own, but SMTP has one reply for all of them.
-//! A message is rejected only if nobody is to get it. Otherwise a bounce would be backscatter, and
-//! dropping a copy a silent loss; so a rejected copy goes to Junk, or on hold if it has no mailbox
-//! here or is for a restricted alias.
+//! A message is rejected only if no destination is to get it. Otherwise a bounce would be
+//! backscatter, and dropping a copy would lose mail silently. A rejected copy therefore goes to
+//! Junk, or is held if it has no mailbox in this cluster or is for a restricted alias.
 
 use std::collections::HashSet;
 
@@ -22,7 +22,7 @@ use crate::{
     transaction::AcceptedRecipient,
 };
 
-/// Rules of a transaction, with its message looked up.
+/// Access rules of a transaction, matched against its message.
 pub(super) struct MessageRules<'a> {
     state: &'a TransactionRules,
     sender: ReversePath,
@@ -30,7 +30,7 @@ pub(super) struct MessageRules<'a> {
     matcher: Option<RuleMatcher<'a>>,
 }
 
-/// Allow rules for the recipients of a message, as the spam filter asks for them.
+/// Allow rules for the recipients of a message, in the form that the spam filter queries.
 pub(super) struct AllowRules<'a> {
     pub(super) rules: &'a MessageRules<'a>,
     pub(super) rcpts: &'a [AcceptedRecipient],
@@ -39,7 +39,7 @@ pub(super) struct AllowRules<'a> {
 /// Verdict for one account or remote address.
 struct Verdict<'a> {
     address: Address,
-    /// The account, if its mailbox is here.
+    /// The account, if its mailbox is in this cluster.
     mailbox: Option<AccountId>,
     cause: Option<Cause<'a>>,
 }
@@ -47,7 +47,7 @@ struct Verdict<'a> {
 #[derive(Clone, Copy)]
 enum Cause<'a> {
     Rule(&'a Rule),
-    /// This alias demands a proof of the sender, which is missing.
+    /// The given alias requires an authenticated sender, but authentication did not succeed.
     Unproven(&'a Address),
 }
 
@@ -127,7 +127,7 @@ impl<'a> MessageRules<'a> {
         }
         if !plan.held.is_empty() && context.shared.outgoing.is_none() {
             return Err(deferral(
-                "the message must be held, and this server has no queue",
+                "the message must be held, but this server has no queue",
             ));
         }
         (instructions.junk_accounts).extend(plan.junk.difference(&plan.delivered));
@@ -158,7 +158,7 @@ impl<'a> MessageRules<'a> {
         self.matcher.as_ref()?.decide(to, proof)
     }
 
-    /// Returns the proven senders, and true if a retry could prove more.
+    /// Returns the authenticated senders, and true if a retry could authenticate more of them.
     fn proof(
         &self,
         context: &DeliveryContext<'_>,
@@ -250,19 +250,19 @@ impl Verdict<'_> {
         match self.cause? {
             Cause::Rule(rule) => (rule.action == Action::Reject).then(|| rule_rejection(rule)),
             Cause::Unproven(_) => {
-                let text = "the recipient accepts this sender only if SPF or DKIM proves it";
+                let text = "the recipient accepts this sender only if SPF or DKIM authenticates it";
                 Some(rejection(text.to_owned()))
             }
         }
     }
 }
 
-/// Treatment of the destinations of an accepted message.
+/// Actions for the destinations of an accepted message.
 #[derive(Default)]
 struct RulePlan {
     held: HeldDestinations,
     junk: HashSet<AccountId>,
-    /// Accounts that some recipient reaches without a restriction; that outweighs `junk`.
+    /// Accounts that some recipient reaches without a restriction. This overrides `junk`.
     delivered: HashSet<AccountId>,
 }
 
@@ -296,7 +296,7 @@ impl RulePlan {
     }
 }
 
-/// True if a retry could prove more senders.
+/// True if a DNS failure prevented sender authentication, so that a retry could succeed.
 fn has_dns_failure(results: &AuthenticationResults) -> bool {
     let mut signatures = results.dkim.iter();
     results.spf.result == SpfResult::TempError
@@ -304,7 +304,7 @@ fn has_dns_failure(results: &AuthenticationResults) -> bool {
         || signatures.any(|one| one.result() == DkimResult::TempError)
 }
 
-/// Returns the rejection if there is one, and none of these destinations is to get the message.
+/// Returns the rejection, if one applies and none of these destinations is to get the message.
 fn refusal<'a, 'r: 'a>(
     mut verdicts: impl Iterator<Item = &'a Verdict<'r>> + Clone,
 ) -> Option<SmtpReply> {
@@ -324,14 +324,14 @@ fn record<'a, 'r: 'a>(
         }
     }
     for alias in aliases {
-        let text = "permits this sender, but neither SPF nor DKIM proves it";
+        let text = "permits this sender, but neither SPF nor DKIM authenticates it";
         mailrook_trace::note("rule", format_args!("{alias} {text}"));
     }
     context.shared.rules.record(rules);
 }
 
 fn note_accepted_for_others(address: &Address, outcome: &str) {
-    let text = "not rejected, because others accept the message";
+    let text = "not rejected, because other recipients accept the message";
     mailrook_trace::note(
         "rule",
         format_args!("{text}: the copy for {address} {outcome}"),

@@ -10,7 +10,7 @@ use mailrook_types::ReversePath;
 use super::{DeliveryContext, DeliveryPlan, preparation::PreparedDelivery};
 use crate::{outgoing::transport_requirements, policy, transaction::AcceptedRecipient};
 
-/// Sums up the filter's findings. Junk is decided for each account.
+/// Summarises the filter's results. The Junk decision is made separately for each account.
 pub(super) fn provenance(
     context: &DeliveryContext<'_>,
     sender: &ReversePath,
@@ -59,7 +59,8 @@ pub(super) fn incoming_mail<'a>(
     }
 }
 
-/// Describes each copy of `plan`. An account that several recipients reach goes by the first.
+/// Describes each copy of `plan`. If several recipients resolve to the same account, the first one
+/// is used.
 pub(super) fn incoming_recipients<'a>(
     service: SmtpServiceKind,
     prepared: &'a PreparedDelivery,

@@ -223,7 +223,7 @@ impl SessionDriver {
     }
 }
 
-/// RFC 3463 §3.5: no answer from host.
+/// Builds the deferral for an unverified recipient: "no answer from host" (RFC 3463 §3.5).
 fn unverified_reply() -> SmtpReply {
     let (subject, detail) = (4, 1);
     SmtpReply::new(

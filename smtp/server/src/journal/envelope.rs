@@ -23,7 +23,7 @@ pub(super) struct JournalEnvelope {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FinalRecipient {
     pub(super) address: Address,
-    /// Address of the RCPT command that leads here.
+    /// Address in the RCPT command that resolved to this recipient.
     pub(super) named: Address,
     pub(super) kind: RecipientKind,
 }
@@ -34,7 +34,7 @@ pub(super) enum RecipientKind {
     Local(Option<AccountId>),
     /// Remote address that a local address forwards to.
     Forwarded,
-    /// Remote address that the client named.
+    /// Remote address that the client specified in RCPT.
     Relayed,
 }
 
@@ -83,7 +83,7 @@ impl JournalEnvelope {
     }
 
     /// Accounts and domains that send the message: those of the login and of the envelope sender.
-    /// A stranger's sender address does not count, because anyone can forge it.
+    /// An unauthenticated sender address does not count, because anyone can forge it.
     pub(super) async fn sender_subjects(
         &self,
         context: &DeliveryContext<'_>,

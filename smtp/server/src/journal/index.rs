@@ -10,8 +10,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 
-/// Value of a journal's record. The key says it all: its owner is the scope, and its target or name
-/// is the [`JournalDestination`].
+/// Value of a journal's record. All information is in the key, whose owner is the scope, and whose
+/// target or name is the [`JournalDestination`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journal {}
 
@@ -22,7 +22,7 @@ impl Policy for Journal {
 /// Recipient of journal reports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JournalDestination {
-    /// Local account, under whatever address it has.
+    /// Local account, regardless of its current address.
     Account(AccountId),
     /// Address at another site.
     Remote(Address),
@@ -94,9 +94,9 @@ impl JournalIndex {
         self.0.is_empty()
     }
 
-    /// Finds the destinations for a message, each with the recipients that it may
-    /// see: all of them if the sender is in its scope, and otherwise those in its scope. One
-    /// domain's archive thus does not learn who in another domain got a stranger's message.
+    /// Finds the destinations for a message, each with the recipients that it may see: all of them
+    /// if the sender is in its scope, and otherwise those in its scope. One domain's archive thus
+    /// does not learn who in another domain received a message from an outside sender.
     pub(super) fn select(
         &self,
         senders: &[PolicySubject],

@@ -1,9 +1,9 @@
-//! Journal: a report of each message in a journal's scope, for an archive.
+//! Journaling: sends an archive a report of each message in a journal's scope.
 //!
 //! The reports are queued before any recipient gets the message, so no mail is delivered without
 //! them. The queue deduplicates them like other mail, by a key of their own. They have the null
-//! sender and no account, so no bounce, sending limit or hold concerns them. Mail that the queue
-//! delivers does not pass here, so a report is not journaled itself.
+//! sender and no account, so no bounce, sending limit or hold applies to them. Mail that the queue
+//! delivers bypasses this module, so a report is not journaled itself.
 
 mod envelope;
 mod index;
@@ -54,7 +54,7 @@ pub(crate) struct JournalEntry {
     original: Bytes,
 }
 
-/// Report that one journal address is due.
+/// Report that is due for one journal address.
 struct DueReport {
     to: Address,
     is_remote: bool,
@@ -75,8 +75,8 @@ impl JournalEntry {
     /// Keeps the envelope and the message of a transaction; `None` if the site has no journal.
     ///
     /// An archive address may forward back to this site, and a report hides the `Received` fields
-    /// that would reveal the loop. Such mail is rejected, not exempted: anyone can write the field
-    /// that counts the rounds.
+    /// that would reveal the loop. Looping mail is rejected rather than exempted from journaling,
+    /// because anyone can forge the nesting depth field.
     pub(crate) fn capture(
         transaction: &MailTransaction,
         octets: &Bytes,
@@ -108,7 +108,11 @@ impl JournalEntry {
         if due.is_empty() {
             return Ok(Vec::new());
         }
-        let no_queue = || StoreError::Unavailable("the journal needs the queue".to_owned());
+        let no_queue = || {
+            StoreError::Unavailable(
+                "cannot journal the message: this server has no queue".to_owned(),
+            )
+        };
         let outgoing = context.shared.outgoing.as_deref().ok_or_else(no_queue)?;
         let original = self.original.clone();
         let hash = offload(original.len(), move || *blake3::hash(&original).as_bytes());

@@ -12,7 +12,7 @@ use mailrook_types::{Address, BlobHash, Domain, ReversePath};
 use super::envelope::{FinalRecipient, RecipientKind};
 use crate::{outgoing::header, trace::TraceInfo};
 
-/// Field with the number of reports that a message consists of, one inside the other.
+/// Header field with the nesting depth of a journal report.
 const DEPTH_FIELD: &str = "X-Mailrook-Journal-Depth";
 
 /// Maximum length of a text from the original header, in characters. At four octets each, a line
@@ -37,7 +37,7 @@ pub(super) struct JournalReport<'a> {
     pub(super) hash: BlobHash,
 }
 
-/// Report without its original, which may be large.
+/// Start of a report, up to the attached original message, which may be large.
 pub(super) struct ReportOpening {
     fields: String,
     envelope: String,

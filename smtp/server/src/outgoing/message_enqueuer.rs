@@ -25,7 +25,8 @@ use crate::{
 /// Recipient that is fully or partly left to the queue.
 pub(crate) struct OutgoingRecipient<'a> {
     pub(crate) rcpt: &'a AcceptedRecipient,
-    /// Local accounts that get the message later, each with true if it goes to Junk.
+    /// Local accounts that get the message later, each with a flag that is true if its copy goes to
+    /// Junk.
     pub(crate) deferred_accounts: Vec<(Address, bool)>,
 }
 
@@ -38,7 +39,8 @@ pub(crate) struct MessageEnqueuer<'a> {
     pub(crate) reverse_paths: &'a ForwardReversePaths,
     /// True if the message is spam for users at back ends.
     pub(crate) is_junk_for_all: bool,
-    /// Findings for the scripts of deferred accounts; `None` if not all nodes know Sieve.
+    /// Spam and authentication results for the Sieve scripts of deferred accounts; `None` until all
+    /// nodes support Sieve.
     pub(crate) provenance: Option<MessageProvenance>,
 }
 

@@ -55,7 +55,7 @@ pub use self::{
 /// queued once per address, because the sender and fields differ.
 const CONCURRENT_ENQUEUES_MAX: usize = 8;
 
-/// Parts of the node that outgoing mail needs.
+/// Node services that outbound mail depends on.
 #[derive(Clone)]
 pub struct OutgoingMailDependencies {
     /// Replicated queue of outgoing mail.
@@ -135,8 +135,9 @@ impl OutgoingQueue {
             .fold(Enqueued::default(), Enqueued::merge))
     }
 
-    /// Returns the account whose hold applies to a message for remote recipients. If that cannot be
-    /// read, the queue runner decides: it checks every job before it sends it.
+    /// Returns the account whose hold applies to a message for remote recipients. If the hold
+    /// cannot be read, the decision is left to the queue runner, which checks every job before
+    /// sending.
     async fn held_account(&self, mail: &OutgoingMessage) -> Option<AccountId> {
         let is_outbound = mail.envelope.origin == QueuedMessageOrigin::Submission;
         let account = mail.envelope.account.filter(|_| is_outbound)?;

@@ -1,8 +1,9 @@
 //! Limits on the messages and recipients that each user sends in an hour.
 //!
 //! The counts are those of [`HourlyCounters`], so a user can exceed a limit by what all front ends
-//! accept in a few seconds. If the store is unreachable, each front end continues with its own counts
-//! and the limits that it last read: they exist to contain stolen passwords, not to stop mail.
+//! accept in a few seconds. If the store is unreachable, each front end continues with its own
+//! counts and the limits that it last read: the limits exist to contain abuse of stolen passwords,
+//! not to stop mail.
 
 use std::{sync::Arc, time::Duration};
 
@@ -96,7 +97,7 @@ impl SendingCounters {
         Arc::new(SendingCounters(HourlyCounters::new(tables)))
     }
 
-    /// Learns what the user has sent through other front ends, before a transaction.
+    /// Fetches the user's counts from other front ends, before a transaction.
     pub(crate) async fn refresh(&self, account: AccountId) {
         let refresh = |unit| self.0.refresh(CounterName::new(account, unit));
         futures::join!(

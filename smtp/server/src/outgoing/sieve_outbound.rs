@@ -88,7 +88,7 @@ impl SieveOutbound {
         }
     }
 
-    /// Signs mail of local authors, and seals that of others.
+    /// Returns DKIM signatures for mail from local authors, and an ARC seal for all other mail.
     async fn signatures(&self, redirect: &RemoteRedirect<'_>) -> Result<Vec<u8>, StoreError> {
         let (head, message) = (redirect.head.clone(), redirect.message.clone());
         if redirect.is_submitted {

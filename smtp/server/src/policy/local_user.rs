@@ -9,9 +9,9 @@ use mailrook_types::{Address, Domain};
 /// user.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AddressOrigin {
-    /// Given by a local program, without a domain.
+    /// True if a local program gave the address without a domain.
     pub(super) is_by_program: bool,
-    /// Given without a domain, or as the recipient of a DSN.
+    /// True if the address was given without a domain, or as the recipient of a DSN.
     pub(super) is_expected: bool,
 }
 

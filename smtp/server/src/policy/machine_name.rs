@@ -32,8 +32,8 @@ pub(crate) fn qualify_sender(
         .then(|| permission.qualify(sender.local.clone()))
 }
 
-/// Like [`qualify_sender`], for MAIL. It also moves a program or system user at the hostname into the domain, as the queue cannot
-/// deliver a bounce to the hostname.
+/// Like [`qualify_sender`], for MAIL. It also replaces the hostname with the mail domain in the
+/// address of a program or system user, because the queue cannot deliver a bounce to the hostname.
 pub(crate) fn qualify_reverse_path(
     sender: &Address,
     permission: &RelayPermission,

@@ -217,7 +217,7 @@ impl RecipientLookup<'_> {
         Ok((address, verified))
     }
 
-    /// Asks the recipient's back end, if it has one, whether it exists.
+    /// Verifies that the recipient exists at its external back end, if it has one.
     async fn verify(&self, resolution: RecipientResolution) -> VerifiedResolution {
         let is_external = matches!(&resolution, RecipientResolution::Local { external, .. } if !external.is_empty());
         let backends = self
