@@ -1,9 +1,9 @@
 //! Listeners for mail clients (IMAP, POP3 and ManageSieve), and the sessions behind them.
 //!
 //! [`MailAccessServer::serve`] runs one [`MailAccessEndpoint`]: it accepts and counts connections, handles implicit
-//! TLS, registers each session, and passes it to the [`SessionHandler`]. [`InProcessSessionHandler`] serves sessions from
-//! the store client of the same process, which follows a mailbox to any node. [`ExternalBackends`] proxies the
-//! sessions of users who live on another mail server.
+//! TLS, registers each session, and passes it to the [`SessionHandler`]. [`InProcessSessionHandler`] serves sessions
+//! from the store client of the same process, which follows a mailbox to any node. [`ExternalBackends`] proxies the
+//! sessions of users whose mail is on another mail server.
 //!
 //! The remaining types make several nodes look like one server to clients:
 //!

@@ -22,7 +22,7 @@ const SOURCES: [&str; 5] = [
     "tsconfig.json",
 ];
 
-/// Line for the page of a program without the client.
+/// Line of `files.tsv` for the placeholder page of a binary built without the client.
 const WITHOUT_CLIENT: &str = "index.html\ttext/html; charset=utf-8\twithout-client\tno-cache\tdefault-src 'none'; \
                               style-src 'unsafe-inline'; frame-ancestors 'none'";
 
@@ -76,8 +76,8 @@ fn console_entries(home: &Path, folder: &Path) -> io::Result<String> {
     }
 }
 
-/// Builds the webmail in a copy, as a build script must not write to its sources. Returns the
-/// folder with the result.
+/// Builds the webmail in a copy of its sources, as a build script must not write to its sources. Returns the folder
+/// with the result.
 fn build_with_npm(client: &Path, copy: &Path) -> io::Result<PathBuf> {
     if copy.exists() {
         fs::remove_dir_all(copy)?;
@@ -100,7 +100,7 @@ fn build_with_npm(client: &Path, copy: &Path) -> io::Result<PathBuf> {
     Ok(copy.join("dist"))
 }
 
-/// One file as an expression.
+/// Formats one file as a Rust expression.
 fn entry(folder: &Path, line: &str) -> String {
     let mut fields = line.split('\t');
     let mut field = || fields.next().unwrap_or_default();

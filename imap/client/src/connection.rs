@@ -19,7 +19,7 @@ pub trait Io: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Io for T {}
 
-/// A connection after the login, for a proxy that only copies bytes from here on.
+/// A connection after the login, for a proxy that only copies bytes between the two sides.
 pub struct RawConnection {
     /// The stream, without timeouts.
     pub stream: Box<dyn Io>,
@@ -41,7 +41,8 @@ pub(crate) struct Connection {
     timeout: Duration,
 }
 
-/// Runs the steps before the login under the endpoint's timeout, and names it in their errors.
+/// Runs the steps before the login under the endpoint's timeout, and names the endpoint in their
+/// errors.
 pub(crate) async fn establish<T>(
     endpoint: &Endpoint,
     steps: impl Future<Output = Result<T>>,
@@ -113,7 +114,7 @@ impl Connection {
         self.timeout = timeout;
     }
 
-    /// Queues bytes. They are sent before the next read at the latest.
+    /// Queues bytes. They are sent no later than the next read.
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         for chunk in bytes.chunks(CHUNK_BYTES) {
             self.output.extend_from_slice(chunk);

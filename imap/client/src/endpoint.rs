@@ -1,4 +1,4 @@
-//! Address of a server, and the way to connect to it.
+//! Address and connection settings of a server.
 
 use std::{
     fmt,
@@ -8,7 +8,7 @@ use std::{
 
 use crate::Trust;
 
-/// A server's port, with everything that is needed before the login.
+/// A server's host and port, with all settings that are needed before the login.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// Host name, or IP address without brackets.
@@ -17,15 +17,15 @@ pub struct Endpoint {
     pub port: u16,
     /// Use of TLS.
     pub security: Security,
-    /// Name that the certificate must have, if it is not `host`.
+    /// Name to verify the certificate against, if it differs from `host`.
     pub tls_name: Option<String>,
-    /// The proxied client, if the server is to be told about one.
+    /// Forwarding of the proxied client's address to the server.
     pub forwarding: Forwarding,
     /// Time limits.
     pub timeouts: Timeouts,
 }
 
-/// Use of TLS. There is no fallback from one to another.
+/// TLS mode. A connection never falls back to another mode.
 #[derive(Clone, Debug)]
 pub enum Security {
     /// Implicit TLS (RFC 8314 §3).
@@ -36,15 +36,16 @@ pub enum Security {
     Plaintext,
 }
 
-/// Way to pass a proxied client's address to the server.
+/// Method of passing a proxied client's address to the server.
 #[derive(Clone, Debug, Default)]
 pub enum Forwarding {
     /// The server sees only our address.
     #[default]
     None,
-    /// Dovecot's: `ID` in IMAP, `XCLIENT` in POP3 and ManageSieve, each only if it is announced.
+    /// Dovecot's method: `ID` in IMAP, `XCLIENT` in POP3 and ManageSieve, each only if it is
+    /// announced.
     Xclient(Origin),
-    /// A header of the PROXY protocol, version 1, before anything else.
+    /// A PROXY protocol version 1 header at the start of the connection.
     ProxyProtocol(Origin),
 }
 
@@ -53,25 +54,25 @@ pub enum Forwarding {
 pub struct Origin {
     /// The client's address.
     pub client: SocketAddr,
-    /// Our address that the client connected to.
+    /// Local address that the client connected to.
     pub server: SocketAddr,
     /// Our session id, for the server's log. Only letters and digits are sent.
     pub session_id: String,
-    /// Number of further proxies that the session may pass.
+    /// Number of proxy hops that the session has left.
     pub ttl: u32,
 }
 
 /// Time limits of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// For everything before the login: DNS, TCP, TLS and the greeting.
+    /// Timeout for everything before the login: DNS, TCP, TLS and the greeting.
     pub connect: Duration,
-    /// For a single read or write. A transfer that makes progress may take any time.
+    /// Timeout for a single read or write. A transfer that makes progress may take any time.
     pub io: Duration,
 }
 
 impl Default for Timeouts {
-    /// A server may need minutes to index a large mailbox at its first opening.
+    /// A server may need minutes to index a large mailbox when it is first opened.
     fn default() -> Timeouts {
         Timeouts {
             connect: Duration::from_secs(30),
@@ -104,19 +105,20 @@ impl fmt::Display for Endpoint {
 }
 
 impl Origin {
-    /// Formats the header (<https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt> §2.1).
+    /// Formats the PROXY header (<https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt>
+    /// §2.1).
     pub(crate) fn proxy_header(&self) -> String {
         mailrook_net::proxy_protocol::v1_header(self.client, self.server)
     }
 
-    /// Formats the command for POP3 and ManageSieve, without its line end.
+    /// Formats the XCLIENT command for POP3 and ManageSieve, without its line end.
     pub(crate) fn xclient(&self) -> String {
         let (ip, port, session) = (self.client_ip(), self.client.port(), self.session());
         let ttl = self.ttl;
         format!("XCLIENT ADDR={ip} PORT={port} SESSION={session} TTL={ttl}")
     }
 
-    /// Formats the IMAP command (RFC 2971), without tag and line end.
+    /// Formats the IMAP ID command (RFC 2971), without tag and line end.
     pub(crate) fn id(&self) -> String {
         let (ip, port, session) = (self.client_ip(), self.client.port(), self.session());
         let ttl = self.ttl;

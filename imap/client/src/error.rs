@@ -7,7 +7,7 @@ use thiserror::Error;
 /// Longest server text that is kept for an error message.
 const TEXT_CHARS_MAX: usize = 400;
 
-/// Backoff if a server throttles without naming a time.
+/// Backoff if a server throttles without specifying a delay.
 pub(crate) const BACKOFF_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Longest backoff. Also the wait at Gmail's bandwidth limit, whose suspensions "typically last 1
@@ -56,7 +56,7 @@ impl ClientError {
         matches!(self, Self::Refused { code: Some(code), .. } if code.eq_ignore_ascii_case(wanted))
     }
 
-    /// A request that cannot be sent.
+    /// Error for a request that cannot be sent.
     pub(crate) fn invalid(text: impl Into<String>) -> ClientError {
         ClientError::Refused {
             code: None,
@@ -64,7 +64,7 @@ impl ClientError {
         }
     }
 
-    /// A response that the protocol does not allow here.
+    /// Error for a response that the protocol does not allow in the current state.
     pub(crate) fn unexpected(protocol: &str, response: &[u8]) -> ClientError {
         let response = printable(response);
         ClientError::Temporary(format!("unexpected {protocol} response: {response}"))
@@ -133,8 +133,8 @@ impl ClientError {
         }
     }
 
-    /// Turns a refusal into an outage: for replies before the login, and those that close the
-    /// connection.
+    /// Converts a refusal to a temporary error. Used for replies before the login, and for replies
+    /// that close the connection.
     pub(crate) fn into_outage(self, context: &str) -> ClientError {
         match self {
             ClientError::Throttled { .. } => self,
@@ -158,7 +158,7 @@ pub(crate) fn decode_text(bytes: &[u8]) -> String {
     }
 }
 
-/// Makes a server's text fit for a log line or a terminal.
+/// Sanitizes a server's text for a log line or a terminal.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     let text = decode_text(bytes.trim_ascii());
     let chars = text.chars().take(TEXT_CHARS_MAX);

@@ -45,7 +45,7 @@ pub enum Login {
         /// The user's password.
         password: Secret,
     },
-    /// An administrator acts as the user.
+    /// Master login, in which an administrator acts as the user.
     Master {
         /// Login name.
         user: String,
@@ -53,7 +53,7 @@ pub enum Login {
         master: String,
         /// The administrator's password.
         password: Secret,
-        /// The way in which both names are sent.
+        /// Form in which the two names are sent.
         form: MasterForm,
     },
     /// XOAUTH2 with a token that is obtained, and renewed, as needed.
@@ -133,7 +133,7 @@ impl Login {
         }
     }
 
-    /// True if the login was refused for a token that is now discarded, so that a second attempt
+    /// True if the login was refused and its token has been discarded, so that a second attempt
     /// will use a new one. A token can be revoked before it expires.
     pub(crate) fn should_retry<T>(&self, result: &Result<T>) -> bool {
         match (self, result) {

@@ -67,7 +67,7 @@ impl SieveClient {
         .await
     }
 
-    /// Logs in. A wrong password is [`ClientError::LoginRefused`], and nothing else is.
+    /// Logs in. Only rejected credentials result in [`ClientError::LoginRefused`].
     pub async fn login(&mut self, login: &Login) -> Result<()> {
         let result = self.authenticate(login.credentials().await?).await;
         if login.should_retry(&result) {
@@ -109,7 +109,7 @@ impl SieveClient {
             .map(drop)
     }
 
-    /// Makes a script the active one, or none.
+    /// Activates a script, or deactivates the active script.
     pub async fn activate(&mut self, name: Option<&str>) -> Result<()> {
         let name = name.unwrap_or("").as_bytes();
         self.run(b"SETACTIVE", &[name]).await.map(drop)
@@ -127,7 +127,7 @@ impl SieveClient {
         let _ = self.run(b"LOGOUT", &[]).await;
     }
 
-    /// Gives up the connection to a proxy.
+    /// Hands the connection over to a proxy.
     pub fn into_raw(self) -> RawConnection {
         self.connection.into_raw()
     }

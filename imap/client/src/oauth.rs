@@ -30,7 +30,7 @@ use crate::{
 /// A token is renewed this long before it expires, so that a session has time to use it.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 
-/// Longest time for which a token is cached, and the most that Google allows an assertion.
+/// Longest time for which a token is cached, and the maximum lifetime of a Google assertion.
 const LIFETIME_SECONDS_MAX: u64 = 3600;
 
 /// Largest response of a token endpoint. Microsoft's tokens have about 2 KiB.

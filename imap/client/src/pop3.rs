@@ -16,7 +16,7 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 /// Largest multi-line response: the UIDLs of three million messages.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Most commands in flight (RFC 2449 §6.6).
+/// Maximum commands in flight (RFC 2449 §6.6).
 const PIPELINE_DEPTH: usize = 64;
 
 /// A connection to a POP3 server. Every method can fail with any [`ClientError`].
@@ -61,7 +61,8 @@ impl Pop3Client {
     }
 
     /// Turns on UTF-8 (RFC 6856 §2.1) if the server has it. Must precede the login. Without it,
-    /// Courier replaces each 8-bit header with a notice. Not for a proxy: its client decides that.
+    /// Courier replaces each 8-bit header with a notice. A proxy must not call this, because the
+    /// choice is its client's.
     pub async fn enable_utf8(&mut self) -> Result<()> {
         if self.has_capability("UTF8") {
             self.run("UTF8").await?;
@@ -69,7 +70,7 @@ impl Pop3Client {
         Ok(())
     }
 
-    /// Logs in. A wrong password is [`ClientError::LoginRefused`], and nothing else is.
+    /// Logs in. Only rejected credentials result in [`ClientError::LoginRefused`].
     pub async fn login(&mut self, login: &Login) -> Result<()> {
         let result = self.authenticate(login.credentials().await?).await;
         if login.should_retry(&result) {
@@ -99,7 +100,7 @@ impl Pop3Client {
     }
 
     /// Returns the header of each message (`TOP n 0`), with CRLF line ends. The commands are
-    /// pipelined if the server allows it. The outer error is the connection's.
+    /// pipelined if the server allows it. The outer error is a connection failure.
     pub async fn headers(&mut self, numbers: &[u32]) -> Result<Vec<Result<Vec<u8>>>> {
         let depth = match self.has_capability("PIPELINING") {
             true => PIPELINE_DEPTH,
@@ -129,7 +130,7 @@ impl Pop3Client {
         let _ = self.run("QUIT").await;
     }
 
-    /// Gives up the connection to a proxy.
+    /// Hands the connection over to a proxy.
     pub fn into_raw(self) -> RawConnection {
         self.connection.into_raw()
     }
@@ -142,7 +143,7 @@ impl Pop3Client {
         }
     }
 
-    /// True if a line of CAPA starts with the first word of `wanted`, and contains the others.
+    /// True if a line of CAPA starts with the first word of `wanted`, and contains its other words.
     fn has_capability(&self, wanted: &str) -> bool {
         self.capabilities.iter().any(|line| {
             let line = line.to_ascii_uppercase();
@@ -228,7 +229,7 @@ impl Pop3Client {
         Ok(decode_text(&lines))
     }
 
-    /// The outer error is the connection's, and the inner one the server's `-ERR`.
+    /// The outer error is a connection failure; the inner error is the server's `-ERR`.
     async fn read_status(&mut self) -> Result<Result<String>> {
         parse_status(&self.connection.read_line(LINE_BYTES_MAX).await?)
     }

@@ -66,7 +66,7 @@ impl Command {
     /// Parses the tokens of a request.
     ///
     /// # Errors
-    /// The text for a `NO` response.
+    /// Returns the text for a `NO` response.
     pub(crate) fn parse(mut tokens: Vec<Token>) -> Result<Command, String> {
         use ScriptCommand::{Check, Delete, Get, HaveSpace, List, Put, Rename, SetActive};
         use Token::{Atom, String as Text};

@@ -84,7 +84,7 @@ pub(crate) struct Framer {
     /// Bytes of the request so far, outside and inside literals.
     line_bytes: usize,
     literal_bytes: usize,
-    /// Missing bytes of the current literal.
+    /// Remaining bytes of the current literal.
     literal_left: usize,
     /// Set once the request is known to be refused; the rest of it is discarded.
     refusal: Option<Frame>,

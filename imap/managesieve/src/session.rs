@@ -31,7 +31,7 @@ pub struct ManageSieveContext {
     pub directory: Arc<dyn AccountDirectory>,
     /// Login services, shared with the other protocols.
     pub logins: LoginServices,
-    /// Proxy for users who live at a back end.
+    /// Proxy for users whose mail is on an external back end.
     pub proxy: Option<Arc<dyn BackendProxy>>,
     /// Timeouts. IMAP's idle timeout applies, as both RFCs require at least 30 minutes.
     pub settings: MailAccessSettings,
@@ -95,7 +95,7 @@ pub(crate) enum SessionEnd {
     Respond(Response),
     /// The connection is broken.
     Connection(io::Error),
-    /// A back end has accepted the login, and serves the rest of the session.
+    /// An external back end has accepted the login, and serves the rest of the session.
     Proxied(Box<dyn BackendSession>),
 }
 

@@ -320,8 +320,8 @@ pub struct AppendMessage {
     pub piece: AppendPiece,
 }
 
-/// Piece of a message: data referenced by URLs, followed by a literal. The last piece may lack the
-/// literal.
+/// Piece of a message, consisting of data referenced by URLs, followed by a literal. The last piece
+/// may lack the literal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendPiece {
     /// URLs of stored data to insert before the literal; parse them with [`MessageUrl::parse`].

@@ -1,4 +1,4 @@
-//! Hand-off of a session to the proxy, when its user lives at a back end.
+//! Hand-off of a session to the proxy, when its user's mail is on an external back end.
 
 use std::{fmt, time::Duration};
 
@@ -9,7 +9,7 @@ use mailrook_store_api::AccountDirectory;
 
 use crate::{BufferedStream, ClientInfo};
 
-/// Number of proxies that a session may pass, this one included; as in Dovecot.
+/// Maximum number of proxy hops for a session, including this proxy; the same as in Dovecot.
 pub const PROXY_TTL: u8 = 5;
 
 /// Protocol of a proxied session.
@@ -23,7 +23,7 @@ pub enum ProxiedProtocol {
     ManageSieve,
 }
 
-/// Logs in to back ends on behalf of clients.
+/// Logs in to external back ends on behalf of clients.
 pub trait BackendProxy: Send + Sync + 'static {
     /// Connects and logs in. The error is [`LoginFailure::Credentials`] only if the back end has
     /// rejected the user's own password.
@@ -43,7 +43,7 @@ pub struct ProxiedClient {
     pub peer: PeerAddress,
     /// Id of the session, for the back end's log.
     pub session: SessionId,
-    /// Number of proxies that the session may still pass, this one included.
+    /// Number of proxy hops that the session has left, including this proxy.
     pub ttl: u8,
 }
 
@@ -85,8 +85,8 @@ pub struct ForwardingServices<'a> {
 }
 
 impl ClientInfo {
-    /// Passes a login on to its back end. After a success, the session writes its reply and calls
-    /// [`ClientInfo::relay`].
+    /// Forwards a login to the user's back end. After a success, the session writes its reply and
+    /// calls [`ClientInfo::relay`].
     ///
     /// # Errors
     /// Returns the failure to report. The session is still unauthenticated.

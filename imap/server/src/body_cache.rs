@@ -1,7 +1,7 @@
-//! Cache of decompressed body chunks, for a user's other devices and for fetches in pieces.
+//! Cache of decompressed body chunks, for a user's other devices and for partial fetches.
 //!
-//! A chunk is named by the hash of its body, so an entry never becomes stale, and leaves only by
-//! eviction. A hit does not show that the message still exists: the caller must have the hash from
+//! A chunk is keyed by the hash of its body, so an entry never becomes stale and is only ever
+//! evicted. A hit does not show that the message still exists: the caller must have the hash from
 //! the details that its command has read.
 
 use std::{
@@ -16,7 +16,7 @@ use moka::{policy::EvictionPolicy, sync::Cache};
 /// Estimated memory of an entry apart from its bytes: the key, and moka's nodes and counters.
 const ENTRY_OVERHEAD: usize = 512;
 
-/// Capacity per remembered first read. With few reads per slot, few overwrite each other.
+/// Cache capacity per slot of the table of first reads. A sparse table has few collisions.
 const BYTES_PER_SLOT: usize = 1 << 10;
 
 /// Idle time after which a chunk is evicted. A user's devices fetch new mail close together.

@@ -109,7 +109,7 @@ impl BufferedStream {
         }
     }
 
-    /// Releases the other buffers that an idle session does not need.
+    /// Releases the input and DEFLATE buffers, which an idle session does not need.
     fn release(&mut self) {
         BufferKind::Input.release(&mut self.input);
         if let Some(deflate) = &mut self.deflate
@@ -130,7 +130,7 @@ impl BufferedStream {
         &mut self.output
     }
 
-    /// Appends a buffer to the output; without a copy if that is empty.
+    /// Appends a buffer to the output, without copying if the output is empty.
     pub(crate) fn append_output(&mut self, bytes: Vec<u8>) {
         if self.output.is_empty() {
             BufferKind::Output.release(&mut self.output);
@@ -271,7 +271,8 @@ impl BufferedStream {
             .unwrap_or_default()
     }
 
-    /// Gives up the connection to a proxy. It is not compressed, as no local login precedes this.
+    /// Hands the connection over to a proxy. It is never compressed, as that requires a local
+    /// login.
     pub(crate) fn into_relayed(
         self,
         end_signal: SessionEndSignal,

@@ -32,7 +32,8 @@ pub(crate) enum CommandError {
     CloseSession(&'static str),
     /// The server is shutting down, or an administrator terminated the session.
     Terminated(SessionEndReason),
-    /// A back end has accepted the login, which is answered, and serves the rest of the session.
+    /// An external back end has accepted the login and serves the rest of the session. The login
+    /// has already been answered.
     Proxied(Box<dyn BackendSession>),
 }
 

@@ -194,13 +194,13 @@ impl MailAccessContext {
         self.shared_tables.get().map(|tables| &**tables)
     }
 
-    /// Sets the proxy for users who live at a back end.
+    /// Sets the proxy for users whose mail is on an external back end.
     pub fn set_proxy(&self, proxy: Arc<dyn BackendProxy>) {
         // Only the first call has an effect.
         let _ = self.proxy.set(proxy);
     }
 
-    /// Services for a login that is passed on to a back end.
+    /// Services for a login that is forwarded to an external back end.
     pub(crate) fn forwarding(&self) -> ForwardingServices<'_> {
         ForwardingServices {
             proxy: self.proxy.get().map(|proxy| &**proxy),

@@ -54,7 +54,7 @@ pub async fn serve_imap(client: MailClientConnection, context: Arc<MailAccessCon
     Box::pin(end_session(session, end)).await;
 }
 
-/// Closes the connection, or hands it to a back end.
+/// Closes the connection, or hands it to the proxy for an external back end.
 async fn end_session(mut session: ImapSession, end: Result<(), CommandError>) {
     match &end {
         Err(CommandError::CloseSession(reason)) => {

@@ -8,7 +8,7 @@
 //! - `driver` reads commands and runs them; `command` has one file for each. `session` is the state
 //!   between commands, `sequence_map` the client's sequence numbers, and `notify` reports changes.
 //! - `pop3` implements POP3 sessions.
-//! - `backend_proxy` hands a session to a [`BackendProxy`] if its user lives elsewhere.
+//! - `backend_proxy` hands a session to a [`BackendProxy`] if the user's mail is on another server.
 //! - [`BufferedStream`] and [`ClientInfo`] are public because ManageSieve sessions use them too.
 //!
 //! *Architecture Invariant:* a session holds no durable state. Everything acknowledged is in the

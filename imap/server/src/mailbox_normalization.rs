@@ -1,8 +1,8 @@
 //! Unicode normalisation of mailbox names, so that "Entwürfe" is the same mailbox whether it comes
 //! from macOS or another platform.
 //!
-//! New names are normalised to NFC, as RFC 9051 §5.1 requires by RFC 5198. Existing mailboxes keep
-//! their names, and are found by either form.
+//! New names are normalised to NFC, as RFC 9051 §5.1 requires through RFC 5198. Existing mailboxes
+//! keep their names, and are found by either form.
 
 use std::{borrow::Cow, sync::Arc};
 

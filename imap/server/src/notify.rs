@@ -276,8 +276,8 @@ impl SelectedMailbox {
         }
     }
 
-    /// Takes the watch's pending notice, if any: the account's MODSEQ, or the highest possible one
-    /// if that is unknown.
+    /// Takes the watch's pending notice, if any: the account's MODSEQ, or the maximum MODSEQ if the
+    /// account's is unknown.
     fn take_notice(&mut self) -> Option<ModSeq> {
         let Some(watch) = &mut self.watch else {
             return Some(ModSeq::MAX);

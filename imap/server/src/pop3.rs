@@ -71,7 +71,8 @@ enum SessionEnd {
     /// Sending a message was interrupted. The client would treat any further output as part of the
     /// message.
     MessageInterrupted(StoreError),
-    /// A back end has accepted the login, which is answered, and serves the rest of the session.
+    /// An external back end has accepted the login and serves the rest of the session. The login
+    /// has already been answered.
     Proxied(Box<dyn BackendSession>),
 }
 

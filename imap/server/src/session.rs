@@ -43,7 +43,7 @@ pub(crate) struct ImapSession {
     pub(crate) client_info: ClientInfo,
     /// Number of consecutive commands that were answered with BAD.
     pub(crate) bad_commands: u32,
-    /// Number of proxies that the session may still pass, this one included.
+    /// Number of proxy hops that the session has left, including this proxy.
     pub(crate) proxy_ttl: u8,
 }
 

@@ -21,7 +21,7 @@ use super::outage;
 /// Timeout for everything before the login: DNS, TCP, TLS and the greeting.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Placeholder for a port that must be passed on but is not known. Dovecot rejects port 0.
+/// Placeholder for a port that must be forwarded but is not known. Dovecot rejects port 0.
 pub(super) const UNKNOWN_PORT: u16 = 1;
 
 /// Settings of a back end, with its certificates and keys parsed.
@@ -36,7 +36,7 @@ impl BackendConnector {
     /// Parses the certificates and keys of a back end.
     ///
     /// # Errors
-    /// Says which of them is unusable, without quoting it.
+    /// The error names the unusable certificate or key, without quoting it.
     pub fn new(backend: Backend) -> Result<BackendConnector, String> {
         let trust = match &backend.ca_pem {
             Some(pem) => Trust::from_pem(pem.as_bytes())
@@ -169,7 +169,7 @@ pub(super) fn name_of(protocol: ProxiedProtocol) -> &'static str {
     }
 }
 
-/// Origin of a connection without a client, for a server that insists on a PROXY header.
+/// Origin of a connection without a client, for a server that requires a PROXY header.
 pub(super) fn own_origin() -> Origin {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, UNKNOWN_PORT));
     Origin {

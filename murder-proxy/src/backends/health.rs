@@ -129,7 +129,7 @@ impl ExternalBackends {
         problems
     }
 
-    /// Adds the state of each server, and the logins that were passed on.
+    /// Adds metrics for the state of each server, and for forwarded logins.
     pub fn add_metrics(&self, page: &mut MetricsPage) {
         let (mut servers, mut logins) = (Vec::new(), Vec::new());
         for (name, state) in self.health.0.lock().iter() {
@@ -152,7 +152,7 @@ impl ExternalBackends {
         }
         let help = "1 if this node's last probe of the external back end's server succeeded.";
         page.add(MetricKind::Gauge, "backend_up", help, servers);
-        let help = "Logins that were passed on to external back ends.";
+        let help = "Logins that were forwarded to external back ends.";
         page.add(MetricKind::Counter, "backend_logins_total", help, logins);
     }
 }

@@ -1,4 +1,4 @@
-//! Proxy for users who live at external back ends.
+//! Proxy for users whose mail is on external back ends.
 //!
 //! A session authenticates as usual until the directory names a back end. [`ExternalBackends`] then
 //! logs in there, and `relay` copies bytes for the rest of the session. `health` checks the back
@@ -32,8 +32,8 @@ use relay::Relay;
 /// Timeout for a login at a back end. Dovecot delays a refusal by up to 15 seconds.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum number of logins of one user and client address that wait for a back end. This ends a
-/// loop of proxies that pass on no TTL.
+/// Maximum number of pending back-end logins per user and client address. The limit breaks a loop of
+/// proxies that do not forward a TTL.
 const PENDING_LOGINS_MAX: usize = 32;
 
 /// User, and the prefix of the client's address.
@@ -68,7 +68,7 @@ impl BackendProxy for ExternalBackends {
                     .await
                     .unwrap_or_else(|_| Err(outage("no reply to the login"))),
                 None => Err(outage(
-                    "too many proxies or concurrent logins; the back end may lead back here",
+                    "too many proxy hops or concurrent logins; there may be a proxy loop",
                 )),
             };
             let (outcome, result) = match result {
@@ -80,7 +80,7 @@ impl BackendProxy for ExternalBackends {
                     (LoginOutcome::Rejected, Err(LoginFailure::Credentials))
                 }
                 Err(error) => {
-                    tracing::info!(user = %login.address, backend, %error, "cannot pass a login on to its back end");
+                    tracing::info!(user = %login.address, backend, %error, "cannot forward a login to its back end");
                     let outcome = LoginOutcome::Unavailable(error.to_string());
                     (outcome, Err(LoginFailure::Unavailable))
                 }

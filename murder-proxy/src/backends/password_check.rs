@@ -26,7 +26,8 @@ impl BackendPasswordChecker for ExternalBackends {
             // POP3 comes last, because its login locks the maildrop.
             let mut protocols = [Imap, ManageSieve, Pop3].into_iter();
             let protocol = protocols.find(|protocol| connector.server(*protocol).is_some());
-            let protocol = protocol.ok_or("the back end takes no logins")?;
+            let protocol =
+                protocol.ok_or("the back end has no IMAP, POP3 or ManageSieve server")?;
             // The back end limits password guessing by the client's address.
             let origin = client.map(|ip| Origin {
                 client: SocketAddr::from((ip, UNKNOWN_PORT)),

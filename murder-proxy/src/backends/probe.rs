@@ -43,7 +43,7 @@ pub async fn check_backend(connector: &BackendConnector, hostname: &Domain) -> V
 }
 
 /// Logs in to the IMAP server as `user` with the back end's master or OAuth credentials, and opens
-/// INBOX: with Dovecot's ACL plugin, a master may log in and see no mailbox.
+/// INBOX: with Dovecot's ACL plugin, a master user may be able to log in but see no mailbox.
 pub async fn check_backend_login(connector: &BackendConnector, user: &str) -> BackendProbe {
     let attempt = async {
         let endpoint = connector.endpoint(ProxiedProtocol::Imap, None);

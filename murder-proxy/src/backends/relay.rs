@@ -147,7 +147,7 @@ impl Pipe {
         self.needs_flush || self.sent < self.pending.len()
     }
 
-    /// Like [`Pipe::poll_copy`], and then passes on the end of the stream.
+    /// Like [`Pipe::poll_copy`], and then propagates the end of the stream.
     fn poll_copy_and_close(
         &mut self,
         cx: &mut Context<'_>,
@@ -162,7 +162,7 @@ impl Pipe {
         Poll::Ready(Ok(()))
     }
 
-    /// Copies until `from` ends or fails, and all is flushed. Returns only the errors of `to`.
+    /// Copies until `from` ends or fails, and all data is flushed. Returns only the errors of `to`.
     fn poll_copy(
         &mut self,
         cx: &mut Context<'_>,

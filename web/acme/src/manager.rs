@@ -138,7 +138,7 @@ pub struct OrderFailure {
     pub next_attempt: Timestamp,
 }
 
-/// Keeps the certificates of a node valid, together with the other nodes.
+/// Keeps the certificates of a node valid, in cooperation with the other nodes.
 pub struct CertificateManager {
     settings: AcmeSettings,
     state: Arc<dyn SharedState>,

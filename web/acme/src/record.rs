@@ -73,7 +73,7 @@ pub(crate) struct IssuedFacts {
     /// Hex SHA-256 of the chain in [`IssuedRecord`]. Links the two records, which are not written
     /// atomically.
     pub digest: String,
-    /// Expiry time. All times here are Unix seconds.
+    /// Expiry time. All times in this record are Unix seconds.
     pub expires: i64,
     pub renewal: i64,
 }
@@ -83,7 +83,7 @@ pub(crate) struct IssuedFacts {
 pub(crate) struct FailureRecord {
     pub attempts: u32,
     pub reason: String,
-    /// Time of the last failure. All times here are Unix seconds.
+    /// Time of the last failure. All times in this record are Unix seconds.
     pub at: i64,
     pub next_attempt: i64,
     /// End of the CA's `Retry-After`, which a reload does not shorten.

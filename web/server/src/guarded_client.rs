@@ -60,7 +60,7 @@ impl GuardedClient {
         GuardedClient::restricted_to(resolver, roots, is_internet_address, is_web_port)
     }
 
-    /// Creates a client with other guards, for tests with a server on loopback.
+    /// Creates a client with custom address and port checks, for tests with a server on loopback.
     ///
     /// # Errors
     /// Fails if rustls's provider lacks a default protocol version.

@@ -1,4 +1,4 @@
-//! Additions to the site of a server with an identity provider: single sign-on, and the metadata by
+//! Routes that are added if an identity provider is configured: single sign-on, and the metadata by
 //! which mail clients find the provider.
 //!
 //! JMAP clients follow `WWW-Authenticate` to the protected resource metadata (RFC 9728). Other
@@ -30,13 +30,13 @@ pub struct BearerTokenMetadata {
     pub issuer: HttpUrl,
     /// Scopes that a client should request.
     pub scopes: Vec<String>,
-    /// Id of the public client for mail programs, with the source of the provider's endpoints.
+    /// Id of the public OAuth client for mail clients, with the source of the provider's endpoints.
     pub mail_client: Option<(String, ProviderDiscovery)>,
 }
 
 impl BearerTokenMetadata {
-    /// Returns the settings for autoconfig; `None` without a client for mail programs, and while the
-    /// provider is down, so that accounts can still be set up with a password.
+    /// Returns the settings for autoconfig; `None` without an OAuth client for mail clients, and
+    /// while the provider is down, so that accounts can still be set up with a password.
     pub(crate) async fn autoconfig(&self) -> Option<OauthSettings<'_>> {
         let (client_id, discovery) = self.mail_client.as_ref()?;
         Some(OauthSettings {

@@ -121,8 +121,8 @@ async fn thunderbird_settings(
     ))
 }
 
-/// Serves Autodiscover. Clients spell its path in any case, as Exchange allows, and a route would
-/// match only one spelling.
+/// Serves Autodiscover. Clients spell its path in any letter case, as Exchange allows, and a route
+/// would match only one spelling.
 async fn match_ignoring_case(State(site): SharedSite, request: Request) -> Response {
     let path = request.uri().path();
     if !path.eq_ignore_ascii_case("/autodiscover/autodiscover.xml") {

@@ -12,7 +12,7 @@ const EVENT_STREAMS_MAX: u32 = 32;
 /// Maximum concurrent image fetches per user and node. A page requests four at a time.
 const IMAGES_MAX: u32 = 12;
 
-/// Maximum concurrent requests to unsubscribe per user and node. Each takes a click.
+/// Maximum concurrent requests to unsubscribe per user and node. Each is triggered by a click.
 const UNSUBSCRIBES_MAX: u32 = 4;
 
 /// Kind of request. Each has its own limit.

@@ -1,4 +1,4 @@
-//! Encoding of commands. imap-codec cannot express those for ACLs and Gmail, or a message with NUL.
+//! Encoding of commands. imap-codec cannot express ACL and Gmail commands, or a message with NUL.
 
 use mailrook_types::{Date, Uid, UidSet};
 
@@ -88,7 +88,7 @@ pub(crate) fn date_time(date: InternalDate) -> String {
 
 /// Formats a set in pieces that each fit into a command. With `open_end`, a range up to
 /// [`Uid::MAX`] ends in `*`, because some servers read UIDs as signed numbers. That always matches
-/// the last message (RFC 9051 §6.4.9), so it is only for reading.
+/// the last message (RFC 9051 §6.4.9), so `open_end` is only for read-only commands.
 pub(super) fn uid_set_pieces(uids: &UidSet, open_end: bool) -> Vec<String> {
     let mut pieces: Vec<String> = Vec::new();
     for range in uids.ranges() {

@@ -21,17 +21,17 @@ pub fn all_uids() -> UidSet {
 pub struct Fetch<'a> {
     client: &'a mut ImapClient,
     wanted: UidSet,
-    /// The sets of the commands that are still to be sent.
+    /// UID sets of the commands that are still to be sent.
     pieces: vec::IntoIter<String>,
-    /// The rest of each command.
+    /// Arguments that follow the UID set in each command.
     arguments: String,
     /// Tag of the running command.
     tag: Option<String>,
     /// True if more than flags was requested.
     wants_immutable: bool,
     returned: UidSet,
-    /// Responses with flags only. Most report another session's change, and the requested one
-    /// follows; the others are all that the server has, and are returned at the end.
+    /// Responses with flags only. Most are unsolicited, and the requested response follows. If none
+    /// follows, the server has no more data, and the entry is returned at the end.
     incomplete: BTreeMap<Uid, FetchedMessage>,
     failure: Option<ClientError>,
     finished: bool,

@@ -214,7 +214,7 @@ fn fetch_item(
     Some(())
 }
 
-/// Reads `17-Jul-1996 02:44:25 -0700`, with digits, seconds or the zone missing.
+/// Reads `17-Jul-1996 02:44:25 -0700`, even if digits, seconds or the zone are missing.
 pub(crate) fn date(text: &[u8]) -> Option<InternalDate> {
     let mut fields = str::from_utf8(text).ok()?.split_whitespace();
     let mut day = fields.next()?.split('-');
@@ -253,7 +253,7 @@ pub(crate) fn uid_set(text: &[u8]) -> Option<UidSet> {
     ranges.collect::<Option<_>>().map(sorted_set)
 }
 
-/// Builds a set. Insertion in any other order would take quadratic time.
+/// Builds a set in ascending order, because any other insertion order takes quadratic time.
 pub(super) fn sorted_set(mut ranges: Vec<(Uid, Uid)>) -> UidSet {
     ranges.sort_unstable();
     let mut set = UidSet::new();
@@ -268,7 +268,7 @@ pub(super) fn modseq(number: u64) -> Option<ModSeq> {
     (number > 0).then_some(ModSeq(number))
 }
 
-/// RFC 9051 §5.1: only this name is case-insensitive.
+/// RFC 9051 §5.1: only the name INBOX is case-insensitive.
 pub(super) fn normalize_inbox(mut name: Vec<u8>) -> Vec<u8> {
     if name.eq_ignore_ascii_case(b"INBOX") {
         name.make_ascii_uppercase();

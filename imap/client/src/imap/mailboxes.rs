@@ -52,13 +52,13 @@ impl ImapClient {
         self.list_entries("LSUB \"\" \"*\"").await
     }
 
-    /// Returns the status of a mailbox. For the selected one it may be stale.
+    /// Returns the status of a mailbox. For the selected mailbox it may be stale.
     pub async fn status(&mut self, mailbox: &[u8]) -> Result<MailboxStatus> {
         self.statuses(&[mailbox]).await?.remove(0)
     }
 
-    /// Returns the status of each mailbox, with pipelined commands. The outer error is the
-    /// connection's.
+    /// Returns the status of each mailbox, with pipelined commands. The outer error is a connection
+    /// failure.
     pub async fn statuses(&mut self, mailboxes: &[&[u8]]) -> Result<Vec<Result<MailboxStatus>>> {
         let items = match self.has_condstore() {
             true => " (MESSAGES UIDNEXT UIDVALIDITY HIGHESTMODSEQ)",
@@ -77,7 +77,7 @@ impl ImapClient {
     }
 
     /// Returns the [`acl`](Self::acl) of each mailbox, with pipelined commands. The outer error is
-    /// the connection's.
+    /// a connection failure.
     pub async fn acls(&mut self, mailboxes: &[&[u8]]) -> Result<Vec<Result<Vec<AclEntry>>>> {
         if !self.has_capability("ACL") {
             return Ok(vec![Ok(Vec::new()); mailboxes.len()]);
@@ -89,12 +89,12 @@ impl ImapClient {
         .await
     }
 
-    /// Opens a mailbox read-only, with CONDSTORE if the server has it.
+    /// Opens a mailbox read-only, with CONDSTORE if the server supports it.
     pub async fn examine(&mut self, mailbox: &[u8]) -> Result<SelectedMailbox> {
         self.open("EXAMINE", mailbox).await
     }
 
-    /// Opens a mailbox for changes, with CONDSTORE if the server has it.
+    /// Opens a mailbox read-write, with CONDSTORE if the server supports it.
     pub async fn select(&mut self, mailbox: &[u8]) -> Result<SelectedMailbox> {
         self.open("SELECT", mailbox).await
     }
@@ -194,7 +194,7 @@ impl ImapClient {
         Ok(entries.collect())
     }
 
-    /// Runs a command of which every response must be understood.
+    /// Runs a command, and fails if any of its responses cannot be parsed.
     async fn listing(&mut self, command: Command<'_>) -> Result<Vec<Response>> {
         let (responses, _) = self.run(command).await?;
         for response in &responses {

@@ -1,4 +1,4 @@
-//! Responses, as both parsers deliver them.
+//! Response types that the strict and the lenient parser both produce.
 
 use mailrook_types::{ModSeq, Uid, UidSet, UidValidity};
 
@@ -108,7 +108,7 @@ impl FetchedMessage {
         }
     }
 
-    /// True if it has an item that servers send only on request.
+    /// True if the message has an item that servers send only on request.
     pub(crate) fn has_immutable_item(&self) -> bool {
         self.date.is_some()
             || self.size.is_some()
@@ -118,7 +118,7 @@ impl FetchedMessage {
     }
 }
 
-/// Error for a listing that would be incomplete, which a caller could take for deletions.
+/// Error for a listing that would be incomplete, which a caller could mistake for deletions.
 pub(crate) fn unreadable(start: &str) -> ClientError {
-    ClientError::Temporary(format!("cannot read a response of the server: {start}"))
+    ClientError::Temporary(format!("cannot parse a server response: {start}"))
 }

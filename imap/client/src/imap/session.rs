@@ -23,11 +23,11 @@ use crate::{
 /// Largest response, and thus message, that is read. One response is in memory at a time.
 pub const RESPONSE_BYTES_MAX: u32 = 512 << 20;
 
-/// Most untagged responses that are collected for a call: ten times the mailboxes of the largest
+/// Maximum number of untagged responses collected per call: ten times the mailboxes of the largest
 /// accounts. FETCH responses are streamed instead.
 const RESPONSES_MAX: usize = 1_000_000;
 
-/// Most commands in flight. Their responses must fit into the socket's buffers while we write.
+/// Maximum commands in flight. Their responses must fit into the socket's buffers while we write.
 const PIPELINE_DEPTH: usize = 32;
 
 /// Largest literal that LITERAL- allows without a round trip (RFC 7888 §5).
@@ -87,7 +87,7 @@ impl ImapClient {
         .await
     }
 
-    /// Logs in. A wrong password is [`ClientError::LoginRefused`], and nothing else is.
+    /// Logs in. Only rejected credentials result in [`ClientError::LoginRefused`].
     pub async fn login(&mut self, login: &Login) -> Result<()> {
         let result = self.authenticate(login.credentials().await?).await;
         if login.should_retry(&result) {
@@ -101,7 +101,7 @@ impl ImapClient {
         &self.capabilities
     }
 
-    /// True if the server has this capability, in any case.
+    /// True if the server has this capability, ignoring case.
     pub fn has_capability(&self, wanted: &str) -> bool {
         (self.capabilities.iter()).any(|name| name.eq_ignore_ascii_case(wanted))
     }
@@ -143,7 +143,7 @@ impl ImapClient {
         let _ = self.run(Command::new("LOGOUT")).await;
     }
 
-    /// Gives up the connection to a proxy. Must be called before any mailbox is opened.
+    /// Hands the connection over to a proxy. Must be called before any mailbox is opened.
     pub fn into_raw(self) -> RawConnection {
         assert!(!self.read_ahead, "the receiver may hold unread input");
         self.connection.into_raw()
@@ -177,7 +177,7 @@ impl ImapClient {
             }
             // It would bypass STARTTLS, and open an account that we did not choose.
             Response::Status(status) if status.kind == StatusKind::PreAuth => Err(
-                ClientError::Temporary("the server greets with PREAUTH".to_owned()),
+                ClientError::Temporary("unexpected PREAUTH greeting".to_owned()),
             ),
             Response::Status(status) => Err(status.error()),
             Response::Unreadable(start) => Err(ClientError::unexpected("IMAP", start.as_bytes())),
@@ -398,7 +398,7 @@ impl fmt::Debug for ImapClient {
 }
 
 pub(super) fn unknown_tag() -> ClientError {
-    ClientError::Temporary("the server completed a command that was not sent".to_owned())
+    ClientError::Temporary("the server sent a response with an unknown tag".to_owned())
 }
 
 fn too_many_responses() -> ClientError {

@@ -35,7 +35,7 @@ pub struct ListEntry {
 }
 
 impl ListEntry {
-    /// True if the mailbox has an attribute such as `\Sent`, in any case.
+    /// True if the mailbox has an attribute such as `\Sent`, ignoring case.
     pub fn has_attribute(&self, wanted: &str) -> bool {
         (self.attributes.iter()).any(|attribute| attribute.eq_ignore_ascii_case(wanted))
     }
@@ -105,7 +105,7 @@ impl FetchItems {
         gmail: false,
         changed_since: None,
     };
-    /// Everything that can change.
+    /// All mutable items.
     pub const FLAGS: FetchItems = FetchItems {
         flags: true,
         gmail: true,
@@ -130,11 +130,12 @@ impl FetchItems {
 pub struct FetchedMessage {
     /// UID.
     pub uid: Uid,
-    /// Flags and keywords, however odd, without `\Recent`. 8-bit text is UTF-8 or else Latin-1.
+    /// Flags and keywords, even invalid ones, without `\Recent`. 8-bit text is UTF-8 or else
+    /// Latin-1.
     pub flags: Option<Vec<String>>,
     /// MODSEQ.
     pub modseq: Option<ModSeq>,
-    /// INTERNALDATE, however implausible.
+    /// INTERNALDATE, even if it is implausible.
     pub date: Option<InternalDate>,
     /// RFC822.SIZE. Only an estimate: Exchange reports up to three times the body's length.
     pub size: Option<u64>,

@@ -1,4 +1,4 @@
-//! Commands that change the server, for rollback and export.
+//! Commands that modify the server's data, for rollback and export.
 
 use mailrook_types::{Uid, UidSet, UidValidity};
 
@@ -10,7 +10,8 @@ use super::{
 use crate::{ClientError, Result};
 
 impl ImapClient {
-    /// Creates a mailbox. `special_use`, such as `\Sent`, is set if the server can (RFC 6154 §3).
+    /// Creates a mailbox. `special_use`, such as `\Sent`, is set if the server supports it (RFC
+    /// 6154 §3).
     pub async fn create(&mut self, mailbox: &[u8], special_use: Option<&str>) -> Result<()> {
         let command = || Command::new("CREATE").argument(mailbox);
         if let Some(name) = special_use.filter(|_| self.has_capability("CREATE-SPECIAL-USE")) {
@@ -73,7 +74,7 @@ impl ImapClient {
         self.run(command).await.map(drop)
     }
 
-    /// Appends a message. Returns its UID if the server tells it (RFC 4315 §3).
+    /// Appends a message. Returns its UID if the server reports it (RFC 4315 §3).
     pub async fn append(
         &mut self,
         mailbox: &[u8],
@@ -82,8 +83,9 @@ impl ImapClient {
         self.append_all(mailbox, &[message]).await?.remove(0)
     }
 
-    /// Appends messages in their order, with pipelined commands. Each succeeds or fails alone. The
-    /// outer error is the connection's; any of the messages may have been stored then.
+    /// Appends messages in their order, with pipelined commands. Each succeeds or fails
+    /// independently. The outer error is a connection failure, after which any of the messages may
+    /// have been stored.
     pub async fn append_all(
         &mut self,
         mailbox: &[u8],
@@ -129,7 +131,7 @@ impl ImapClient {
         self.run_on_set(uids, command).await.map(drop)
     }
 
-    /// Copies messages of the selected mailbox. Returns the new UIDs if the server tells them.
+    /// Copies messages of the selected mailbox. Returns the new UIDs if the server reports them.
     pub async fn copy(&mut self, uids: &UidSet, to: &[u8]) -> Result<Option<CopyUid>> {
         let command = |set: &str| Command::new("UID COPY ").raw(set).argument(to);
         let codes = self.run_on_set(uids, command).await?;
@@ -148,7 +150,7 @@ impl ImapClient {
     /// Refused without UIDPLUS, because EXPUNGE would remove other messages too (RFC 4315 §2.1).
     pub async fn expunge(&mut self, uids: &UidSet) -> Result<()> {
         if !self.has_capability("UIDPLUS") && !self.has_capability("IMAP4rev2") {
-            let text = "the server cannot remove single messages: it lacks UIDPLUS";
+            let text = "cannot expunge individual messages: the server lacks UIDPLUS";
             return Err(ClientError::invalid(text));
         }
         let deleted = ["\\Deleted".to_owned()];

@@ -17,7 +17,7 @@ thread_local! {
 }
 
 /// Purpose of a buffer. The kinds are kept apart, because the capacity of the input buffer limits
-/// how much a client can have read at a time.
+/// how much client input is read at a time.
 #[derive(Clone, Copy)]
 pub(super) enum BufferKind {
     Input,
@@ -34,7 +34,7 @@ impl BufferKind {
         }
     }
 
-    /// Takes the allocation of `buffer`, if it is empty.
+    /// Reclaims the allocation of `buffer`, if it is empty.
     pub(super) fn release(self, buffer: &mut Vec<u8>) {
         if !buffer.is_empty() {
             return;

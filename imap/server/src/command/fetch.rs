@@ -150,11 +150,11 @@ struct FetchPlan<'f> {
     /// True if only flags and UIDs are requested. Most clients do this for the whole mailbox on
     /// every connection.
     flags_alone: bool,
-    /// True if the details are needed, and have everything that is requested.
+    /// True if the stored details are needed, and are enough to answer all requested items.
     details_alone: bool,
 }
 
-/// Part of a message's details that an item needs. Each includes the previous ones.
+/// Part of a message's details that an item needs. Each variant includes the previous ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DetailUse {
     /// Location of the message data.

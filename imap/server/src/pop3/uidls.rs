@@ -10,14 +10,14 @@ use mailrook_types::{AccountId, MailboxId, ModSeq, Uid};
 /// Stored UIDLs of an INBOX.
 #[derive(Debug, Default)]
 pub(super) struct StoredUidls {
-    /// MODSEQ of their last change; zero if the account never had one.
+    /// MODSEQ of the last change to the UIDLs; zero if the account never had a stored UIDL.
     pub(super) mod_seq: ModSeq,
-    /// Ascending by UID.
+    /// The UIDLs, in ascending UID order.
     all: Vec<StoredUidl>,
 }
 
 impl StoredUidls {
-    /// Reads all of them; `None` if the mailbox does not exist any more.
+    /// Reads all stored UIDLs; `None` if the mailbox does not exist any more.
     pub(super) async fn read(
         store: &dyn Mailstore,
         (account, mailbox): (AccountId, MailboxId),
@@ -43,7 +43,7 @@ impl StoredUidls {
     }
 
     /// Returns the positions of ascending `uids` in the order in which POP3 lists them: those with
-    /// a stored UIDL first. Empty if that is the order of the UIDs.
+    /// a stored UIDL first. Empty if that equals UID order.
     pub(super) fn order(&self, uids: impl Iterator<Item = Uid>) -> Vec<u32> {
         if self.all.is_empty() {
             return Vec::new();
@@ -57,7 +57,7 @@ impl StoredUidls {
         ranked.into_iter().map(|(_, at)| at).collect()
     }
 
-    /// Memory that they take.
+    /// Memory used by the UIDLs, in bytes.
     pub(super) fn len_bytes(&self) -> usize {
         let each = |of: &StoredUidl| size_of::<StoredUidl>() + of.uidl.as_str().len();
         self.all.iter().map(each).sum()

@@ -55,7 +55,7 @@ impl CertificateManager {
                              acme.directory, and restart."
                         }
                         false => {
-                            "Set the same acme.directory on all nodes. To switch to this CA now, run `mailrook certificate renew` here."
+                            "Set the same acme.directory on all nodes. To switch to this CA now, run `mailrook certificate renew` on this node."
                         }
                     };
                     add(

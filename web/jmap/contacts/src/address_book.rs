@@ -1,4 +1,4 @@
-//! The one address book of an account (RFC 9610 §2), which never changes.
+//! The only address book of an account (RFC 9610 §2), which never changes.
 
 use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, ChangesResponse, GetArguments, GetResponse, Id,
@@ -47,7 +47,7 @@ pub(crate) fn changes(
     changes_response(changes, &[address_book()])
 }
 
-/// Runs `AddressBook/set`, in which only an update without effect succeeds.
+/// Runs `AddressBook/set`, in which only no-op updates succeed.
 pub(crate) fn set(
     mut arguments: Arguments,
     context: &CallContext,

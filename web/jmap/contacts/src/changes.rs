@@ -48,7 +48,8 @@ pub(crate) async fn changes(
     })
 }
 
-/// Reads the first page of changes since a state, without contents. Fails if they are not all known.
+/// Reads the first page of changes since a state, without contents. Fails if the change history is
+/// incomplete.
 pub(crate) async fn read_changes(
     methods: &ContactMethods,
     account: AccountId,

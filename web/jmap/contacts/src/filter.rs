@@ -116,14 +116,15 @@ fn parse_test(
         _ => {
             let known = TEXT_CONDITIONS.iter().find(|(known, _)| *known == name);
             let (_, field) =
-                known.ok_or_else(|| unsupported(format!("there is no condition \"{name}\"")))?;
+                known.ok_or_else(|| unsupported(format!("unknown filter condition \"{name}\"")))?;
             if text()?.len() > TEXT_BYTES_MAX {
                 return Err(unsupported(format!("\"{name}\" is too long")));
             }
             let words = parse_words(text()?);
             let left = words_left.checked_sub(words.len());
-            *words_left =
-                left.ok_or_else(|| unsupported(format!("more than {WORDS_MAX} words")))?;
+            *words_left = left.ok_or_else(|| {
+                unsupported(format!("the filter has more than {WORDS_MAX} words"))
+            })?;
             CardTest::Words(*field, words.iter().map(|word| fold(word)).collect())
         }
     })

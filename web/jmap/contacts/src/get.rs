@@ -68,7 +68,8 @@ pub(crate) async fn get(
     })
 }
 
-/// Lists all cards of an account that has at most `limit`, and returns the state before that.
+/// Lists all cards of an account, which must have at most `limit`, and returns the state from before
+/// the listing.
 async fn all_ids(
     methods: &ContactMethods,
     account: AccountId,
@@ -85,7 +86,7 @@ async fn all_ids(
         let state = *first_state.get_or_insert(page.state);
         ids.extend(page.cards.iter().map(|card| card_id(card.id)));
         if ids.len() > limit {
-            let text = "more cards than \"maxObjectsInGet\": use ContactCard/query for their ids";
+            let text = "the card count exceeds \"maxObjectsInGet\": get ids with ContactCard/query";
             return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
         }
         match page.next {

@@ -23,7 +23,7 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 /// Maximum pages read for one update of an index; the largest account has about 20.
 const PAGES_MAX: usize = 100;
 
-/// All cards of an account in one state.
+/// All cards of an account at a given state.
 #[derive(Clone, Default)]
 pub(crate) struct CardIndex {
     pub(crate) state: ContactsState,
@@ -81,7 +81,7 @@ impl IndexCache {
     }
 }
 
-/// Applies the changes since an index's state; `None` if the store no longer knows them all.
+/// Applies the changes since an index's state; `None` if the change history is incomplete.
 async fn catch_up(
     store: &Arc<dyn Mailstore>,
     account: AccountId,

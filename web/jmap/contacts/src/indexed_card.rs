@@ -28,7 +28,7 @@ pub(crate) enum Field {
     Other,
 }
 
-/// Properties with entries by id, and the strings of an entry that belong to a field.
+/// Properties that map ids to entries, with the strings of an entry that each field indexes.
 const ENTRY_TEXTS: &[(Field, &str, &[&str])] = &[
     (Field::Nickname, "nicknames", &["name"]),
     (Field::Organization, "organizations", &["name"]),
@@ -58,7 +58,8 @@ pub(crate) struct IndexedCard {
 }
 
 impl IndexedCard {
-    /// Indexes a card's content. A damaged card has no texts, and does not hide the others.
+    /// Indexes a card's content. A damaged card has no texts, so that the other cards stay
+    /// searchable.
     pub(crate) fn new(content: &str) -> IndexedCard {
         let card: Value = serde_json::from_str(content).unwrap_or_default();
         let date = |name: &str| card[name].as_str().and_then(UtcDate::parse);

@@ -47,7 +47,7 @@ pub struct ContactMethods {
 }
 
 impl ContactMethods {
-    /// Creates the process-wide methods. `blobs` finds the photos that cards name by blob id.
+    /// Creates the process-wide methods. `blobs` finds the photos that cards reference by blob id.
     pub fn new(store: Arc<dyn Mailstore>, blobs: Arc<MailMethods>) -> ContactMethods {
         ContactMethods {
             store,

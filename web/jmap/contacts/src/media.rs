@@ -28,7 +28,7 @@ pub(crate) async fn embed_media(
         return Ok(());
     };
     if all.len() > MEDIA_MAX {
-        let text = format!("a card can have at most {MEDIA_MAX} media");
+        let text = format!("a card can have at most {MEDIA_MAX} media entries");
         return Err(SetError::invalid_properties(["media"], text));
     }
     for (key, media) in all {

@@ -110,7 +110,7 @@ async fn search(
     (results.await).map_err(|_| MethodErrorType::ServerFail.into())
 }
 
-/// Property to sort by (RFC 9610 §3.3.2), with its direction.
+/// Sort property (RFC 9610 §3.3.2), with its direction.
 struct SortKey {
     property: SortProperty,
     is_ascending: bool,

@@ -282,7 +282,7 @@ fn resolve(reference: &IdReference, context: &CallContext) -> Result<CardId, Set
     id.ok_or_else(|| SetErrorType::NotFound.into())
 }
 
-/// Returns the id of the card that a write has changed, or the reason why it has not.
+/// Returns the id of the card that a write has changed, or the reason why the write failed.
 fn written_id(outcome: CardOutcome) -> Result<Id, SetError> {
     Err(match outcome {
         CardOutcome::Done(id) => return Ok(card_id(id)),
@@ -294,7 +294,7 @@ fn written_id(outcome: CardOutcome) -> Result<Id, SetError> {
         CardOutcome::Conflict => busy(),
         CardOutcome::NoSpace => {
             let mib = CARDS_BYTES_MAX >> 20;
-            let text = format!("an account can have {CARDS_MAX} cards, with {mib} MiB in total");
+            let text = format!("an account is limited to {CARDS_MAX} cards and {mib} MiB in total");
             SetError::new(SetErrorType::OverQuota, text)
         }
     })

@@ -23,13 +23,13 @@ enum Shape {
     Preference,
     /// Object whose values are all `true`.
     Set,
-    /// Object with the [`NESTED`] properties, which must have these.
+    /// Object with [`NESTED`] properties, of which the listed ones are required.
     Entry(&'static [&'static str]),
     /// Array of entries.
     List(&'static [&'static str]),
-    /// Entries by id.
+    /// Map from ids to entries.
     ById(&'static [&'static str]),
-    /// Objects by any key.
+    /// Map from arbitrary keys to objects.
     ByText,
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn validate(card: &Object) -> Result<(), SetError> {
     }
     let members = card.get("members").and_then(Value::as_object);
     if members.is_some_and(|members| !members.is_empty()) && text("kind") != Some("group") {
-        return Err(invalid("members", "needs the kind \"group\""));
+        return Err(invalid("members", "requires kind \"group\""));
     }
     check_properties(card, CARD, "")
 }
@@ -130,7 +130,10 @@ fn check(value: &Value, shape: Shape, path: &str) -> Result<(), SetError> {
         Shape::Text => require(value.is_string(), "must be a string"),
         Shape::Date => {
             let date = value.as_str().and_then(UtcDate::parse);
-            require(date.is_some(), "must be like 2024-05-01T12:00:00Z")
+            require(
+                date.is_some(),
+                "must be a date such as 2024-05-01T12:00:00Z",
+            )
         }
         Shape::Preference => {
             let is_valid = matches!(value.as_u64(), Some(1..=100));
@@ -138,7 +141,7 @@ fn check(value: &Value, shape: Shape, path: &str) -> Result<(), SetError> {
         }
         Shape::Set => {
             let is_set = object()?.values().all(|of| of.as_bool() == Some(true));
-            require(is_set, "may only have the value true")
+            require(is_set, "must map each key to true")
         }
         Shape::ByText => require(
             object()?.values().all(Value::is_object),

@@ -23,8 +23,8 @@ pub struct CallContext {
     pub limits: Arc<Limits>,
     /// Accounts that belong to the user, the primary one first.
     pub accounts: Vec<AccessibleAccount>,
-    /// Accounts of other users in the session object. The list may be out of date, and must not
-    /// decide on access.
+    /// Accounts of other users in the session object. The list may be out of date, and must not be
+    /// used for access control.
     pub shared_accounts: Arc<[SharedAccount]>,
     /// The `accounts` property of the session object; empty unless the request uses principals
     /// (RFC 9670).

@@ -44,7 +44,7 @@ impl PatchObject {
             None => Ok(PatchObject { patches }),
             Some(pair) => Err(invalid_patch(
                 &pair[1].path.join("/"),
-                "lies within another path of the same patch",
+                "is nested under another path of the same patch",
             )),
         }
     }

@@ -97,12 +97,12 @@ impl Request {
         };
         let using = parse_using(request.remove("using"), capabilities)?;
         let Some(Value::Array(calls)) = request.remove("methodCalls") else {
-            return Err(not_request("\"methodCalls\" has to be an array"));
+            return Err(not_request("\"methodCalls\" must be an array"));
         };
         if calls.len() > limits.max_calls_in_request {
             return Err(RequestError::Limit {
                 limit: "maxCallsInRequest",
-                detail: format!("{} calls in one request", calls.len()),
+                detail: format!("too many method calls in one request: {}", calls.len()),
             });
         }
         let method_calls = calls.into_iter().map(parse_call);
@@ -116,7 +116,7 @@ impl Request {
             Some(ids) => {
                 let ids = serde_json::from_value(ids).map_err(|error| error.to_string());
                 Some(ids.and_then(by_creation_id).map_err(|error| {
-                    not_request(&format!("\"createdIds\" has to map ids to ids: {error}"))
+                    not_request(&format!("\"createdIds\" must map ids to ids: {error}"))
                 })?)
             }
         };
@@ -140,7 +140,7 @@ fn not_request(detail: &str) -> RequestError {
 fn parse_using(using: Option<Value>, capabilities: &[&str]) -> Result<Vec<String>, RequestError> {
     let using: Option<Vec<String>> = using.and_then(|using| serde_json::from_value(using).ok());
     let mut using =
-        using.ok_or_else(|| not_request("\"using\" has to be an array of capabilities"))?;
+        using.ok_or_else(|| not_request("\"using\" must be an array of capabilities"))?;
     if let Some(unknown) = using.iter().find(|name| !capabilities.contains(&&***name)) {
         return Err(RequestError::UnknownCapability(unknown.clone()));
     }

@@ -72,7 +72,10 @@ impl ReferenceResolver {
             .find(|response| response.call_id == reference.result_of)
             .ok_or("\"resultOf\" does not match the id of an earlier call")?;
         if response.name != reference.name {
-            return Err(format!("the response is named \"{}\"", response.name));
+            return Err(format!(
+                "\"name\" must match the response name \"{}\"",
+                response.name
+            ));
         }
         let tokens: Vec<String> = match reference.path.strip_prefix('/') {
             None if reference.path.is_empty() => Vec::new(),
@@ -147,5 +150,7 @@ impl ReferenceResolver {
 }
 
 fn missing(token: &str) -> String {
-    shorten(format!("the response has nothing at \"{token}\""))
+    shorten(format!(
+        "path segment \"{token}\" not found in the response"
+    ))
 }

@@ -20,7 +20,7 @@ pub struct SharedAccount {
     pub address: Address,
     /// True if the user can change nothing in the account.
     pub is_read_only: bool,
-    /// Capabilities that apply to the account, each with its properties there.
+    /// Capabilities that apply to the account, each with its account-level properties.
     pub capabilities: Vec<(&'static str, Value)>,
 }
 
@@ -30,7 +30,7 @@ pub type TypeStates = BTreeMap<&'static str, String>;
 /// Source of the accounts that are shared with users.
 pub trait SharedAccountSource: Send + Sync {
     /// Returns the accounts as this process last read them, without waiting; none on the first call
-    /// for a user. Starts reading them again if they are old.
+    /// for a user. Starts a refresh if they are stale.
     fn cached(&self, user: AccountId) -> Arc<[SharedAccount]>;
 
     /// Reads the accounts. If that fails, returns those last read, so that another user's

@@ -1,7 +1,8 @@
 //! An account as the user of a call may see it.
 //!
-//! Methods find emails, mailboxes and blobs only through [`MailAccount`], which leaves out all that
-//! is hidden from a guest. They use the store directly only for what they have found here.
+//! Methods find emails, mailboxes and blobs only through [`MailAccount`], which omits everything
+//! that is hidden from a guest (a user with whom the account is shared). They access the store
+//! directly only for objects that they have found that way.
 
 use std::sync::Arc;
 
@@ -98,7 +99,7 @@ impl MailAccount<'_> {
         Ok(())
     }
 
-    /// Account whose uploads the user can use here: always the user's own.
+    /// Account that holds the user's uploads. It is always the user's own account.
     pub(crate) fn uploader(&self) -> AccountId {
         self.guest.as_ref().map_or(self.id, |view| view.user)
     }
@@ -113,7 +114,8 @@ impl MailAccount<'_> {
         self.guest.as_ref().filter(|view| view.readable.is_some())
     }
 
-    /// State string of emails and threads. For a partial view, it is as old as the view.
+    /// State string of emails and threads. For a partial view, it dates from when the view was
+    /// read.
     pub(crate) async fn state(&self) -> Result<String, MethodError> {
         match self.partial_view() {
             Some(view) => Ok(view.email_state()),
@@ -130,7 +132,7 @@ impl MailAccount<'_> {
     }
 
     /// Reads emails in the given order, each with only the copies that the user can read. Emails
-    /// without any are left out.
+    /// without a readable copy are omitted.
     pub(crate) async fn emails(
         &self,
         messages: Vec<MessageId>,
@@ -149,7 +151,7 @@ impl MailAccount<'_> {
         Ok(emails.map_err(store_error)?.unwrap_or_default())
     }
 
-    /// Removes the copies that the user cannot read, and the emails that have no others.
+    /// Removes the copies that the user cannot read, and the emails that have no copy left.
     pub(crate) fn restrict(&self, mut emails: Vec<EmailRecord>) -> Vec<EmailRecord> {
         if let Some(readable) = self.readable() {
             readable.restrict(&mut emails);

@@ -67,7 +67,7 @@ impl ChangesPage {
         Ok(ChangesPage::starting_at(asked, since, resumed))
     }
 
-    /// Creates the only page of the changes that lead to a guest's state.
+    /// Creates the page for a guest, whose changes are always returned in a single page.
     pub(crate) fn for_guest(asked: ChangesArguments, new_state: String) -> ChangesPage {
         ChangesPage {
             guest_state: Some(new_state),

@@ -108,7 +108,7 @@ impl MailMethods {
         }
     }
 
-    /// Lets users share mailboxes, and use those that are shared with them.
+    /// Lets users share mailboxes, and access the mailboxes that are shared with them.
     #[must_use]
     pub fn with_sharing(
         self,

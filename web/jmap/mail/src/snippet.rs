@@ -111,7 +111,7 @@ pub(crate) async fn get(
     let query = QueryArguments::<EmailCondition>::take(&mut arguments)?;
     arguments.finish()?;
     if ids.len() > context.limits.max_objects_in_get {
-        let text = format!("{} emails, more than \"maxObjectsInGet\"", ids.len());
+        let text = format!("{} emails exceed \"maxObjectsInGet\"", ids.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let account = methods.open(context, &query.account_id).await?;

@@ -48,7 +48,7 @@ impl From<String> for SearchText {
 /// principal in the domain.
 pub(crate) const TERMS_MAX: usize = 32;
 
-/// Facts about the user and the directory that conditions depend on.
+/// User and directory data that conditions depend on.
 pub(crate) struct Resolved {
     /// Accounts that the user can access and that the filter names, by their JMAP ids.
     accounts: Vec<(Id, AccountId)>,
@@ -57,7 +57,7 @@ pub(crate) struct Resolved {
 }
 
 impl Resolved {
-    /// Resolves the account ids of the conditions, and no addresses yet.
+    /// Resolves the account ids of the conditions. Addresses are resolved later.
     pub(crate) fn new(conditions: &[&Condition], context: &CallContext) -> Resolved {
         let named = || conditions.iter().flat_map(|one| &one.account_ids).flatten();
         let own = context.accounts.iter().map(|one| (&one.id, one.account));

@@ -125,7 +125,7 @@ fn all_ids(view: &View, count_max: usize) -> Result<Vec<Id>, MethodError> {
     let all = view.parts().into_iter().flatten().take(count_max + 1);
     let ids: Vec<Id> = all.map(|principal| principal.id.clone()).collect();
     if ids.len() > count_max {
-        let text = "there are more principals than \"maxObjectsInGet\": use Principal/query";
+        let text = "the principal count exceeds \"maxObjectsInGet\": use Principal/query";
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     Ok(ids)

@@ -48,7 +48,8 @@ pub struct PrincipalMethods {
 }
 
 impl PrincipalMethods {
-    /// Creates the methods. Each call asks `is_lookup_enabled` if users may list their domain.
+    /// Creates the methods. Each call uses `is_lookup_enabled` to check whether users may list
+    /// their domain.
     pub fn new(
         directory: Arc<dyn AccountDirectory>,
         mailstore: Arc<dyn Mailstore>,

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::principal::Principal;
 
-/// The fields that principals need of the link between an account or alias and its LDAP entry. The
-/// account sync writes these records.
+/// Link between an account or alias and its LDAP entry, reduced to the fields that principals need.
+/// The account sync writes these records.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LdapLink {
@@ -149,7 +149,8 @@ impl Listing {
 }
 
 /// True for an LDAP group with members, and for a local alias of several addresses in its domain.
-/// Other aliases are further addresses of one person, or lead elsewhere, and stay private.
+/// Other aliases are additional addresses of one person, or forward outside the domain, and stay
+/// private.
 fn is_group(alias: &AliasRecord, link: Option<&LdapLink>) -> bool {
     let targets = alias.targets.iter();
     let mut inside = targets.filter(|target| target.domain == alias.address.domain);

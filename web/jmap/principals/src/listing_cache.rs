@@ -1,8 +1,8 @@
-//! Listings of the domains in use on this node, so that a keystroke reads no list from the
-//! directory.
+//! Listings of the domains in use on this node, so that search-as-you-type does not list the
+//! directory on every keystroke.
 //!
-//! A listing is read again when it is used and due. The larger it is, the later it is due, so a
-//! node reads at most 1,000 records a second for a domain, however many users type.
+//! A listing is refreshed on use once it is stale. Larger listings become stale later, so a node
+//! reads at most 1,000 records a second for a domain, however many users type.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,13 +14,13 @@ use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use crate::listing::{LdapLink, LdapLinks, Listing, index_links};
 
-/// Age at which the listing of an empty domain is due.
+/// Age at which the listing of an empty domain becomes stale.
 const DUE_AFTER_MIN: Duration = Duration::from_millis(500);
 
-/// Increase of that age for each account and alias.
+/// Increase of a listing's refresh age for each account and alias.
 const DUE_AFTER_PER_RECORD: Duration = Duration::from_millis(1);
 
-/// Multiple of that age up to which a listing is used while its successor is read.
+/// Multiple of the refresh age up to which a stale listing is served during its refresh.
 const STALE_FACTOR_MAX: u32 = 3;
 
 /// Maximum number of cached principals in all domains; about 300 MB.
@@ -98,7 +98,7 @@ impl ListingCache {
 }
 
 impl Slot {
-    /// Returns the listing if it is younger than `factor` times the age at which it is due.
+    /// Returns the listing if it is younger than `factor` times its refresh age.
     fn within(&self, factor: u32) -> Option<Arc<Listing>> {
         let (listing, read_at) = self.current.lock().clone()?;
         let due_after = DUE_AFTER_MIN + DUE_AFTER_PER_RECORD * listing.records;

@@ -7,7 +7,7 @@ use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
 use crate::{account_principal_id, group_principal_id};
 
-/// Maximum length of a display name; longer ones are cut.
+/// Maximum length of a display name; longer ones are truncated.
 const NAME_BYTES_MAX: usize = 256;
 
 /// Principal with an address (RFC 9670 §2).

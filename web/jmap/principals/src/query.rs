@@ -21,7 +21,7 @@ use crate::{
 /// Maximum number of account ids in a filter.
 const ACCOUNT_IDS_MAX: usize = 1_000;
 
-/// Number of principals after which a search lets other tasks run.
+/// Number of principals after which a search yields to other tasks.
 const PRINCIPALS_AT_ONCE: usize = 4_096;
 
 /// Query that is ready to run.
@@ -115,7 +115,7 @@ impl PrincipalMethods {
         let account_ids: usize = conditions.iter().map(|one| one.account_count()).sum();
         if terms > TERMS_MAX || account_ids > ACCOUNT_IDS_MAX {
             let text = format!(
-                "more than {TERMS_MAX} conditions and words, or {ACCOUNT_IDS_MAX} account ids"
+                "filter exceeds {TERMS_MAX} conditions and words, or {ACCOUNT_IDS_MAX} account ids"
             );
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
         }
@@ -153,7 +153,7 @@ impl PrincipalMethods {
 }
 
 impl Search<'_> {
-    /// Returns the matches: those of the domain by name, then the others.
+    /// Returns the matches: first the domain's principals, sorted by name, then the unlisted ones.
     async fn run(&self) -> Vec<&Principal> {
         let mut found = Vec::new();
         for part in self.view.parts() {

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::refuse_set;
 
-/// Any condition: there is nothing to match.
+/// Accepts any filter condition, because there are no objects to match.
 #[derive(Deserialize)]
 struct AnyCondition {}
 

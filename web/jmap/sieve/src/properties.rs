@@ -18,7 +18,7 @@ impl Properties {
     pub(crate) fn take_unchanged(&mut self, name: &str, current: &Value) -> Result<(), SetError> {
         match self.take::<Value>(name)? {
             Some(value) if value != *current => {
-                let text = format!("only the server sets \"{name}\"");
+                let text = format!("\"{name}\" can only be set by the server");
                 Err(SetError::invalid_properties([name], text))
             }
             _ => Ok(()),

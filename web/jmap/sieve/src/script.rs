@@ -15,7 +15,8 @@ use crate::{
     own_account,
 };
 
-/// Property that only queries see: the name in lowercase, to match and sort without case.
+/// Property that only queries see: the name in lowercase, for case-insensitive matching and
+/// sorting.
 const FOLDED_NAME: &str = "foldedName";
 
 /// Conditions of `SieveScript/query`.

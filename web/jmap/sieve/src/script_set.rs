@@ -161,7 +161,7 @@ impl ScriptSetter<'_> {
     }
 
     /// Creates a script, or finds the one that an earlier run of the request created. The attempt
-    /// is recorded under its key first, so that a retry can be told from a name that is taken.
+    /// is recorded under its key first, so that a retry can be distinguished from a name conflict.
     async fn create_once(
         &mut self,
         key: [u8; 32],

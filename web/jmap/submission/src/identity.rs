@@ -116,8 +116,8 @@ impl Identities {
         address.is_ok_and(|address| self.senders.iter().any(|own| own.to_lowercase() == address))
     }
 
-    /// Lists the identities, starting with that of the account's own address. Clients send from the
-    /// first one by default, which must not be a colleague's.
+    /// Lists the identities, starting with that of the account's own address. Clients send from the first
+    /// one by default, so it must not be another user's address.
     fn to_objects(&self) -> Vec<(Id, Value)> {
         let own = self.senders.first().map(Identities::id_of);
         let mut all: Vec<_> = self.all.iter().collect();

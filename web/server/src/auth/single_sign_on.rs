@@ -35,8 +35,8 @@ const START_PATH: &str = "/auth/oidc/start";
 /// Cookie with the secret of a sign-in, and the id of the session that it replaces. It is
 /// `SameSite=Lax`, because the provider's site starts the navigation that must carry it.
 const FLOW_COOKIE: &str = "__Host-mailrook-sign-on";
-/// Cookie with the ID token, which the provider wants back at logout. Keeping it in the browser
-/// keeps tokens out of the store and its backups.
+/// Cookie with the ID token, which the provider expects at logout. Keeping it in the browser keeps
+/// tokens out of the store and its backups.
 const ID_TOKEN_COOKIE: &str = "__Secure-mailrook-id";
 /// Maximum length of an ID token in that cookie; browsers keep 4,096 bytes (RFC 6265 §6.1).
 const ID_TOKEN_BYTES_MAX: usize = 3_900;
@@ -136,8 +136,8 @@ async fn backchannel_logout(State(sign_on): SignOn, form: Bytes) -> Response {
     (StatusCode::BAD_REQUEST, no_store, body).into_response()
 }
 
-/// Sends the browser to the webmail, which has a text for each failure. The provider's own words
-/// are only logged.
+/// Redirects the browser to the webmail, which has a message for each failure. The provider's error
+/// text is only logged.
 fn failed(failure: SignOnFailure) -> Response {
     let name = match failure {
         SignOnFailure::Expired => "expired",

@@ -20,8 +20,8 @@ pub(crate) fn requested_address(request: &str) -> Option<Address> {
     Address::parse(text.trim()).ok()
 }
 
-/// Response for the user of `address`. Outlook does not support STARTTLS here, so it gets servers
-/// with implicit TLS.
+/// Response for the user of `address`. Outlook does not support STARTTLS in Autodiscover, so it
+/// gets servers with implicit TLS.
 pub(crate) fn document(address: &Address, servers: &[MailServer]) -> String {
     let mut text = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n\
         <Autodiscover xmlns=\"http://schemas.microsoft.com/exchange/autodiscover/responseschema/2006\">\n\

@@ -44,7 +44,7 @@ pub(super) async fn api(
 }
 
 impl JmapServer {
-    /// Executes the body of a request, and returns that of its response. `key` is the client's
+    /// Executes the body of a request, and returns the response body. `key` is the client's
     /// idempotency key.
     pub(super) async fn run_request(
         self: Arc<Self>,
@@ -108,7 +108,7 @@ async fn read_body(headers: &HeaderMap, body: Body, bytes_max: u64) -> Result<By
     let content_type = content_type.and_then(|value| value.to_str().ok());
     let essence = content_type.and_then(|text| text.split(';').next());
     if !essence.is_some_and(|essence| essence.trim().eq_ignore_ascii_case("application/json")) {
-        let detail = "the Content-Type of a request has to be application/json";
+        let detail = "the Content-Type of a request must be application/json";
         return Err(RequestError::NotJson(detail.to_owned()).into());
     }
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);

@@ -36,7 +36,7 @@ impl Methods for AllMethods<'_> {
         let mut capabilities = self.0.iter();
         let found = capabilities.find(|capability| capability.data_types.contains(&data_type));
         let problem = match found {
-            None => format!("there is no data type \"{data_type}\""),
+            None => format!("unknown data type \"{data_type}\""),
             // `Blob/copy` is part of RFC 8620 itself; the other blob methods are in RFC 9404.
             Some(capability) if is_used(capability.uri, context) || call.name == "Blob/copy" => {
                 return capability.methods.call(call, context);

@@ -49,10 +49,7 @@ pub(super) async fn events(
         "state" => (Consumer::LongPoll, 1),
         "no" => (Consumer::Stream, usize::MAX),
         _ => {
-            return Err(Problem::new(
-                400,
-                "closeafter has to be \"state\" or \"no\"",
-            ));
+            return Err(Problem::new(400, "closeafter must be \"state\" or \"no\""));
         }
     };
     let permit = server.usage.begin(user.account, RequestKind::Events)?;

@@ -80,7 +80,7 @@ enum UnsubscribeError {
     Status(StatusCode),
     #[error("too many concurrent requests to unsubscribe: try again in a moment")]
     Busy,
-    #[error("the message cannot be read now")]
+    #[error("the message is temporarily unavailable")]
     Store(#[from] StoreError),
 }
 

@@ -401,7 +401,7 @@ impl<'c> Batch<'c> {
         Ok(())
     }
 
-    /// Appends the batch, and adds the copies to `all`.
+    /// Appends the batch, and records the new copies in `all`.
     async fn append(
         self,
         account: &mut LoggedInAccount,

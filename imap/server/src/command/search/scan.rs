@@ -135,7 +135,8 @@ impl MailboxScan {
         Ok(found)
     }
 
-    /// True if index entries may exclude messages, which then need not be added to the search index.
+    /// True if tests on index entries may exclude messages, which then need not be added to the
+    /// search index.
     fn has_entry_tests(&self) -> bool {
         let results = self.results();
         self.program.tests().any(|(index, test)| {

@@ -99,7 +99,7 @@ pub(crate) struct ThreadableMessages {
     references: usize,
     /// Memory in bytes.
     len: usize,
-    /// Threads of the last command, which clients repeat.
+    /// Result of the last THREAD command, cached because clients repeat the command.
     pub(super) last_result: Mutex<Option<Arc<ThreadResult>>>,
 }
 

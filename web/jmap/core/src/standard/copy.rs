@@ -45,7 +45,7 @@ impl CopyArguments {
         };
         if copy.from_account_id == copy.account_id {
             return Err(MethodError::invalid_arguments(
-                "\"fromAccountId\" and \"accountId\" have to differ",
+                "\"fromAccountId\" and \"accountId\" must differ",
             ));
         }
         check_object_count(copy.create.len(), limits)?;

@@ -35,7 +35,7 @@ impl GetArguments {
             let mut known = BTreeSet::new();
             ids.retain(|id| known.insert(id.clone()));
             if ids.len() > limits.max_objects_in_get {
-                let text = format!("{} ids, more than \"maxObjectsInGet\"", ids.len());
+                let text = format!("{} ids exceed \"maxObjectsInGet\"", ids.len());
                 return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
             }
         }

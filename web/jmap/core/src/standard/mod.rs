@@ -21,7 +21,7 @@ use crate::{Arguments, MethodError};
 fn take_max_changes(arguments: &mut Arguments) -> Result<Option<u64>, MethodError> {
     match arguments.take_optional("maxChanges")? {
         Some(0) => Err(MethodError::invalid_arguments(
-            "\"maxChanges\" has to be at least 1",
+            "\"maxChanges\" must be at least 1",
         )),
         max_changes => Ok(max_changes),
     }

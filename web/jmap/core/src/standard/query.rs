@@ -47,7 +47,7 @@ impl<C: DeserializeOwned> Filter<C> {
             MethodError::invalid_arguments(format_args!("invalid filter: {problem}"))
         };
         *parts_left = parts_left.checked_sub(1).ok_or_else(|| {
-            let text = format!("more than {FILTER_PARTS_MAX} conditions");
+            let text = format!("the filter has more than {FILTER_PARTS_MAX} conditions");
             MethodError::new(MethodErrorType::UnsupportedFilter, text)
         })?;
         let Value::Object(mut object) = filter else {
@@ -135,7 +135,7 @@ fn take_sort(arguments: &mut Arguments) -> Result<Vec<Comparator>, MethodError> 
         false => Ok(sort),
         true => Err(MethodError::new(
             MethodErrorType::UnsupportedSort,
-            format_args!("more than {COMPARATORS_MAX} properties to sort by"),
+            format_args!("\"sort\" has more than {COMPARATORS_MAX} comparators"),
         )),
     }
 }

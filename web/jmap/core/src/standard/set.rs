@@ -62,7 +62,7 @@ pub(super) fn check_object_count(count: usize, limits: &Limits) -> Result<(), Me
         false => Ok(()),
         true => Err(MethodError::new(
             MethodErrorType::RequestTooLarge,
-            format_args!("{count} objects, more than \"maxObjectsInSet\""),
+            format_args!("{count} objects exceed \"maxObjectsInSet\""),
         )),
     }
 }

@@ -22,7 +22,7 @@ pub(super) async fn copy(
     let blobs: Vec<Id> = arguments.take("blobIds")?;
     arguments.finish()?;
     if blobs.len() > context.limits.max_objects_in_set {
-        let text = format!("{} blobs, more than \"maxObjectsInSet\"", blobs.len());
+        let text = format!("{} blobs exceed \"maxObjectsInSet\"", blobs.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let to = methods.open(context, &account_id).await?;

@@ -28,7 +28,7 @@ const SELECTED_BYTES_MAX: usize = 16 << 20;
 
 /// Requested property of a blob.
 enum Property {
-    /// Text, or base64 for other bytes.
+    /// Text, or base64 if the data is not valid UTF-8.
     Data,
     Text,
     Base64,
@@ -39,7 +39,7 @@ enum Property {
 impl Property {
     fn parse(name: &str) -> Result<Property, MethodError> {
         let unknown =
-            || MethodError::invalid_arguments(format_args!("there is no property \"{name}\""));
+            || MethodError::invalid_arguments(format_args!("unknown property \"{name}\""));
         Ok(match name {
             "data" => Property::Data,
             "data:asText" => Property::Text,

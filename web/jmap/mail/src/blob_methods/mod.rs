@@ -67,7 +67,7 @@ fn take_ids(
 ) -> Result<(Vec<Id>, Vec<IdReference>), MethodError> {
     let references: Vec<IdReference> = arguments.take("ids")?;
     if references.len() > context.limits.max_objects_in_get {
-        let text = format!("{} ids, more than \"maxObjectsInGet\"", references.len());
+        let text = format!("{} ids exceed \"maxObjectsInGet\"", references.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let (mut ids, mut unknown) = (Vec::new(), Vec::new());

@@ -52,7 +52,7 @@ pub(super) async fn upload(
     arguments.finish()?;
     let account = methods.open(context, &account_id).await?;
     if create.len() > context.limits.max_objects_in_set {
-        let text = format!("{} blobs, more than \"maxObjectsInSet\"", create.len());
+        let text = format!("{} blobs exceed \"maxObjectsInSet\"", create.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let (mut created, mut not_created) = (Map::new(), BTreeMap::new());

@@ -352,7 +352,7 @@ fn parse_headers(
         {
             return Err(WrongProperty::new(
                 property,
-                "the server chooses the encoding",
+                "cannot be set: the server chooses the encoding",
             ));
         }
         headers.add(&property, &header, value)?;

@@ -1,4 +1,4 @@
-//! Updates of emails that leave their copies in hidden mailboxes alone.
+//! Email updates that do not affect copies in mailboxes hidden from the user.
 //!
 //! The store's update of an email applies to all its copies, and takes the flags of a new copy from
 //! any of them. For a guest, an update is therefore split into operations on single mailboxes, as an

@@ -107,7 +107,7 @@ async fn copy_email(
     let received = take_received(&mut properties)?;
     properties.retain(|_, value| !value.is_null());
     if let Some(name) = properties.keys().next() {
-        let text = "only mailboxIds, keywords and receivedAt of a copy can be set";
+        let text = "only mailboxIds, keywords and receivedAt can be set on a copy";
         return Err(SetError::invalid_properties([name], text));
     }
     let message = MessageId::parse(id.as_str()).ok_or_else(not_found)?;

@@ -40,7 +40,8 @@ pub(crate) struct NewEmail {
     pub(crate) key: [u8; 32],
 }
 
-/// Names of an account's mailboxes, which deliveries use to address them.
+/// Names of an account's mailboxes, which are needed because a delivery specifies mailboxes by
+/// name.
 pub(crate) type MailboxNames = std::collections::HashMap<MailboxId, MailboxName>;
 
 impl MailAccount<'_> {

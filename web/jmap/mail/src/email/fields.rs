@@ -197,7 +197,7 @@ fn parse_properties<P>(
     let names = names.unwrap_or_else(|| defaults.iter().map(|name| (*name).to_owned()).collect());
     if names.len() > PROPERTIES_MAX {
         return Err(MethodError::invalid_arguments(format_args!(
-            "{} properties, the limit is {PROPERTIES_MAX}",
+            "too many properties: {}; the limit is {PROPERTIES_MAX}",
             names.len()
         )));
     }

@@ -107,7 +107,7 @@ async fn all_ids(account: &MailAccount<'_>, count_max: usize) -> Result<Vec<Id>,
     let index = index.get();
     let emails = index.by_received();
     if emails.len() > count_max {
-        let text = format!("{} emails, more than \"maxObjectsInGet\"", emails.len());
+        let text = format!("{} emails exceed \"maxObjectsInGet\"", emails.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     Ok(emails.map(|row| email_id(row.message)).collect())

@@ -46,7 +46,7 @@ pub(crate) async fn import(
     let emails = arguments.take_creations("emails")?;
     arguments.finish()?;
     if emails.len() > context.limits.max_objects_in_set {
-        let text = format!("{} emails, more than \"maxObjectsInSet\"", emails.len());
+        let text = format!("{} emails exceed \"maxObjectsInSet\"", emails.len());
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let mut account = methods.open(context, &account_id).await?;
@@ -126,7 +126,7 @@ async fn import_email(
     Ok((email, steps))
 }
 
-/// True if the first line is a header field, as that of every message is.
+/// True if the first line is a header field, as in every message.
 pub(crate) fn looks_like_message(raw: &[u8]) -> bool {
     let first = parse_header_fields(&raw[..raw.len().min(HEADER_BYTES_MAX)]).next();
     first.is_some_and(|field| !field.name.is_empty() && field.name.iter().all(u8::is_ascii_graphic))

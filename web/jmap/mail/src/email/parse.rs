@@ -37,7 +37,10 @@ pub(crate) async fn parse(
     let fields = EmailFields::take_for_parse(&mut arguments)?;
     arguments.finish()?;
     if blob_ids.len() > BLOBS_MAX {
-        let text = format!("{} blobs, the limit is {BLOBS_MAX}", blob_ids.len());
+        let text = format!(
+            "too many blobs: {}; the limit is {BLOBS_MAX}",
+            blob_ids.len()
+        );
         return Err(MethodError::new(MethodErrorType::RequestTooLarge, text));
     }
     let account = methods.open(context, &account_id).await?;

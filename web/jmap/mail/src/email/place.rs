@@ -125,7 +125,7 @@ pub(crate) fn parse_update(
             }
             _ => {
                 let text =
-                    "only keywords and mailboxIds of an email can be changed, to true or null";
+                    "only keywords and mailboxIds can change; their entries must be true or null";
                 return Err(SetError::invalid_properties([patch.path.join("/")], text));
             }
         }

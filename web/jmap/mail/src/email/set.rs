@@ -186,7 +186,7 @@ impl EmailSetter<'_> {
         }
     }
 
-    /// Reads the emails that exist for the user, and the ids of those with further, hidden copies.
+    /// Reads the emails that exist for the user, and the ids of those that also have hidden copies.
     async fn read_emails(
         &self,
         ids: Vec<MessageId>,
@@ -291,8 +291,8 @@ impl EmailSetter<'_> {
         patch
     }
 
-    /// Refuses the updates for which a guest lacks a right, and applies those that must not reach
-    /// hidden copies. Returns the others.
+    /// Refuses the updates for which a guest lacks a right, and applies those that must not affect
+    /// hidden copies. Returns the remaining updates.
     async fn execute_for_guest(
         &mut self,
         updates: Vec<(Change, EmailUpdate)>,

@@ -242,7 +242,7 @@ impl KeywordTest {
     }
 }
 
-/// System flags that JMAP shows, by their names there (RFC 8621 §4.1.1).
+/// System flags that JMAP shows, with their JMAP keyword names (RFC 8621 §4.1.1).
 pub(crate) const SYSTEM_KEYWORDS: [(SystemFlags, &str); 4] = [
     (SystemFlags::DRAFT, "$draft"),
     (SystemFlags::SEEN, "$seen"),

@@ -3,8 +3,8 @@
 //! An index is loaded once, and then updated incrementally. Each request fetches the latest
 //! changes, so it sees everything committed before it.
 //!
-//! Guests who can read only some mailboxes of an account have an index of just those, which they
-//! share with all who can read the same ones.
+//! Guests who can read only some mailboxes of an account have an index of only those mailboxes, shared among
+//! all guests who can read the same set.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -54,8 +54,8 @@ impl Default for IndexCache {
 }
 
 impl IndexCache {
-    /// Returns the index of an account with all that was committed before the call; `None` if there is no such
-    /// account. It covers the `readable` mailboxes, or else all.
+    /// Returns the index of an account including every change committed before the call; `None` if there is no
+    /// such account. It covers the `readable` mailboxes, or all mailboxes for `None`.
     pub(crate) async fn read(
         &self,
         store: &dyn Mailstore,

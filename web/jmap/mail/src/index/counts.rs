@@ -26,9 +26,8 @@ struct UnreadPlaces {
 impl AccountIndex {
     /// Counts of all mailboxes with emails.
     ///
-    /// Computes the counts of each mailbox. A thread is unread if any of its emails is, in any
-    /// mailbox. The trash is counted separately, because clients do not mix its emails with those
-    /// of other mailboxes in a thread.
+    /// A thread is unread if any of its emails is, in any mailbox. The trash is counted separately,
+    /// because clients do not mix its emails with those of other mailboxes in a thread.
     pub(crate) fn count(&self, trash: Option<MailboxId>) -> HashMap<MailboxId, MailboxCounts> {
         let is_unread = |system: SystemFlags| {
             !system.contains(SystemFlags::SEEN) && !system.contains(SystemFlags::DRAFT)

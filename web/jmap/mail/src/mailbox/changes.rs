@@ -88,7 +88,7 @@ pub(crate) async fn changes(
     Ok(reply(page, mailboxes, only_counts))
 }
 
-/// Reports the counts of all readable mailboxes as changed if any message has.
+/// Reports the counts of all readable mailboxes as changed if any message has changed.
 async fn guest_changes(
     account: &MailAccount<'_>,
     asked: ChangesArguments,

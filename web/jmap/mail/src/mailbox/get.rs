@@ -138,7 +138,7 @@ impl MailMethods {
 }
 
 /// Builds `myRights`. The flags are false if the mailbox cannot be renamed or deleted despite the
-/// rights, as the inbox cannot.
+/// rights, as is the case for the inbox.
 pub(super) fn my_rights(
     rights: Rights,
     (can_rename, can_delete): (bool, bool),

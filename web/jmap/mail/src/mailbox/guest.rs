@@ -36,7 +36,7 @@ impl MailAccount<'_> {
     }
 }
 
-/// Refuses unless at most the counts of mailboxes differ between two states.
+/// Fails if two states differ in anything but the mailbox counts.
 pub(super) fn require_same_tree(since: &str, current: &str) -> Result<(), MethodError> {
     let digests = [since, current].map(|state| state.split_once('.').map(|(_, digest)| digest));
     match digests[0] == digests[1] {
@@ -45,8 +45,9 @@ pub(super) fn require_same_tree(since: &str, current: &str) -> Result<(), Method
     }
 }
 
-/// Builds the tree without the names of hidden mailboxes. A mailbox below one of those becomes a
-/// child of its nearest visible ancestor, with a number if its name is taken there.
+/// Builds the tree without the names of hidden mailboxes. A mailbox below a hidden one becomes a
+/// child of its nearest visible ancestor, with a number added if that ancestor already has a child
+/// of that name.
 fn guest_tree(view: &GuestView, subscribed: &HashSet<&str>) -> MailboxTree {
     let mailboxes = view.mailboxes.values().map(|shared| shared.info.clone());
     let mut tree = MailboxTree::new(MailboxList {

@@ -211,7 +211,8 @@ impl MailboxSetter<'_> {
         Ok(self.execute(annotate).await?.map(|_| ()))
     }
 
-    /// Changes a subscription. A guest's is kept in the guest's own account, as in IMAP.
+    /// Changes a subscription. A guest's subscription is kept in the guest's own account, as in
+    /// IMAP.
     async fn subscribe(&mut self, name: MailboxName, subscribed: bool) -> Outcome<()> {
         let (account, name) = match &self.account.guest {
             None => (self.account.id, Ok(name)),

@@ -77,8 +77,8 @@ impl MailAccount<'_> {
         Ok(lists)
     }
 
-    /// Validates patches of `shareWith`, and returns the changes to the ACL. Each user who gets rights
-    /// is entered in the index of shares, which must happen before the ACL is written.
+    /// Validates patches of `shareWith`, and returns the changes to the ACL. Each user who is granted
+    /// rights is added to the index of shares, which must happen before the ACL is written.
     pub(super) async fn plan_sharing(
         &self,
         list: &ShareList,
@@ -180,8 +180,8 @@ impl ShareList {
         Value::Object(self.0.iter().map(entry).collect())
     }
 
-    /// Replaces the former id of a renamed user in the path of a patch. Otherwise a client that has
-    /// not read the list since would remove nothing, and be told that it has.
+    /// Replaces the former id of a renamed user in the path of a patch. Otherwise a removal by a
+    /// client with a stale list would be reported as successful, but remove nothing.
     fn current_path(&self, path: &str) -> Option<String> {
         let id = path.split('/').nth(1)?;
         let grantee = Some(AclGrantee::Account(account_number(id)?));
@@ -211,8 +211,8 @@ impl ShareList {
 }
 
 impl Share {
-    /// Returns the changes that lead to a `MailboxRights` object, or to no entry. IMAP rights behind
-    /// unchanged properties are kept.
+    /// Returns the ACL changes needed to match a `MailboxRights` object, or to remove the entry. IMAP
+    /// rights that correspond to unchanged properties are kept.
     fn change_to(self, wanted: Option<&Value>) -> Result<Vec<AclChange>, SetError> {
         let before = self.by_acl | self.always;
         let (mut added, mut removed) = (Rights::NONE, before);
@@ -278,7 +278,7 @@ fn parse_rights(value: &Value) -> Result<Rights, SetError> {
     match has("mayRename") == has("mayDelete") {
         true => Ok(rights),
         false => Err(invalid(
-            "mayRename and mayDelete are one right, and must be equal",
+            "mayRename and mayDelete map to the same IMAP right, and must be equal",
         )),
     }
 }

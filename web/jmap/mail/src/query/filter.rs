@@ -327,7 +327,8 @@ impl FilterCompiler<'_> {
             .count()
             >= THREAD_TESTS_MAX
         {
-            let text = format!("more than {THREAD_TESTS_MAX} thread keyword conditions");
+            let text =
+                format!("the filter has more than {THREAD_TESTS_MAX} thread keyword conditions");
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
         }
         self.is_by_email = false;
@@ -353,7 +354,7 @@ impl FilterCompiler<'_> {
         let words = parse_words(text);
         self.words += words.len();
         if self.words > WORDS_MAX {
-            let text = format!("more than {WORDS_MAX} words to search for");
+            let text = format!("the filter has more than {WORDS_MAX} words");
             return Err(MethodError::new(MethodErrorType::UnsupportedFilter, text));
         }
         let nodes = words.iter().map(|word| self.message(test(word)));

@@ -155,7 +155,7 @@ impl EmailOrder {
         if let Some(collation) = &comparator.collation
             && !["i;ascii-casemap", "i;unicode-casemap"].contains(&&**collation)
         {
-            return unsupported(format!("there is no collation \"{collation}\""));
+            return unsupported(format!("unsupported collation \"{collation}\""));
         }
         Ok(match &*comparator.property {
             "receivedAt" => SortKey::Received,

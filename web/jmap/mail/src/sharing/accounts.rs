@@ -1,8 +1,8 @@
 //! The shared accounts in a user's session object.
 //!
 //! Every response carries the state of the session object, which depends on these accounts. So that
-//! no request waits for them, each process caches the list and renews it in the background. Access
-//! never depends on this cache.
+//! no request waits for them, each process caches the list and refreshes it in the background.
+//! Access never depends on this cache.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,21 +57,21 @@ struct AccountList {
     accounts: Arc<[SharedAccount]>,
     /// Grants in the directory from which the accounts were found.
     delegated: BTreeMap<AccountId, DelegatedAccess>,
-    /// Time from which the accounts are to be read again; `None` for now.
+    /// Time at which the accounts are due to be read again; `None` means immediately.
     read_at: Option<Instant>,
-    /// Time from which the next check may start; `None` for now.
+    /// Earliest start of the next check; `None` means immediately.
     check_at: Option<Instant>,
     is_checking: bool,
     /// Number of reads that have started. They may finish in any order.
     reads: u64,
-    /// Number of the read that found the accounts.
+    /// Sequence number of the read that found the accounts.
     stored_read: u64,
-    /// Number of the first read that reflects all known changes.
+    /// Sequence number of the first read that reflects all known changes.
     needed_read: u64,
 }
 
 impl AccountList {
-    /// Has the accounts read again, even if a read is under way.
+    /// Forces the accounts to be read again, even if a read is in flight.
     fn expire(&mut self) {
         self.needed_read = self.reads + 1;
     }
@@ -93,14 +93,14 @@ impl AccountLists {
         self.0.get_with(user, Arc::default)
     }
 
-    /// Has a user's list read again at its next check.
+    /// Forces a user's list to be read again at its next check.
     pub(crate) fn expire(&self, user: AccountId) {
         if let Some(list) = self.0.get(&user) {
             list.lock().expire();
         }
     }
 
-    /// Corrects a user's list by the result of an access check.
+    /// Corrects a user's list using the result of an access check.
     pub(super) fn note_access(&self, user: AccountId, owner: AccountId, has_access: bool) {
         let Some(list) = self.0.get(&user) else {
             return;

@@ -2,11 +2,11 @@
 //!
 //! The account's MODSEQ and its list of changed emails would reveal activity in hidden mailboxes, so
 //! both are derived from the readable mailboxes alone. A state is `modseq.digest.uids`: the highest
-//! MODSEQ of those mailboxes, a digest of their ids, and the UIDNEXT of each. The last tells an email
-//! that is new to the guest from one that has changed.
+//! MODSEQ of those mailboxes, a digest of their ids, and the UIDNEXT of each. The UIDNEXT values
+//! distinguish an email that is new to the guest from one that has changed.
 //!
-//! The store names a removed message only by its UID. [`KnownCopies`] maps that to the email. If it
-//! cannot, the client gets `cannotCalculateChanges`, and fetches its emails again.
+//! The store identifies a removed message only by its UID. [`KnownCopies`] maps that to the email. If
+//! it cannot, the client gets `cannotCalculateChanges`, and fetches its emails again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,7 @@ struct EarlierState {
 }
 
 impl EarlierState {
-    /// True if a copy with this UID had been added to the mailbox.
+    /// True if the copy with this UID had already been added to the mailbox at the client's state.
     fn had(&self, mailbox: MailboxId, uid: Uid) -> bool {
         let next = self.uid_next.get(&mailbox);
         next.is_some_and(|next| uid.get() < *next)
@@ -95,7 +95,7 @@ impl GuestView {
         hasher.finalize().to_hex()[..16].to_owned()
     }
 
-    /// Parses a state; `None` unless it is an earlier one of the same mailboxes.
+    /// Parses a state; `None` unless it is an earlier state of the same set of mailboxes.
     fn parse_email_state(&self, state: &str) -> Option<EarlierState> {
         let (modseq, rest) = state.split_once('.')?;
         let (digest, uids) = rest.split_once('.')?;
@@ -114,7 +114,7 @@ impl GuestView {
 /// Emails with a changed or removed copy.
 #[derive(Default)]
 struct TouchedEmails {
-    /// True for each email of which a touched copy existed at the client's state.
+    /// For each email, true if one of its changed or removed copies existed at the client's state.
     existed: BTreeMap<MessageId, bool>,
     /// Threads of the emails with a removed copy.
     threads: BTreeMap<MessageId, ThreadId>,
@@ -183,7 +183,8 @@ impl MailAccount<'_> {
         pages.try_collect().await.map_err(store_error)
     }
 
-    /// Finds the emails behind the changes of mailboxes; `None` if they are incomplete or too many.
+    /// Finds the emails affected by mailbox changes; `None` if the changes are incomplete or too
+    /// many.
     fn touched_emails(
         &self,
         earlier: &EarlierState,
@@ -208,8 +209,8 @@ impl MailAccount<'_> {
         (touched.existed.len() <= CHANGES_MAX as usize).then_some(touched)
     }
 
-    /// Finds emails that the store counts as created again, because they have lost `\Deleted`. The
-    /// result includes hidden emails.
+    /// Finds emails that the store counts as created again, because their `\Deleted` flag was
+    /// cleared. The result includes hidden emails.
     async fn restored_emails(
         &self,
         earlier: &EarlierState,

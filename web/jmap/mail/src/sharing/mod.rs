@@ -1,7 +1,8 @@
 //! Mailboxes that other users share, by the same ACLs as in IMAP (RFC 4314, RFC 9670).
 //!
-//! Each owner is a further account. `view` holds what a guest may see of it, `changes` computes
-//! changes that reveal nothing else, and `accounts` lists the accounts for the session object.
+//! Each owner appears as an additional JMAP account. `view` holds what a guest may see of it,
+//! `changes` computes changes that reveal nothing else, and `accounts` lists the accounts for the
+//! session object.
 
 mod accounts;
 mod changes;

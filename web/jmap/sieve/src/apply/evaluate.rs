@@ -1,5 +1,5 @@
-//! Running of a script over stored emails. Of its actions, only `keep`, `fileinto` and `discard`
-//! leave this module.
+//! Runs a script over stored emails. Of its actions, only `keep`, `fileinto` and `discard` leave
+//! this module.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,14 +24,14 @@ pub(super) struct Verdict {
     pub(super) decision: Option<Result<Decision, String>>,
 }
 
-/// Actions to carry out for an email.
+/// Actions to execute for an email.
 pub(super) struct Decision {
     pub(super) email: EmailRecord,
     pub(super) stores: Vec<Store>,
     pub(super) discards: bool,
 }
 
-/// Compiled script with everything that it may ask for, so that running it needs no I/O.
+/// Compiled script with all the data that it may need, so that running it needs no I/O.
 pub(super) struct Evaluator {
     script: Arc<Script>,
     /// Texts of the scripts that it may include.
@@ -47,7 +47,8 @@ pub(super) struct Evaluator {
 }
 
 impl Evaluator {
-    /// Compiles a script. The site's limits on redirects are not checked, as none is carried out.
+    /// Compiles a script. The site's limits on redirects are not checked, as no redirect is
+    /// executed.
     pub(super) async fn new(
         methods: &SieveMethods,
         account: AccountId,
@@ -94,8 +95,8 @@ impl Evaluator {
         self.script.needs_body() || !self.script.includes().is_empty()
     }
 
-    /// Runs the script for the first emails of a page: at least one, and no more once they have
-    /// taken as much work as one message may.
+    /// Runs the script for the leading emails of a page. Processes at least one, and stops once the
+    /// total work reaches the limit for a single message.
     pub(super) fn run_page(&mut self, page: Vec<PageEntry>) -> Vec<Verdict> {
         let mut verdicts = Vec::new();
         for PageEntry { uid, email } in page {

@@ -1,4 +1,4 @@
-//! Carrying out of a script's decisions as updates of emails.
+//! Executes a script's decisions as email updates.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -101,7 +101,7 @@ impl<'a> Filer<'a> {
         self.mailboxes.clone()
     }
 
-    /// Carries out the first verdicts, at least one. Returns the counts and the last UID done.
+    /// Executes the leading verdicts, at least one. Returns the counts and the last UID processed.
     pub(super) async fn file(
         &mut self,
         verdicts: Vec<Verdict>,
@@ -256,8 +256,8 @@ impl Change {
     }
 }
 
-/// Flags of all stores that the email lacks in `source`. `\Deleted` is left out, because it would
-/// hide the email and let it be expunged.
+/// Flags that any `keep` or `fileinto` sets and that the email lacks in `source`. `\Deleted` is
+/// left out, because it would hide the email and let it be expunged.
 fn new_flags(decision: &Decision, source: MailboxId) -> Flags {
     let mut flags = Flags::default();
     for name in decision.stores.iter().flat_map(|store| &store.flags) {

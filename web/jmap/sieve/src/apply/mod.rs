@@ -92,7 +92,7 @@ pub(crate) async fn apply(
     let mut uids = uids.ok_or_else(no_mailbox)?;
     if let Some(cursor) = cursor {
         let left = parse_cursor(&cursor, mailbox).ok_or_else(|| {
-            MethodError::invalid_arguments("the cursor is not from a response for this mailbox")
+            MethodError::invalid_arguments("the cursor was not issued for this mailbox")
         })?;
         uids = uids.intersection(&left);
     }
@@ -141,8 +141,8 @@ impl SieveMethods {
     }
 }
 
-/// Cursor for the UIDs that are left; `None` if there are none. Its upper end keeps mail that
-/// arrives meanwhile out of the run, so that every run ends.
+/// Cursor for the UIDs that are left; `None` if there are none. Its upper bound excludes mail that
+/// arrives during the run, so that every run terminates.
 fn format_cursor(mailbox: MailboxId, left: &UidSet) -> Option<String> {
     Some(format!("{mailbox}-{}-{}", left.first()?, left.last()?))
 }

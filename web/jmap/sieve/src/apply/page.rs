@@ -1,4 +1,4 @@
-//! Reading of one page of a mailbox's emails.
+//! Reads one page of a mailbox's emails.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,7 +10,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, MailboxId, MessageId, SystemFlags, Uid, UidSet};
 
-/// A page ends with the email that takes it to this many bytes.
+/// Size at which a page ends. The email that reaches this size is still included.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum concurrent reads of messages.

@@ -1,5 +1,5 @@
-//! The changes that are pushed to a user (RFC 8620 §7.1): the one source of the event stream, the
-//! WebSocket and push subscriptions.
+//! The changes that are pushed to a user (RFC 8620 §7.1): the single source of the event stream, the WebSocket
+//! and push subscriptions.
 //!
 //! Each change comes with a *push state*, `MODSEQ[-[POLLED][~SHARED]]`: the state of the user's own
 //! mail up to which the client has been notified, and digests of the polled states and of the
@@ -39,7 +39,7 @@ const INBOX_DELIVERY: &str = "InboxDelivery";
 /// Polling interval for states that have no change notifications, for a connected client.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Polling interval for a push subscription, of which one node may serve very many.
+/// Polling interval for a push subscription, as one node may serve very many subscriptions.
 const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_secs(900);
 
 /// Consumer of changes.

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 /// Number of changed emails that one read scans for new ones.
 const CHANGES_PER_PAGE: u32 = 100;
 
-/// Maximum number of such pages in a search for unread mail. Beyond that, new mail is reported even
-/// if there may be none.
+/// Maximum number of pages of changes read in a search for unread mail. Beyond that, new mail is
+/// reported even if there may be none.
 const PAGES_MAX: usize = 50;
 
 /// Retry delay after a node was unreachable.

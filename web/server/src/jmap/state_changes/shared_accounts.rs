@@ -1,7 +1,7 @@
 //! Changes of the accounts that are shared with the user.
 //!
-//! The list of accounts only says where to look. Each state is read with the user's current rights
-//! just before it is reported, so nothing is pushed after a share is revoked.
+//! The list of accounts only determines which accounts are checked. Each state is read with the
+//! user's current rights just before it is reported, so nothing is pushed after a share is revoked.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use super::{Consumer, JmapServer, digest_of};
 /// Interval at which a connection checks the node's cached list of shared accounts.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout for reading an account, which delays the changes of the others meanwhile.
+/// Timeout for reading an account, because the read delays the changes of the other accounts.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Delay before an account that could not be read is tried again.
@@ -42,11 +42,12 @@ struct WatchedAccount {
     watch: Option<AccountWatch>,
     /// Time at which the states are to be read; `None` while they are known.
     read_at: Option<Instant>,
-    /// States that the client knows; `None` if it has not heard of the account.
+    /// States that the client knows; `None` if the account has not been reported to it.
     told: Option<TypeStates>,
 }
 
-/// Watch and states of an account; `None` if it cannot be read, and no states without access.
+/// Watch and states of an account; `None` if it cannot be read. The states are absent if the user
+/// has no access.
 type Reading = Option<(AccountWatch, Option<TypeStates>)>;
 
 impl SharedAccounts {

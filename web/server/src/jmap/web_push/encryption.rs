@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of a plaintext that every push service accepts once it is encrypted (RFC 8291 §4).
 pub(super) const PLAINTEXT_BYTES_MAX: usize = 3_993;
 
-/// Record size in the header, which must exceed that of the only record (RFC 8291 §4).
+/// Record size in the header, which must exceed the size of the only record (RFC 8291 §4).
 const RECORD_BYTES: u32 = 4_096;
 
 /// Padding delimiter of the last record (RFC 8188 §2).
 const LAST_RECORD: u8 = 2;
 
-/// Keys of a subscription. Stored.
+/// Keys of a subscription. They are part of its stored record.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PushKeys {
     /// Public P-256 key of the device, as an uncompressed point.

@@ -21,10 +21,10 @@ const WANTED_KEY: &[u8] = b"w";
 
 const LEASE_KEY: &[u8] = b"l";
 
-/// Time after which a silent holder is replaced.
+/// Time after which a holder that has not renewed the lease is replaced.
 const LEASE: Duration = Duration::from_secs(10);
 
-/// Time after which a holder that cannot renew stops: before it is replaced.
+/// Time after which a holder that cannot renew the lease stops sending. Shorter than [`LEASE`].
 const HELD_FOR: Duration = Duration::from_secs(9);
 
 /// Interval of renewals, and of the other nodes' reads.
@@ -39,7 +39,7 @@ pub(super) struct SenderLease {
     since: Instant,
 }
 
-/// Request for a sender, as read at one time. Each request replaces the last with random bytes.
+/// Snapshot of the table entry that requests a sender. Each renewal writes new random bytes.
 pub(super) struct SenderRequest(Vec<u8>);
 
 impl SenderRequest {

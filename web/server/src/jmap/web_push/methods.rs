@@ -88,7 +88,7 @@ impl PushMethods {
         let get = GetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
         if get.properties.is_some() && (get.wants("url") || get.wants("keys")) {
-            let text = "\"url\" and \"keys\" are private to the device";
+            let text = "\"url\" and \"keys\" cannot be read: they are private to the device";
             return Err(MethodError::new(MethodErrorType::Forbidden, text));
         }
         let row = account_row::read::<Subscriptions>(&*self.0.tables, caller.account).await;
@@ -116,7 +116,7 @@ impl PushMethods {
         let mut set = SetArguments::take(&mut arguments, &context.limits)?;
         arguments.finish()?;
         if !self.0.is_enabled().await.map_err(store_failure)? {
-            let text = "push subscriptions are available once all nodes are upgraded";
+            let text = "push subscriptions are unavailable until all nodes are upgraded";
             return Err(MethodError::new(MethodErrorType::Forbidden, text));
         }
         let creations = self.parse_creations(caller, std::mem::take(&mut set.create), context);
@@ -273,16 +273,18 @@ impl SetCall<'_> {
         Ok((id, changed))
     }
 
-    /// Adds a subscription, unless an earlier attempt of the request has.
+    /// Adds a subscription, unless an earlier attempt of the request has already added it.
     fn add(&self, row: &mut Subscriptions, new: Subscription) -> Result<Subscription, SetError> {
         let is_same = |known: &&Subscription| known.id == new.id && self.caller.owns(known);
         let earlier = row.list.iter().find(is_same).cloned();
         if earlier.is_none() && row.list.len() >= SUBSCRIPTIONS_MAX {
-            let text = format!("an account can have {SUBSCRIPTIONS_MAX} push subscriptions");
+            let text =
+                format!("an account can have at most {SUBSCRIPTIONS_MAX} push subscriptions");
             return Err(SetError::new(SetErrorType::OverQuota, text));
         }
         if row.verifications.len() >= VERIFICATIONS_MAX {
-            let text = format!("an account can create {VERIFICATIONS_MAX} subscriptions an hour");
+            let text =
+                format!("an account is limited to {VERIFICATIONS_MAX} new subscriptions per hour");
             return Err(SetError::new(SetErrorType::RateLimit, text));
         }
         row.verifications.push(Timestamp::now());

@@ -11,7 +11,7 @@
 //! | `s`, account | the account's subscriptions |
 //! | `p`, account, subscription id | push state up to which changes have been sent |
 //! | `i`, account | none: the account may have verified subscriptions |
-//! | `w` | request for a sender: some account may have |
+//! | `w` | request for a sender: some account may have subscriptions |
 //! | `l` | lease of the sender |
 //! | `k` | VAPID key |
 //! | `h`, `r…` | broadcast of the accounts whose subscriptions have changed |
@@ -68,7 +68,7 @@ pub struct WebPushServices {
     pub(super) shutdown: ShutdownSignal,
 }
 
-/// Numbers of a node's requests to push services.
+/// Counters of a node's requests to push services.
 #[derive(Debug, Default)]
 pub struct WebPushCounters {
     accepted: AtomicU64,
@@ -166,7 +166,8 @@ impl WebPush {
         }
     }
 
-    /// True if all nodes know subscriptions. They came with the level of the revocation log.
+    /// True if all nodes support subscriptions, which were introduced at the same feature level as
+    /// the revocation log.
     async fn is_enabled(&self) -> Result<bool, StoreError> {
         self.mailstore
             .has_known_feature_level(LEVEL_REVOCATIONS)

@@ -15,14 +15,14 @@ use super::{
     subscription::{LIFETIME_MAX, Subscription},
 };
 
-/// Maximum lifetime of a subscription that was made with a token, whose own end is unknown: the
-/// least that RFC 8620 §7.2 recommends.
+/// Maximum lifetime of a subscription that was made with a token, whose own expiry is unknown. It
+/// is the minimum that RFC 8620 §7.2 recommends.
 const TOKEN_LIFETIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Maximum length of a URL. Those of the browsers' push services have less than 1,000 bytes.
+/// Maximum length of a URL. The URLs of the browsers' push services are under 1,000 bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
-/// Maximum length of a `deviceClientId`: that of a JMAP id.
+/// Maximum length of a `deviceClientId`: the same as for a JMAP id.
 const DEVICE_ID_BYTES_MAX: usize = 255;
 
 /// Maximum number of names in `types`, and their maximum length.
@@ -153,7 +153,7 @@ impl Subscription {
 }
 
 impl KeyTexts {
-    /// Decodes and tries the keys. Clients send them with and without padding.
+    /// Decodes and validates the keys. Clients send them with and without padding.
     fn parse(&self) -> Option<PushKeys> {
         let decode = |text: &str| {
             let text = text

@@ -17,7 +17,7 @@ use crate::{GuardedClient, OutboundError, jmap::state_changes::StateChange};
 /// Time for which a push service keeps a change for a device that is offline.
 const CHANGE_TTL_SECONDS: u32 = 24 * 3600;
 
-/// Time for which it keeps a verification, which the client is waiting for.
+/// Time for which a push service keeps a verification message, which the client is waiting for.
 const VERIFICATION_TTL_SECONDS: u32 = 3600;
 
 /// Status and header of a push service's response.
@@ -65,7 +65,7 @@ impl PushTransport for GuardedClient {
 pub(super) struct PushMessage {
     json: String,
     ttl_seconds: u32,
-    /// True if the message should wake a device that saves power (RFC 8030 §5.3).
+    /// True if the message should wake a device in power-saving mode (RFC 8030 §5.3).
     is_urgent: bool,
     /// Accounts and data types of a change. A later message about the same ones replaces this one
     /// while the device is offline (RFC 8030 §5.4).
@@ -79,7 +79,7 @@ pub(super) enum SendOutcome {
     Accepted,
     /// The push service no longer knows the subscription (RFC 8030 §7.3).
     Gone,
-    /// The message may be sent again, not before the delay that the push service has asked for.
+    /// The message may be retried, but not before the delay that the push service has requested.
     Failed(Duration),
 }
 
@@ -125,7 +125,7 @@ impl PushMessage {
 }
 
 impl WebPush {
-    /// Sends a message once. The caller holds one of the node's turns.
+    /// Sends a message once. The caller holds one of the node's request permits.
     pub(super) async fn send(&self, to: &Subscription, message: PushMessage) -> SendOutcome {
         let (transport, counters) = (&self.services.transport, &self.services.counters);
         // Only the origin is logged: the rest of the URL is a secret.

@@ -36,19 +36,19 @@ const ACCOUNTS_MAX: u32 = 200_000;
 /// Interval at which announcements are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Retention of an announcement. It also lets one read return 600 of them.
+/// Retention of an announcement. It also allows a single read to return 600 announcements.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(300);
 
 /// Interval at which all accounts are read again, in case an announcement was missed.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Maximum number of accounts read per poll, which spreads the start of a sender.
+/// Maximum number of accounts read per poll, which spreads out the load when a sender starts.
 const BATCH_MAX: usize = 1_000;
 
 /// Number of accounts that are read concurrently.
 const READ_AHEAD: usize = 32;
 
-/// Tells the present sender and all later ones that an account's subscriptions have changed.
+/// Notifies the current sender and all later ones that an account's subscriptions have changed.
 pub(super) async fn announce(
     tables: &Arc<dyn SharedTables>,
     account: AccountId,
@@ -122,7 +122,7 @@ impl RunningTask {
 }
 
 impl Sender {
-    /// Keeps the tasks in step with the stored subscriptions. Failed reads are repeated.
+    /// Keeps the tasks in sync with the stored subscriptions. Failed reads are retried.
     async fn run(mut self) {
         let mut announcements = announcements(&self.push.tables);
         let mut next_scan = Instant::now();

@@ -17,7 +17,7 @@ pub(super) const LIFETIME_MAX: Duration = SESSION_IDLE_MAX;
 /// the account's rate limit.
 const VERIFICATION_PERIOD: Duration = Duration::from_secs(3600);
 
-/// Subscriptions of an account, with all its credentials.
+/// Subscriptions of an account, across all its credentials.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Subscriptions {
     pub(super) list: Vec<Subscription>,
@@ -40,7 +40,7 @@ pub(super) struct Subscription {
     pub(super) expires: Timestamp,
     /// Data types to push; `None` for all.
     pub(super) types: Option<Vec<String>>,
-    /// State of the account at the creation, from which the first message reports.
+    /// State of the account when the subscription was created; the baseline for the first message.
     pub(super) first_state: ModSeq,
 }
 

@@ -26,13 +26,13 @@ use crate::jmap::{
 /// Average interval between the messages of a subscription. Changes in between are combined.
 const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Number of messages that follow the first without that interval.
+/// Number of messages that may follow the first in a burst, ignoring [`MESSAGE_INTERVAL`].
 const BURST: u32 = 10;
 
 /// Delay after a failure, which doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 
-/// Maximum delay after a failure, also if the push service asks for more.
+/// Maximum delay after a failure, even if the push service asks for more.
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 /// Sends the changes of one subscription.

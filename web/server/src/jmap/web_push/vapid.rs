@@ -20,7 +20,7 @@ use serde_json::json;
 /// Key of the table entry, whose value is a PKCS #8 document.
 const ENTRY: &[u8] = b"k";
 
-/// Lifetime of a token: half of the maximum (RFC 8292 §2), which tolerates a wrong clock.
+/// Lifetime of a token: half of the maximum (RFC 8292 §2), which tolerates clock skew.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// Signing key of the cluster.
@@ -60,7 +60,7 @@ impl VapidKey {
     }
 }
 
-/// Stores a new key unless another node has been faster, and returns the stored one.
+/// Stores a new key unless another node has stored one first, and returns the stored one.
 async fn create(tables: &dyn SharedTables) -> Result<Vec<u8>, StoreError> {
     let document =
         EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())

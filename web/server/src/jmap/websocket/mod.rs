@@ -2,7 +2,8 @@
 //!
 //! A client authenticates the handshake with an `Authorization` header, a [`ticket`], or the
 //! session cookie. Browsers apply no CORS to WebSockets, and add cookies and remembered passwords
-//! by themselves, so these count only if the `Origin` is not another site's (RFC 6455 §10.2).
+//! by themselves, so those credentials are accepted only if the request is not cross-origin (RFC
+//! 6455 §10.2).
 
 mod socket;
 pub(super) mod ticket;
@@ -60,7 +61,7 @@ pub(super) async fn open(
     if !offers.any(|name| name.trim() == SUBPROTOCOL) {
         return Err(Problem::new(
             400,
-            "the WebSocket subprotocol has to be \"jmap\"",
+            "the WebSocket subprotocol must be \"jmap\"",
         ));
     }
     let name = HeaderValue::from_static(SUBPROTOCOL);
@@ -116,7 +117,7 @@ impl FromRequestParts<JmapState> for SocketUser {
     }
 }
 
-/// True if a page of this site makes the request; `None` if no page does.
+/// True for a same-origin request; `None` if the request does not come from a web page.
 fn is_own_origin(headers: &HeaderMap) -> Option<bool> {
     let origin = headers.get(header::ORIGIN)?.as_bytes();
     let host = headers.get(header::HOST).map(HeaderValue::as_bytes);

@@ -34,7 +34,7 @@ use crate::{
 /// Interval of pings, within the idle timeouts of common proxies.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Timeout for the next message or pong, and for sending one: that of an HTTP request's body.
+/// Timeout for the next message or pong, and for sending one; the same as for an HTTP request body.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for the closing handshake.
@@ -139,7 +139,7 @@ impl JmapSocket {
                 () = sleep_until(next_ping) => {
                     next_ping = Instant::now() + PING_INTERVAL;
                     match may_read && heard_at.elapsed() > MESSAGE_TIMEOUT {
-                        true => Err(Closing(CloseCode::Away, "pings are not answered")),
+                        true => Err(Closing(CloseCode::Away, "ping timeout")),
                         false => self.send(Message::Ping(Bytes::new())).await,
                     }
                 }
@@ -150,7 +150,7 @@ impl JmapSocket {
         }
         Closing(
             CloseCode::Away,
-            "the server ends this connection; reconnect",
+            "the server is closing this connection; reconnect",
         )
     }
 
@@ -163,9 +163,10 @@ impl JmapSocket {
                 flushed.ok().and_then(Result::ok).ok_or(LOST)
             }
             Some(Ok(Message::Pong(_) | Message::Frame(_))) => Ok(()),
-            Some(Ok(Message::Binary(_))) => {
-                Err(Closing(CloseCode::Unsupported, "JMAP messages are text"))
-            }
+            Some(Ok(Message::Binary(_))) => Err(Closing(
+                CloseCode::Unsupported,
+                "JMAP messages must be text frames",
+            )),
             Some(Ok(Message::Close(_))) | None => Err(Closing(CloseCode::Normal, "")),
             Some(Err(Error::Capacity(_))) => Err(Closing(
                 CloseCode::Size,
@@ -196,7 +197,8 @@ impl JmapSocket {
             }
             Some("WebSocketPushDisable") => self.changes = stream::pending().boxed(),
             _ => {
-                let detail = "\"@type\" is missing or unknown, or the message is too long for it";
+                let detail =
+                    "\"@type\" is missing or unknown, or the message is too long for its type";
                 return self
                     .refuse(id, RequestError::NotRequest(detail.to_owned()))
                     .await;
@@ -206,7 +208,7 @@ impl JmapSocket {
     }
 
     /// Starts push before the next message is read, so that its changes are reported. This message
-    /// has no response, so a failure closes the socket: the client would wait in vain.
+    /// has no response, so a failure closes the socket: otherwise the client would wait forever.
     async fn enable_push(&mut self, enable: PushEnable) -> Result<(), Closing> {
         let (types, state) = (enable.data_types.as_deref(), enable.push_state.as_deref());
         let changes =
@@ -225,7 +227,7 @@ impl JmapSocket {
         sent.ok().and_then(Result::ok).ok_or(LOST)
     }
 
-    /// Closes the socket. Unread input would reset the connection, and destroy the last responses.
+    /// Closes the socket. Unread input would reset the connection, and discard the last responses.
     async fn close(&mut self, Closing(code, reason): Closing) {
         let reason = reason.into();
         // After the client's own close frame, this only sends the reply.
@@ -257,7 +259,8 @@ fn parse_error(error: &serde_json::Error) -> RequestError {
     }
 }
 
-/// Builds a `Response` from the JSON of one, or a `RequestError` (RFC 8887 §4.3.3, §4.3.4).
+/// Builds a `Response` from the JSON of a JMAP response, or a `RequestError` (RFC 8887 §4.3.3,
+/// §4.3.4).
 fn response_message(id: Option<String>, response: Result<Vec<u8>, Problem>) -> Message {
     match response {
         Ok(object) => {

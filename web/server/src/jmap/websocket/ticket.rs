@@ -82,7 +82,7 @@ pub(in crate::jmap) async fn issue(
     Ok(([(header::CACHE_CONTROL, "no-store")], Json(answer)).into_response())
 }
 
-/// Uses a ticket up, and returns its user; `None` if it is not valid.
+/// Consumes a ticket, and returns its user; `None` if it is not valid.
 pub(super) async fn redeem(
     server: &JmapServer,
     value: &str,
