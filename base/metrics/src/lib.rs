@@ -20,6 +20,17 @@ pub enum MetricKind {
     Counter,
 }
 
+/// Counters and size of a cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheStats {
+    /// Lookups that the cache answered.
+    pub hits: u64,
+    /// Lookups that found no usable entry.
+    pub misses: u64,
+    /// Estimated size of the entries in bytes.
+    pub bytes: u64,
+}
+
 /// Distribution of values over buckets.
 #[derive(Clone, Debug)]
 pub struct Histogram {

@@ -5,11 +5,12 @@
 //! the details that its command has read.
 
 use std::{
-    sync::atomic::{AtomicU16, Ordering},
+    sync::atomic::{AtomicU16, AtomicU64, Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use mailrook_metrics::CacheStats;
 use mailrook_types::{AccountId, BlobHash};
 use moka::{policy::EvictionPolicy, sync::Cache};
 
@@ -37,6 +38,8 @@ pub(crate) struct BodyCache {
     /// Fingerprints of recently read chunks, in a table without collision handling. Empty if the
     /// cache is disabled.
     first_reads: Box<[AtomicU16]>,
+    hits: AtomicU64,
+    misses: AtomicU64,
 }
 
 impl BodyCache {
@@ -55,14 +58,31 @@ impl BodyCache {
         BodyCache {
             chunks: chunks.time_to_idle(CACHE_IDLE).build(),
             first_reads: (0..slots).map(|_| AtomicU16::new(0)).collect(),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
         }
     }
 
     /// Returns a whole chunk, if it is cached.
     pub(crate) fn get(&self, key: &ChunkKey) -> Option<Bytes> {
-        match self.first_reads.is_empty() {
-            true => None,
-            false => self.chunks.get(key),
+        if self.first_reads.is_empty() {
+            return None;
+        }
+        let chunk = self.chunks.get(key);
+        let counter = match chunk {
+            Some(_) => &self.hits,
+            None => &self.misses,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        chunk
+    }
+
+    /// Returns the counters and size, which stay zero if the cache is disabled.
+    pub(crate) fn stats(&self) -> CacheStats {
+        CacheStats {
+            hits: self.hits.load(Ordering::Relaxed),
+            misses: self.misses.load(Ordering::Relaxed),
+            bytes: self.chunks.weighted_size(),
         }
     }
 
@@ -128,12 +148,20 @@ mod tests {
         let hits = [(); 3].map(|()| read(&cache, key(1, 0)));
         assert_eq!(hits, [false, false, true]);
         assert!(!read(&cache, key(2, 0)) && !read(&cache, key(1, 1)));
+        let CacheStats {
+            hits,
+            misses,
+            bytes,
+        } = cache.stats();
+        assert_eq!((hits, misses), (1, 4));
+        assert_eq!(bytes, (allocated_len(CHUNK.len()) + ENTRY_OVERHEAD) as u64);
     }
 
     #[test]
     fn a_capacity_of_zero_disables_the_cache() {
         let cache = BodyCache::new(0);
         assert!((0..5).all(|_| !read(&cache, key(1, 0))));
+        assert_eq!(cache.stats(), CacheStats::default());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::{
 
 use mailrook_auth::{FailedLoginLimits, LoginContext, LoginDriver, LoginServices, LoginStep};
 use mailrook_bayes::JunkTrainer;
+use mailrook_metrics::CacheStats;
 use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
@@ -170,6 +171,11 @@ impl MailAccessContext {
             proxy: OnceLock::new(),
             shared_tables: OnceLock::new(),
         })
+    }
+
+    /// Counters and size of the body cache.
+    pub fn body_cache_stats(&self) -> CacheStats {
+        self.body_cache.stats()
     }
 
     /// Sets the spam filter trainer, which learns from users' actions on their mail.

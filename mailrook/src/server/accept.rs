@@ -55,6 +55,8 @@ pub struct SessionAcceptors {
     front: RwLock<SmtpServer>,
     /// Server for IMAP, POP3 and ManageSieve. Its registry also lists the SMTP sessions.
     pub door: MailAccessServer,
+    /// Context of the IMAP and POP3 sessions.
+    pub mail_access: Arc<MailAccessContext>,
     /// Proxy for users who live at external back ends.
     pub backends: Arc<ExternalBackends>,
     tls: Option<TlsAcceptor>,
@@ -74,11 +76,13 @@ impl SessionAcceptors {
         scripts: SieveStore,
         backends: Arc<ExternalBackends>,
     ) -> SessionAcceptors {
-        let sessions = mail_sessions(config, &services, bayes, tables, scripts, &backends);
+        let (sessions, mail_access) =
+            mail_sessions(config, &services, bayes, tables, scripts, &backends);
         let listed = Arc::clone(&services.sessions);
         SessionAcceptors {
             front: RwLock::new(SmtpServer::new(settings::smtp_server(config), services)),
             door: MailAccessServer::new(sessions, listed),
+            mail_access,
             backends,
             tls,
             plaintext: config.login.plaintext,
@@ -384,6 +388,7 @@ fn serve_site(
 }
 
 /// Handler for IMAP, POP3 and ManageSieve sessions, backed by this process's store client.
+/// Also returns the context of the IMAP and POP3 sessions.
 fn mail_sessions(
     config: &Config,
     services: &SmtpServerDependencies,
@@ -391,7 +396,7 @@ fn mail_sessions(
     tables: &Arc<dyn SharedTables>,
     scripts: SieveStore,
     backends: &Arc<ExternalBackends>,
-) -> Arc<InProcessSessionHandler> {
+) -> (Arc<InProcessSessionHandler>, Arc<MailAccessContext>) {
     let SmtpServerDependencies {
         mailstore,
         directory,
@@ -421,7 +426,8 @@ fn mail_sessions(
     context.set_trainer(trainer);
     context.set_proxy(Arc::clone(backends) as _);
     context.enable_sharing(Arc::clone(tables));
-    InProcessSessionHandler::new(context, Arc::new(sieve))
+    let handler = InProcessSessionHandler::new(Arc::clone(&context), Arc::new(sieve));
+    (handler, context)
 }
 
 fn serve_clients(

@@ -33,7 +33,7 @@ use mailrook_health::{
     LeaderlessGroups, OverviewCache, QueueMetrics, add_certificate_metrics, add_garbage_metrics,
     add_order_metrics, read_history,
 };
-use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
+use mailrook_metrics::{CacheStats, Histogram, MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
 use mailrook_net::{CertificateExpiry, LoginThrottle, ShutdownTrigger, TlsAcceptor};
 use mailrook_sender::DsnGenerator;
@@ -216,6 +216,7 @@ impl RunningServer {
         self.scrub.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
+            self.add_caches(page, &store);
             let changes = store.client.leader_changes().into_iter();
             page.add(
                 MetricKind::Counter,
@@ -244,6 +245,35 @@ impl RunningServer {
                 RunningServer::add_moves(page, &others.moves);
             }
         }
+    }
+
+    fn add_caches(&self, page: &mut MetricsPage, store: &StoreServices) {
+        let caches = [
+            ("body", self.acceptors.mail_access.body_cache_stats()),
+            ("directory", store.client.directory_cache_stats()),
+            ("index", store.node.record_cache_stats()),
+        ];
+        let by_cache = |value: fn(CacheStats) -> u64| {
+            caches.map(|(name, stats)| (vec![("cache", name.to_owned())], value(stats)))
+        };
+        page.add(
+            MetricKind::Counter,
+            "cache_hits_total",
+            "Lookups that the cache answered.",
+            by_cache(|stats| stats.hits),
+        );
+        page.add(
+            MetricKind::Counter,
+            "cache_misses_total",
+            "Lookups that found no usable entry in the cache.",
+            by_cache(|stats| stats.misses),
+        );
+        page.add(
+            MetricKind::Gauge,
+            "cache_bytes",
+            "Estimated size of the cache's entries.",
+            by_cache(|stats| stats.bytes),
+        );
     }
 
     /// Adds the account moves that this node's controller carried out.

@@ -17,6 +17,7 @@ use mailrook_cluster::{ConsensusGroup, GroupWatch};
 use mailrook_meta::{
     LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, MetaReply, RecipientResolution,
 };
+use mailrook_metrics::CacheStats;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::{NodeId, ShardId};
 use tokio::{task::coop::unconstrained, time::Instant};
@@ -62,6 +63,8 @@ pub(crate) struct HeldLease {
     /// Subscription to the local replica's changes. Until it reports one, the replica is not ahead
     /// of `revision`.
     watch: Option<ReplicaWatch>,
+    hits: u64,
+    misses: u64,
 }
 
 /// Subscription to the changes of the meta group's local replica.
@@ -120,6 +123,28 @@ impl HeldLease {
         Some(self.replicas[at])
     }
 
+    /// Calls [`HeldLease::cached`], and counts the hit or miss.
+    fn look_up(
+        &mut self,
+        query: &[u8],
+        replica: Option<&Arc<dyn ConsensusGroup>>,
+    ) -> Option<MetaAnswer> {
+        let answer = self.cached(query, replica);
+        match answer {
+            Some(_) => self.hits += 1,
+            None => self.misses += 1,
+        }
+        answer
+    }
+
+    fn stats(&self) -> CacheStats {
+        CacheStats {
+            hits: self.hits,
+            misses: self.misses,
+            bytes: self.answer_bytes as u64,
+        }
+    }
+
     /// Returns a cached response, unless the local replica may have a newer one.
     fn cached(
         &mut self,
@@ -160,6 +185,11 @@ impl StoreClient {
     /// [`AccountDirectory::ping`] is called once a second.
     pub fn cached_directory(&self) -> CachedDirectory {
         CachedDirectory(self.clone())
+    }
+
+    /// Counters and size of the directory cache, which this client shares with its siblings.
+    pub fn directory_cache_stats(&self) -> CacheStats {
+        self.inner.leases.held.lock().stats()
     }
 
     /// Renews this node's lease. If the cluster's feature level is too low for leases, reads the
@@ -205,7 +235,7 @@ impl CachedDirectory {
         let replica = self.0.inner.groups.local_replica(ShardId::META);
         let revision_min = self.revision_min(replica.as_ref())?;
         let key = query.encode();
-        if let Some(answer) = held.lock().cached(&key, replica.as_ref()) {
+        if let Some(answer) = held.lock().look_up(&key, replica.as_ref()) {
             return Some(answer);
         }
         // Subscribe before the read: every change is then either in its revision or reported.
@@ -342,10 +372,15 @@ mod tests {
         let answer = MetaAnswer::Account(None);
         held.cache(vec![1], 5, &answer);
         assert_eq!(held.answers.len(), 1);
+        assert!(held.look_up(&[1], None).is_some());
+        assert!(held.stats().bytes > ENTRY_OVERHEAD_BYTES as u64);
         held.advance(6);
         held.renew(Instant::now(), grant(5));
         held.cache(vec![2], 5, &answer);
         assert_eq!((held.revision_min(), held.answers.len()), (Some(6), 0));
+        assert!(held.look_up(&[1], None).is_none() && held.look_up(&[2], None).is_none());
+        let stats = held.stats();
+        assert_eq!((stats.hits, stats.misses, stats.bytes), (1, 2, 0));
     }
 
     #[tokio::test(start_paused = true)]

@@ -35,6 +35,7 @@ use std::{
 };
 
 use mailrook_kv::StateMachine;
+use mailrook_metrics::CacheStats;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Mutex, RwLock};
@@ -311,6 +312,11 @@ impl Node {
                 .collect(),
             groups,
         }
+    }
+
+    /// Counters and size of the cache of index records, which all replicas share.
+    pub fn record_cache_stats(&self) -> CacheStats {
+        self.inner.state_engine.record_cache_stats()
     }
 
     /// Drains in-flight proposals, flushes every group and closes the directory, so that the next

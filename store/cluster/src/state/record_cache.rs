@@ -21,6 +21,7 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, WriteOp};
+use mailrook_metrics::CacheStats;
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 
@@ -39,6 +40,8 @@ const CACHED_SPACE: KeySpace = KeySpace::Index;
 pub(super) struct RecordTable {
     slots: Box<[Mutex<Option<CachedRecord>>]>,
     next_store: AtomicU64,
+    hits: AtomicU64,
+    misses: AtomicU64,
 }
 
 /// One store's part of a [`RecordTable`].
@@ -75,6 +78,24 @@ impl RecordTable {
         RecordTable {
             slots: (0..slots).map(|_| Mutex::new(None)).collect(),
             next_store: AtomicU64::new(0),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the counters, and the size of all keys and values. It visits every slot, so that
+    /// reads and writes need not maintain a total.
+    pub(super) fn stats(&self) -> CacheStats {
+        let mut bytes = 0;
+        for slot in &self.slots {
+            if let Some(cached) = &*slot.lock() {
+                bytes += cached.bytes.len() as u64;
+            }
+        }
+        CacheStats {
+            hits: self.hits.load(Ordering::Relaxed),
+            misses: self.misses.load(Ordering::Relaxed),
+            bytes,
         }
     }
 }
@@ -112,8 +133,10 @@ impl RecordCache {
             && cached.is_for(self.store, key)
             && cached.since <= version
         {
+            self.table.hits.fetch_add(1, Ordering::Relaxed);
             return Ok(cached.exists.then(|| cached.bytes[key.len()..].to_vec()));
         }
+        self.table.misses.fetch_add(1, Ordering::Relaxed);
         let value = read()?;
         if version.0.is_multiple_of(2)
             && let Some(record) = self.new_record(key, value.as_deref(), version)
@@ -227,6 +250,8 @@ mod tests {
             cache.write(&batch(value), || Ok(())).unwrap();
             assert_eq!(get(&cache, cache.version(), "miss").as_deref(), value);
         }
+        let stats = cache.table.stats();
+        assert_eq!((stats.hits, stats.misses, stats.bytes), (4, 1, 1));
     }
 
     #[test]
@@ -271,6 +296,9 @@ mod tests {
             let found = cache.get(space, key.as_bytes(), cache.version(), || Ok(None));
             assert_eq!(found.unwrap(), None, "{space:?} {key}");
         }
+        // The lookup of a detail bypasses the cache, and so evicts nothing.
+        let stats = one.table.stats();
+        assert_eq!((stats.hits, stats.misses), (1, 6));
     }
 
     #[test]

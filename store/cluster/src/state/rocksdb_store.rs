@@ -12,6 +12,7 @@ use std::{
 };
 
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, SkipVisitor, WriteOp};
+use mailrook_metrics::CacheStats;
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, FlushOptions, Options,
     ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
@@ -127,6 +128,10 @@ impl StateStoreEngine for RocksDbEngine {
         let families = self.column_families();
         let open = || DB::open_cf_descriptors_read_only(&options, folder, families, false);
         Ok(Arc::new(RocksDbStore::open_with(self, false, open)?))
+    }
+
+    fn record_cache_stats(&self) -> CacheStats {
+        self.records.stats()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{any::Any, path::Path, sync::Arc};
 
 use mailrook_kv::{KvError, KvWriteBatch, ReadView};
+use mailrook_metrics::CacheStats;
 
 /// Engine that opens the groups' state stores.
 pub trait StateStoreEngine: Send + Sync + 'static {
@@ -27,6 +28,11 @@ pub trait StateStoreEngine: Send + Sync + 'static {
     /// Fails if files cannot be read.
     fn open_read_only(self: Arc<Self>, folder: &Path) -> Result<Arc<dyn StateStore>, KvError> {
         self.open(folder, false)
+    }
+
+    /// Counters and size of the cache of index records; zero for an engine without one.
+    fn record_cache_stats(&self) -> CacheStats {
+        CacheStats::default()
     }
 }
 

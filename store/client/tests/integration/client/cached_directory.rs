@@ -52,8 +52,11 @@ async fn a_standalone_server_reads_once_per_revision() {
     };
     assert!(exists("alice").await && !exists("bob").await);
     let before = reads.load(Ordering::SeqCst);
+    let cold = client.directory_cache_stats();
     assert!(exists("alice").await && !exists("bob").await);
     assert_eq!(reads.load(Ordering::SeqCst), before);
+    let warm = client.directory_cache_stats();
+    assert_eq!((warm.hits, warm.misses), (cold.hits + 2, cold.misses));
 
     add_account(&admin, "bob").await;
     // A busy task must see the change too.
