@@ -3,7 +3,7 @@
 use std::{
     fmt, io,
     mem::MaybeUninit,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,7 +15,7 @@ use std::{
 use rustls::ProtocolVersion;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::{AsyncBufRead, AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf},
+    io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, DuplexStream, Interest, ReadBuf},
     net::{TcpStream, UnixStream},
 };
 use tokio_rustls::server::TlsStream;
@@ -118,6 +118,27 @@ impl Stream {
             }
             Inner::Tls(_) => Err(TlsError::AlreadyActive),
         }
+    }
+
+    /// Appends input to `buffer`, and returns its length; zero at EOF. Cancel-safe.
+    ///
+    /// Before each attempt, `acquire` must make room in the buffer. If the buffer is still empty
+    /// afterwards, `release` may take its allocation, so that an idle session holds none. This
+    /// costs less than the system call of [`Stream::wait_readable`].
+    pub fn read_into(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        acquire: impl Fn(&mut Vec<u8>),
+        release: impl Fn(&mut Vec<u8>),
+    ) -> impl Future<Output = io::Result<usize>> {
+        std::future::poll_fn(move |cx| {
+            acquire(buffer);
+            let read = pin!(self.read_buf(buffer)).poll(cx);
+            if buffer.is_empty() {
+                release(buffer);
+            }
+            read
+        })
     }
 
     /// Waits for data, EOF or an error, without needing a read buffer. Cancel-safe.

@@ -5,9 +5,7 @@ mod deflate;
 mod spare_buffers;
 
 use std::{
-    future::poll_fn,
     io::{self, IoSlice},
-    pin::pin,
     time::Duration,
 };
 
@@ -96,7 +94,14 @@ impl BufferedStream {
         }
         let stream = self.stream.as_mut().ok_or_else(closed)?;
         match &mut self.deflate {
-            None => Ok(read_into(stream, &mut self.input).await? > 0),
+            None => {
+                let acquire = |buffer: &mut Vec<u8>| {
+                    BufferKind::Input.acquire(buffer);
+                    buffer.reserve(READ_LEN);
+                };
+                let release = |buffer: &mut Vec<u8>| BufferKind::Input.release(buffer);
+                Ok(stream.read_into(&mut self.input, acquire, release).await? > 0)
+            }
             Some(deflate) => loop {
                 stream.wait_readable().await?;
                 if stream.read_buf(deflate.compressed()).await? == 0 {
@@ -304,18 +309,6 @@ impl BufferedStream {
 
 /// Timeout for the final flush. A client that is reading at all accepts the data immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Appends input to `buffer`. An empty buffer is released while waiting: acquiring it again costs
-/// less than the system call of [`Stream::wait_readable`].
-fn read_into(stream: &mut Stream, buffer: &mut Vec<u8>) -> impl Future<Output = io::Result<usize>> {
-    poll_fn(move |cx| {
-        BufferKind::Input.acquire(buffer);
-        buffer.reserve(READ_LEN);
-        let read = pin!(stream.read_buf(buffer)).poll(cx);
-        BufferKind::Input.release(buffer);
-        read
-    })
-}
 
 /// Waits up to `within` for a write of at least one byte.
 async fn write_within(

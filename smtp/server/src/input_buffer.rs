@@ -1,6 +1,6 @@
 //! Buffer for bytes that were read from the client and not consumed by the session.
 
-use std::{future::poll_fn, io, pin::pin};
+use std::io;
 
 use mailrook_net::Stream;
 use tokio::io::AsyncReadExt;
@@ -49,17 +49,17 @@ impl InputBuffer {
         } else {
             COMMAND_READ_LEN
         };
-        poll_fn(|cx| {
-            if self.buffer.is_empty() && self.buffer.capacity() < len {
-                self.buffer = Vec::with_capacity(len);
+        let acquire = move |buffer: &mut Vec<u8>| {
+            if buffer.is_empty() && buffer.capacity() < len {
+                *buffer = Vec::with_capacity(len);
             }
-            let read = pin!(stream.read_buf(&mut self.buffer)).poll(cx);
-            if read.is_pending() && !text && self.buffer.is_empty() {
-                self.buffer = Vec::new();
+        };
+        let release = move |buffer: &mut Vec<u8>| {
+            if !text {
+                *buffer = Vec::new();
             }
-            read
-        })
-        .await
+        };
+        stream.read_into(&mut self.buffer, acquire, release).await
     }
 
     /// Reads the bytes that have already arrived, without waiting. Returns true if it read all of
