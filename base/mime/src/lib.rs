@@ -29,6 +29,7 @@ mod header;
 mod html;
 mod html_tokenizer;
 pub mod limits;
+mod line_endings;
 mod parameter;
 mod parsed_message;
 mod part_header;
@@ -60,6 +61,7 @@ pub use header::{
     unfold,
 };
 pub use html_tokenizer::{HtmlTag, HtmlToken, HtmlTokenizer};
+pub use line_endings::{count_bare_lfs, to_crlf};
 pub use parameter::{encode_extended_parameter, parse_content_type, parse_disposition};
 pub use parsed_message::{ParsedMessage, parse_message, parse_structure};
 pub use part_header::truncate_to_lines;

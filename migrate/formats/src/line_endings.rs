@@ -1,33 +1,8 @@
-//! Conversion between the LF of files and the CRLF of messages.
+//! Splitting into lines, and conversion from the CRLF of messages to the LF of files.
 
 use memchr::memchr_iter;
 
-/// Turns each bare LF into CRLF.
-pub(crate) fn to_crlf(text: Vec<u8>) -> Vec<u8> {
-    // Counting all LFs is vectorized, and much faster than visiting them.
-    let lfs = memchr_iter(b'\n', &text).count();
-    let (mut converted, mut start) = (Vec::new(), 0);
-    for at in bare_lfs(&text) {
-        if converted.is_empty() {
-            converted.reserve_exact(text.len() + lfs);
-        }
-        converted.extend_from_slice(&text[start..at]);
-        converted.push(b'\r');
-        start = at;
-    }
-    if converted.is_empty() {
-        return text;
-    }
-    converted.extend_from_slice(&text[start..]);
-    converted
-}
-
-/// Length of the result of [`to_crlf`].
-pub(crate) fn crlf_len(text: &[u8]) -> usize {
-    text.len() + bare_lfs(text).count()
-}
-
-/// Turns each CRLF into LF; `None` if [`to_crlf`] would not undo that.
+/// Turns each CRLF into LF; `None` if [`mailrook_mime::to_crlf`] would not undo that.
 pub(crate) fn to_lf(message: &[u8]) -> Option<Vec<u8>> {
     let mut converted = Vec::with_capacity(message.len());
     let mut start = 0;
@@ -51,26 +26,4 @@ pub(crate) fn lines(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
         text = rest;
         (!line.is_empty()).then_some(line)
     })
-}
-
-fn bare_lfs(text: &[u8]) -> impl Iterator<Item = usize> {
-    memchr_iter(b'\n', text).filter(|at| !text[..*at].ends_with(b"\r"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_bare_lfs_are_converted() {
-        for (text, expected) in [
-            ("", ""),
-            ("\n", "\r\n"),
-            ("a\r\nb", "a\r\nb"),
-            ("a\r\nb\n\nc\r", "a\r\nb\r\n\r\nc\r"),
-        ] {
-            assert_eq!(to_crlf(text.into()), expected.as_bytes());
-            assert_eq!(crlf_len(text.as_bytes()), expected.len());
-        }
-    }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use mailrook_kv::RecordError;
 use mailrook_mailbox::{BodyChunk, BodySource, NewMessageBody, read_thread_keys};
-use mailrook_mime::SentDate;
+use mailrook_mime::{SentDate, count_bare_lfs, to_crlf};
 use mailrook_types::{BlobHash, BodyPart, Envelope};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,19 @@ impl PreparedMessage {
     /// # Errors
     /// [`StoreError::Unacceptable`] above [`PreparedMessage::SIZE_MAX`].
     pub fn new(raw: &[u8]) -> Result<PreparedMessage, StoreError> {
+        PreparedMessage::prepare(raw, count_bare_lfs(raw))
+    }
+
+    /// Turns each bare LF of `raw` into CRLF, and prepares the result without scanning it for bare
+    /// LFs again.
+    ///
+    /// # Errors
+    /// See [`PreparedMessage::new`].
+    pub fn with_crlf(raw: Vec<u8>) -> Result<PreparedMessage, StoreError> {
+        PreparedMessage::prepare(&to_crlf(raw), 0)
+    }
+
+    fn prepare(raw: &[u8], bare_lfs: usize) -> Result<PreparedMessage, StoreError> {
         let too_large =
             || StoreError::Unacceptable(format!("a message of {} bytes is too large", raw.len()));
         if raw.len() > PreparedMessage::SIZE_MAX {
@@ -56,7 +69,7 @@ impl PreparedMessage {
         };
         Ok(PreparedMessage {
             size,
-            crlf_growth: crlf_growth(raw),
+            crlf_growth: crlf_growth(raw, bare_lfs),
             hash: BlobHash(*blake3::hash(raw).as_bytes()),
             chunks: raw.chunks(BodyChunk::RAW_LEN).map(compress_chunk).collect(),
             detail: detail.encode(),
@@ -99,7 +112,7 @@ impl PreparedMessage {
         }
         Ok(PreparedMessage {
             size: u32::try_from(raw.len()).map_err(|_| unacceptable("is too large"))?,
-            crlf_growth: crlf_growth(&raw),
+            crlf_growth: crlf_growth(&raw, count_bare_lfs(&raw)),
             hash,
             detail: stored.detail,
             signature: stored.signature,
@@ -149,23 +162,13 @@ impl PreparedMessage {
 
 /// Number of bytes by which the message grows when every line, including the last, ends with CRLF.
 /// POP3 sends and counts it that way (RFC 1939 §11).
-fn crlf_growth(raw: &[u8]) -> u32 {
-    // The count of a run fits in a byte, which lets it be vectorised.
-    const RUN: usize = 224;
-    let count = |(before, bytes): (&[u8], &[u8])| {
-        let pairs = before.iter().zip(bytes);
-        let is_bare = pairs.map(|(&before, &byte)| u8::from((before != b'\r') & (byte == b'\n')));
-        usize::from(is_bare.fold(0, u8::wrapping_add))
-    };
-    let after = raw.get(1..).unwrap_or_default();
-    let runs = raw.chunks(RUN).zip(after.chunks(RUN));
-    let bare = usize::from(raw.starts_with(b"\n")) + runs.map(count).sum::<usize>();
+fn crlf_growth(raw: &[u8], bare_lfs: usize) -> u32 {
     let end = match raw.last() {
         None | Some(b'\n') => 0,
         Some(b'\r') => 1,
         Some(_) => 2,
     };
-    u32::try_from(bare + end).unwrap_or(u32::MAX)
+    u32::try_from(bare_lfs + end).unwrap_or(u32::MAX)
 }
 
 /// Parsed parts of a message, stored beside its body. Offsets in `structure` count from the first
@@ -429,9 +432,16 @@ mod tests {
             (b"a\n\r", 2),
             (b"a\r\r\nb\rc\r\n", 0),
         ] {
-            assert_eq!(crlf_growth(raw), growth, "{raw:?}");
+            let prepared = PreparedMessage::new(raw).unwrap();
+            assert_eq!(prepared.crlf_growth, growth, "{raw:?}");
         }
-        assert_eq!(crlf_growth(&[b'\n'; 1_000]), 1_000);
-        assert_eq!(crlf_growth(&b"\r\n\n".repeat(1_000)), 1_000);
+    }
+
+    #[test]
+    fn with_crlf_prepares_the_converted_message() {
+        let converted = PreparedMessage::with_crlf(b"a\r\n\nb".to_vec()).unwrap();
+        let expected = PreparedMessage::new(b"a\r\n\r\nb").unwrap();
+        assert_eq!(converted.hash, expected.hash);
+        assert_eq!((converted.size, converted.crlf_growth), (6, 2));
     }
 }

@@ -8,9 +8,10 @@ use mailrook_imap_proto::{
     response::{ImapResponseCode, ResponseStatus},
 };
 use mailrook_mime::{EncodingTarget, apply_edits, plan_reencoding};
-use mailrook_store_api::{AppendRequest, MessageLocation, PreparedMessage, shard::MailboxRef};
+use mailrook_store_api::{
+    AppendRequest, MessageLocation, PreparedMessage, StoreError, shard::MailboxRef,
+};
 use mailrook_types::{Flags, MailboxName, Rights, Timestamp, message_memory::APPEND_TOTAL_FACTOR};
-use memchr::memchr_iter;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Duration, timeout},
@@ -358,7 +359,7 @@ async fn prepare(
     binary: bool,
 ) -> Result<PreparedMessage, CommandError> {
     let len = raw.len();
-    let prepare = move || PreparedMessage::new(&normalize_message(raw, binary));
+    let prepare = move || prepare_normalized(raw, binary);
     if len <= PREPARE_INLINE_MAX {
         return Ok(prepare()?);
     }
@@ -371,9 +372,9 @@ async fn prepare(
     }
 }
 
-/// Converts the message to the form that it would have after SMTP: lines end with CRLF, and binary
+/// Prepares the message in the form that it would have after SMTP: lines end with CRLF, and binary
 /// parts are encoded, so that every client can read them (RFC 3516 §6). Dovecot does the same.
-fn normalize_message(raw: Vec<u8>, binary: bool) -> Vec<u8> {
+fn prepare_normalized(raw: Vec<u8>, binary: bool) -> Result<PreparedMessage, StoreError> {
     let edits = match binary {
         true => plan_reencoding(&raw, EncodingTarget::MailClients),
         false => Vec::new(),
@@ -382,32 +383,7 @@ fn normalize_message(raw: Vec<u8>, binary: bool) -> Vec<u8> {
         true => raw,
         false => apply_edits(&raw, edits),
     };
-    if !has_bare_lf(&raw) {
-        return raw;
-    }
-    let is_bare = |at: &usize| *at == 0 || raw[at - 1] != b'\r';
-    let bare_lines = memchr_iter(b'\n', &raw).filter(is_bare).count();
-    let mut lines = Vec::with_capacity(raw.len() + bare_lines);
-    let mut copied = 0;
-    for at in memchr_iter(b'\n', &raw).filter(is_bare) {
-        lines.extend_from_slice(&raw[copied..at]);
-        lines.push(b'\r');
-        copied = at;
-    }
-    lines.extend_from_slice(&raw[copied..]);
-    lines
-}
-
-/// True if some LF does not follow a CR.
-fn has_bare_lf(raw: &[u8]) -> bool {
-    let Some((first, rest)) = raw.split_first() else {
-        return false;
-    };
-    // Without branches, the compiler vectorizes this loop.
-    let pairs = raw.iter().zip(rest);
-    pairs.fold(*first == b'\n', |found, (before, byte)| {
-        found | ((*before != b'\r') & (*byte == b'\n'))
-    })
+    PreparedMessage::with_crlf(raw)
 }
 
 /// Response for a missing destination, which the client may create (RFC 9051 §6.3.12).
@@ -427,7 +403,9 @@ mod tests {
             ("a\r\nb\r", "a\r\nb\r"),
             ("a\r\n\n", "a\r\n\r\n"),
         ] {
-            assert_eq!(normalize_message(raw.into(), false), normal.as_bytes());
+            let prepared = prepare_normalized(raw.into(), false).unwrap();
+            let expected = PreparedMessage::new(normal.as_bytes()).unwrap();
+            assert_eq!(prepared.hash(), expected.hash(), "{raw:?}");
         }
     }
 }

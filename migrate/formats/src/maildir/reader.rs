@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_mime::to_crlf;
 use mailrook_types::{Timestamp, Uid, UidValidity};
 
 use super::{
@@ -19,8 +20,8 @@ use super::{
     uid_list::{Numbers, UidList},
 };
 use crate::{
-    Entry, Folder, FolderReader, Message, Problem, SpillMap, files, line_endings::to_crlf,
-    manifest::MessageDetails, message::dovecot_uidl, read_decompressed,
+    Entry, Folder, FolderReader, Message, Problem, SpillMap, files, manifest::MessageDetails,
+    message::dovecot_uidl, read_decompressed,
 };
 
 /// Maximum size of a compressed message: five times what the largest providers accept, and little

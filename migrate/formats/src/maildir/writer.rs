@@ -7,14 +7,12 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use mailrook_mime::count_bare_lfs;
 use mailrook_types::{MailboxName, Uid, UidValidity};
 
 use super::{DETAILS_FILE, acl, file_name::FLAG_LETTERS, keywords, uid_list};
 use crate::{
-    Folder, FolderWriter, Message,
-    compression::has_magic_number,
-    files,
-    line_endings::{crlf_len, to_lf},
+    Folder, FolderWriter, Message, compression::has_magic_number, files, line_endings::to_lf,
     manifest::MessageDetails,
 };
 
@@ -100,7 +98,7 @@ impl FolderWriter for Writer {
             &folder_id[..12],
             self.written,
             content.len(),
-            crlf_len(content)
+            content.len() + count_bare_lfs(content)
         );
         let (letters, keywords) = self.letters(message);
 

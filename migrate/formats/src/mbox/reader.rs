@@ -3,7 +3,7 @@
 
 use std::{io::Read, path::Path};
 
-use mailrook_mime::{HeaderField, parse_header_fields, unfold};
+use mailrook_mime::{HeaderField, parse_header_fields, to_crlf, unfold};
 use mailrook_types::{SystemFlags, Uid, UidValidity};
 
 use super::{
@@ -12,12 +12,8 @@ use super::{
     takeout,
 };
 use crate::{
-    Entry, Folder, FolderReader, MESSAGE_BYTES_MAX, Message, Problem,
-    compression::decompress,
-    files,
-    line_endings::{lines, to_crlf},
-    manifest::MessageDetails,
-    message::dovecot_uidl,
+    Entry, Folder, FolderReader, MESSAGE_BYTES_MAX, Message, Problem, compression::decompress,
+    files, line_endings::lines, manifest::MessageDetails, message::dovecot_uidl,
 };
 
 /// Fields of Dovecot, UW IMAP and mutt.
