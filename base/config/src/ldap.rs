@@ -62,7 +62,7 @@ pub struct LdapConfig {
     pub login_attributes: Vec<String>,
     /// Attribute with the primary address.
     pub address_attribute: String,
-    /// Attributes with further addresses.
+    /// Attributes with secondary addresses.
     pub alias_attributes: Vec<String>,
     /// Attributes with the display name; the first one present is used.
     pub name_attributes: Vec<String>,

@@ -206,7 +206,7 @@ function setSenders({ alias, senders: current }: AliasInfo): Action {
         label: "Other senders",
         optional: true,
         initial: current?.filter((sender) => sender !== initial).join(", "),
-        hint: "Addresses or @domains, which SPF or DKIM must prove.",
+        hint: "Addresses or @domains, which SPF or DKIM must authenticate.",
         when: (form) => form.text("group") !== "anyone",
       },
     ],

@@ -36,7 +36,7 @@ const ACTIONS: [RuleAction, label: string, effect: string][] = [
   [
     "allow",
     "Never treat as spam",
-    "bypasses greylisting, block lists and the spam score. A sender counts only if SPF or DKIM proves it",
+    "bypasses greylisting, block lists and the spam score. A sender counts only if SPF or DKIM authenticates it",
   ],
 ];
 
@@ -169,7 +169,7 @@ function TestResult({ query }: { query: URLSearchParams }) {
                 rejected_at_rcpt
                   ? "The recipient is rejected at RCPT, before the header is known."
                   : isMixed &&
-                    "Others accept the message, so each rejected copy goes to Junk, or is held if it has no mailbox here.",
+                    "Other recipients accept the message, so each rejected copy goes to Junk, or is held if it has no mailbox here.",
                 omittedText(omitted),
               ]}
             />
