@@ -282,6 +282,8 @@ if (first === "--test") {
   await buildConsole(join(dist, "console"));
   if (rest.length > 0) process.exitCode = await run([join(home, "tests/server/console-trial.ts")], [], rest);
 } else if (first === "--bench") {
+  // Benchmarks measure the browser that users have, not the headless shell.
+  process.env.CHROMIUM ??= "/usr/bin/chromium";
   process.exitCode = await run([join(home, `tests/bench/${rest[0]}.ts`)], [], rest.slice(1));
 } else {
   console.log(await buildClient(resolve(first ?? dist)));

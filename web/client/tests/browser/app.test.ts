@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { launchChromium } from "../server/chromium.ts";
+import { launchFullChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 
@@ -12,7 +12,7 @@ let page: Page;
 let address: string;
 
 before(async () => {
-  browser = await launchChromium();
+  browser = await launchFullChromium();
 });
 
 after(() => browser.close());

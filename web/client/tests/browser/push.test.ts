@@ -11,7 +11,7 @@ import { after, before, type TestContext, test } from "node:test";
 import type { Browser, BrowserContext, Page } from "playwright-core";
 import type { Arguments, Invocation } from "../../src/jmap/connection.ts";
 import { sleep } from "../../src/jmap/http.ts";
-import { launchChromium } from "../server/chromium.ts";
+import { launchFullChromium } from "../server/chromium.ts";
 import { type Account, Cluster } from "../server/cluster.ts";
 import { listenInFront } from "../server/front.ts";
 import { WebServer } from "../server/http.ts";
@@ -29,7 +29,7 @@ const KEYS = { p256dh: createECDH("prime256v1").generateKeys("base64url"), auth:
 let browser: Browser;
 
 before(async () => {
-  browser = await launchChromium();
+  browser = await launchFullChromium();
 });
 
 after(() => browser.close());
