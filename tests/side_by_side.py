@@ -160,11 +160,11 @@ class NodeSuite:
     """Command that runs Node's test runner."""
 
     command: str
-    is_heavy = True
+    is_heavy = False
 
     def estimate(self, times: dict[str, float]) -> float:
         known = [seconds for label, seconds in times.items() if label.startswith(self.label(""))]
-        # The browser tests are the longest suite, so they must start first on a new machine, too.
+        # Browser tests are among the longest suites, so they start early on a new machine, too.
         return sum(known) if known else math.inf
 
     def label(self, test: str) -> str:
