@@ -166,9 +166,11 @@ fn a_node_sends_no_more_in_a_larger_cluster() {
     }
 }
 
-/// Tries seeds until one breaks `invariant`, as the injected bug must.
-fn caught(injected_fault: Option<FaultInjection>, retry: Retry, invariant: &str) {
-    let broken = (1..=CAUGHT_WITHIN).find_map(|seed| {
+/// Tries seeds until one breaks `invariant`, as the injected bug must. `first_seed` only saves time: if a change has
+/// made it miss, the others are tried, and `--nocapture` shows which one to put in its place.
+fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64, invariant: &str) {
+    let others = (1..=CAUGHT_WITHIN).filter(|seed| *seed != first_seed);
+    let broken = std::iter::once(first_seed).chain(others).find_map(|seed| {
         let scenario = Scenario {
             seed,
             injected_fault,
@@ -190,19 +192,20 @@ fn acknowledging_before_a_quorum_is_caught() {
     caught(
         injected_fault,
         Retry::Never,
+        1,
         "no_acknowledged_command_is_lost",
     );
 }
 
 #[test]
 fn forgetting_the_operation_id_is_caught() {
-    caught(None, Retry::UnderANewId, "each_operation_once");
+    caught(None, Retry::UnderANewId, 4, "each_operation_once");
 }
 
 #[test]
 fn reading_without_a_barrier_is_caught() {
     let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
-    caught(injected_fault, Retry::Never, "reads_are_linearizable");
+    caught(injected_fault, Retry::Never, 1, "reads_are_linearizable");
 }
 
 #[test]
@@ -210,6 +213,7 @@ fn forgetting_a_vote_is_caught() {
     caught(
         Some(FaultInjection::ForgetVote),
         Retry::Never,
+        15,
         "votes_never_go_back",
     );
 }
@@ -220,6 +224,7 @@ fn cutting_the_log_too_early_is_caught() {
     caught(
         Some(FaultInjection::CutUnflushed),
         Retry::Never,
+        1,
         "the Raft log was purged up to",
     );
 }
