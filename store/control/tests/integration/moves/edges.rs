@@ -318,8 +318,9 @@ async fn cached_replies_longer_than_an_entry_move_with_the_account() {
     let account = add_account(&client).await.id;
     let store: &dyn Mailstore = &client;
     let mut sequence = client.open_operation_sequence().await.unwrap();
+    let one = message("one");
     for _ in 0..40 {
-        let messages = (0..1_000).map(|_| (message("one"), Flags::default(), Timestamp(0)));
+        let messages = (0..1_000).map(|_| (Arc::clone(&one), Flags::default(), Timestamp(0)));
         let append = AppendRequest {
             mailbox: inbox(),
             messages: messages.collect(),
