@@ -1,6 +1,10 @@
 //! Logins in a browser, app passwords and second factors, over the in-memory store.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{
@@ -59,6 +63,8 @@ pub(crate) async fn change(cluster: &MemoryCluster, command: MetaCommand) {
 }
 
 pub(crate) async fn cluster() -> MemoryCluster {
+    // Hashed once for all tests.
+    static SECRET: LazyLock<Credential> = LazyLock::new(|| main_password("secret"));
     let cluster = MemoryCluster::new();
     change(
         &cluster,
@@ -67,7 +73,7 @@ pub(crate) async fn cluster() -> MemoryCluster {
     .await;
     let new = NewAccount {
         address: user(),
-        credential: Some(main_password("secret")),
+        credential: Some(SECRET.clone()),
         quota_storage_bytes: None,
         quota_messages: None,
     };

@@ -11,7 +11,11 @@
 //! ```
 //! A number after the letter (`C2:`) names one of several clients; without one it is the first.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use mailrook_auth::LoginServices;
 use mailrook_net::{
@@ -268,13 +272,17 @@ impl Rig {
     }
 }
 
-async fn fill(twin: &MemoryCluster) -> AccountId {
+/// Password hash for all tests: hashing takes longer than most of them.
+static VERIFIER: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let password = Password::prepare(PASSWORD.as_bytes()).unwrap();
-    let verifier = PasswordVerifier::new(&password, PasswordSalt::from_bytes([3; 16])).to_bytes();
+    PasswordVerifier::new(&password, PasswordSalt::from_bytes([3; 16])).to_bytes()
+});
+
+async fn fill(twin: &MemoryCluster) -> AccountId {
     let credential = |scopes: &[CredentialScope]| Credential {
         name: "main".to_owned(),
         scopes: scopes.to_vec(),
-        verifier: verifier.clone(),
+        verifier: VERIFIER.clone(),
         version: 0,
         created: Timestamp::default(),
     };

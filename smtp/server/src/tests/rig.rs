@@ -1,6 +1,10 @@
 //! Server over the in-memory store, and clients for it.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use mailrook_auth::LoginServices;
 use mailrook_filter_api::{self as mail_filter, FilterSession, SmtpFilter};
@@ -350,16 +354,17 @@ impl Rig {
     }
 }
 
+/// Password hash for all tests: hashing takes longer than most of them.
+static VERIFIER: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let password = Password::prepare(b"secret").unwrap();
+    PasswordVerifier::new(&password, PasswordSalt::from_bytes([3; 16])).to_bytes()
+});
+
 async fn fill(twin: &MemoryCluster) {
-    let verifier = PasswordVerifier::new(
-        &Password::prepare(b"secret").unwrap(),
-        PasswordSalt::from_bytes([3; 16]),
-    )
-    .to_bytes();
     let credential = Credential {
         name: "main".to_owned(),
         scopes: Vec::new(),
-        verifier,
+        verifier: VERIFIER.clone(),
         version: 0,
         created: Timestamp::default(),
     };

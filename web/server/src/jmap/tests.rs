@@ -1,7 +1,10 @@
 //! Requests of JMAP clients over the in-memory store: on a router, and on connections where those matter.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -116,19 +119,23 @@ struct Site {
     account: AccountId,
 }
 
+/// Password hash for all tests: hashing takes longer than most of them.
+static VERIFIER: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let password = Password::prepare(b"secret").unwrap();
+    PasswordVerifier::new(&password, PasswordSalt::from_bytes([3; 16])).to_bytes()
+});
+
 impl Site {
     /// Site with one user and the data type `Note`.
     async fn new() -> Site {
         let cluster = MemoryCluster::new();
-        let password = Password::prepare(b"secret").unwrap();
-        let verifier = PasswordVerifier::new(&password, PasswordSalt::random().unwrap());
         let address = Address::parse("u@a.test").unwrap();
         let account = NewAccount {
             address: address.clone(),
             credential: Some(Credential {
                 name: "main".to_owned(),
                 scopes: Vec::new(),
-                verifier: verifier.to_bytes(),
+                verifier: VERIFIER.clone(),
                 version: 0,
                 created: Timestamp(0),
             }),
