@@ -347,7 +347,7 @@ async fn a_process_that_starts_says_what_it_waits_for() {
 async fn junk_is_taught_and_forgotten() {
     let server = start();
     for request in [
-        json!({"command": "domain-add", "domain": "example.test"}),
+        json!({"command": "domain-add", "domain": "example.test", "without_keys": true}),
         json!({"command": "account-add", "address": "a@example.test", "password": null}),
     ] {
         server.ask(request).await;
@@ -476,7 +476,7 @@ async fn an_account_from_its_beginning_to_its_end() {
 async fn passwords_are_kept_as_verifiers_that_share_a_salt() {
     let server = start();
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     let one = "one@example.test";
     server
@@ -549,7 +549,7 @@ async fn aliases_and_catch_alls() {
     let server = start();
     let done = json!({"done": true});
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     server
         .ask(json!({"command": "account-add", "address": "one@example.test", "password": null}))
@@ -705,7 +705,7 @@ async fn each_reply_is_read_as_what_it_is() {
     let reply = server.client.call(&AdminRequest::Status).await.unwrap();
     assert!(matches!(reply, AdminReply::Status(_)), "{reply:?}");
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     let list = AdminRequest::DomainList {
         after: None,
@@ -848,7 +848,7 @@ async fn sessions_are_listed_shown_and_ended() {
     );
     // A user is an account, by whichever name; who has none is a name alone.
     for request in [
-        json!({"command": "domain-add", "domain": "example.test"}),
+        json!({"command": "domain-add", "domain": "example.test", "without_keys": true}),
         json!({"command": "account-add", "address": "one@example.test", "password": "secret"}),
         json!({"command": "alias-add", "address": "sales@example.test", "targets": ["one@example.test"]}),
         json!({"command": "domain-catch-all", "domain": "example.test", "target": "one@example.test"}),

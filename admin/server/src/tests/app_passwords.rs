@@ -14,7 +14,7 @@ async fn an_app_password_is_shown_once_and_ends_its_sessions() {
         request
     };
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     let mut account = about("account-add");
     account["password"] = "correct horse".into();

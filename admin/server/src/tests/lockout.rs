@@ -13,7 +13,7 @@ const USER: &str = "one@example.test";
 async fn server_with_user() -> Server {
     let server = start();
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     server
         .ask(json!({"command": "account-add", "address": USER, "password": "stolen"}))

@@ -89,7 +89,7 @@ async fn ids(server: &Server, filter: Value) -> Vec<String> {
 async fn what_is_queued_is_found_by_what_is_known_of_it() {
     let server = start();
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     server
         .ask(json!({"command": "account-add", "address": "one@example.test", "password": null}))

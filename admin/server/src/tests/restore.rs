@@ -67,7 +67,7 @@ async fn restore(
 async fn with_account() -> Server {
     let server = start();
     for request in [
-        json!({"command": "domain-add", "domain": "example.test"}),
+        json!({"command": "domain-add", "domain": "example.test", "without_keys": true}),
         json!({"command": "account-add", "address": USER, "password": null}),
     ] {
         server.ask(request).await;
@@ -229,7 +229,7 @@ async fn restored_account_is_disabled_and_found_by_its_origin() {
 async fn staged_account_is_a_problem_until_it_is_renamed() {
     let server = start();
     server
-        .ask(json!({"command": "domain-add", "domain": "example.test"}))
+        .ask(json!({"command": "domain-add", "domain": "example.test", "without_keys": true}))
         .await;
     step(&server, disabled_account()).await;
     let problems = crate::unfinished_restores(&server.twin).await;

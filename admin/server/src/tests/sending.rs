@@ -6,7 +6,8 @@ const USER: &str = "one@example.test";
 
 async fn site() -> Server {
     let server = start();
-    let add_domain = json!({"command": "domain-add", "domain": "example.test"});
+    let add_domain =
+        json!({"command": "domain-add", "domain": "example.test", "without_keys": true});
     server.ask(add_domain).await;
     let add_account = json!({"command": "account-add", "address": USER, "password": null});
     server.ask(add_account).await;
