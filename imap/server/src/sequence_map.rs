@@ -494,12 +494,15 @@ mod tests {
         // 1,954 blocks of 1,024 UIDs.
         assert!(view.memory_bytes() < 330_000, "{}", view.memory_bytes());
         let pieces = view.pieces.len();
-        for uid in 2_000_001..2_010_000 {
+        // Either number crosses several blocks.
+        let is_long = std::env::var_os("MAILROOK_LONG").is_some();
+        let rounds: u32 = if is_long { 10_000 } else { 3_000 };
+        for uid in 2_000_001..2_000_000 + rounds {
             view.add(&set([uid]));
             view.remove(&set([uid - 1_000_000]));
         }
-        assert_eq!(view.len(), 1_000_000 + 9_999 - 4_999);
-        assert!(view.pieces.len() <= pieces + 10);
+        assert_eq!(view.len(), 1_000_000 + rounds / 2);
+        assert!(view.pieces.len() <= pieces + rounds as usize / 1_000);
     }
 
     #[test]
