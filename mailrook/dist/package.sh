@@ -2,7 +2,7 @@
 # Packages an existing binary: creates mailrook_VERSION_ARCHITECTURE.deb and mailrook-mta_VERSION_all.deb in DIRECTORY, and prints
 # their paths. `./mailrook-dev package` builds the binary and then runs this script.
 #
-# With --trial, the binary may link to libraries that no Debian package provides, as test builds do.
+# With --trial, the binary may link to libraries that no Debian package provides, as test builds do, and the packages are not compressed.
 set -euo pipefail
 
 fail() { printf 'package.sh: %s\n' "$*" >&2; exit 1; }

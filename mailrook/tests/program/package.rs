@@ -58,8 +58,9 @@ fn the_packages_are_right_and_live_well() {
         assert!(contents.contains(file), "{file}");
     }
 
-    // Test builds link RocksDB dynamically, from a folder of this machine.
-    let suppressed = "custom-library-search-path";
+    // Test builds link RocksDB dynamically, from a folder of this machine. Trial packages are not compressed.
+    let suppressed = "custom-library-search-path,\
+                      uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball";
     // These checks are slow, and none of their tags is an error.
     let skipped = "binaries/spelling,files/contents/line-length,files/encoding";
     run(Command::new("lintian")
