@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Shortest pause between two checks.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Longest pause between two checks.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Repeats a check until it succeeds.
 pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
@@ -29,8 +29,8 @@ pub fn until(what: &str, mut wanted: impl FnMut() -> Result<(), String>) {
             return;
         };
         assert!(begun.elapsed() < PATIENCE, "{what}: {seen}");
-        // A check that starts a process backs off, and lengthens a long wait by a tenth at most.
-        let backoff = (asked.elapsed() * 4).min(begun.elapsed() / 10);
+        // A check that starts a process backs off, and lengthens a long wait by a fifth at most.
+        let backoff = (asked.elapsed() * 8).min(begun.elapsed() / 5);
         std::thread::sleep(backoff.clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

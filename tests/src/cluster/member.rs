@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs::{self, OpenOptions};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -16,7 +15,7 @@ use super::network::Network;
 use super::shim::Control;
 use super::space::Space;
 use super::{ServerCertificate, SmallDisk};
-use crate::harness::{Ports, wait_until};
+use crate::harness::{Ports, http_get, wait_until};
 
 /// Ports of every node: each has its own loopback. Other systems reach a node at its address and
 /// port 25.
@@ -54,8 +53,6 @@ const PLANT: &str = "MAILROOK_PLANT";
 pub(super) const NODE_PORT: u16 = 7400;
 /// Timeout of a graceful stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of a health check.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node of the cluster.
 pub struct Member {
@@ -285,17 +282,6 @@ impl Drop for Member {
 /// Name of the node with this index.
 pub fn name(number: usize) -> String {
     format!("node{}", number + 1)
-}
-
-fn http_get(port: u16, path: &str) -> io::Result<String> {
-    let mut stream =
-        TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), HEALTH_TIMEOUT)?;
-    stream.set_read_timeout(Some(HEALTH_TIMEOUT))?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
 }
 
 fn config_text(options: &MemberOptions, data: &Path) -> String {

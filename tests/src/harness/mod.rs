@@ -9,7 +9,7 @@ pub use node::{Account, DevInfo, Node, NodeInfo, NodeOptions, Ports, mailrook_bi
 pub use proc::{ProcessTree, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit};
 pub use shared::{Fixture, Shared, mail};
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,7 +17,9 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, Socket, Type};
 
 /// Longest pause between two checks of [`wait_until`].
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Timeout of a health check.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// True in a long run.
 pub fn is_long() -> bool {
@@ -69,6 +71,18 @@ fn hold(port: u16) -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// Returns the whole response of a health check at a local port.
+pub(crate) fn http_get(port: u16, path: &str) -> io::Result<String> {
+    let mut stream =
+        TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), HEALTH_TIMEOUT)?;
+    stream.set_read_timeout(Some(HEALTH_TIMEOUT))?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
+}
+
 /// Waits until a server listens on the port.
 pub fn wait_for_port(port: u16, timeout: Duration) -> io::Result<()> {
     wait_until(timeout, &format!("port {port} to answer"), || {
@@ -95,7 +109,7 @@ pub fn wait_until(timeout: Duration, what: &str, mut done: impl FnMut() -> bool)
         let mut pause = asked.elapsed().clamp(least, most);
         // It also backs off during a long wait, except in the benchmarks, which time their waits.
         if cfg!(debug_assertions) {
-            let backoff = (asked.elapsed() * 4).min(begin.elapsed() / 10);
+            let backoff = (asked.elapsed() * 8).min(begin.elapsed() / 5);
             pause = pause.max(backoff.min(BACKOFF_MAX));
         }
         thread::sleep(pause);

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{HeldPorts, ProcessTree, wait_until};
+use super::{HeldPorts, ProcessTree, http_get, wait_until};
 
 /// Timeout of the start: keys and password hashes of 100 accounts on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -308,6 +308,12 @@ impl Node {
     /// True if the process lives.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// True if the node with this index passes its health check, which costs less than a command.
+    pub fn is_ready(&self, index: usize) -> bool {
+        let answer = http_get(self.info.nodes[index].ports.http, "/readyz");
+        answer.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
     }
 
     /// Kills every process of the node with SIGKILL and waits until they are gone.

@@ -46,6 +46,9 @@ impl Nodes {
     pub fn leader(&self, account: usize) -> usize {
         let mut leader = None;
         let served = wait_until(LONG, "all nodes to serve", || {
+            if !(0..COUNT).all(|node| self.0.is_ready(node)) {
+                return false;
+            }
             let all: Vec<Value> = (0..COUNT).map(|node| self.ask(node, &["status"])).collect();
             let user = &self.account(account).user;
             let shard = &self.ask(0, &["mailbox", "where", user])["shard"];

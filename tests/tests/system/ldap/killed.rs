@@ -1,6 +1,8 @@
 //! The node that syncs is killed after it has written a part of its changes.
 
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use mailrook_tests::harness::{mailrook_bin, wait_until};
 use mailrook_tests::ldap::{Slapd, SlapdOptions};
@@ -34,10 +36,15 @@ fn another_node_completes_the_sync_of_a_killed_one() {
     let command = command.args(["account", "sync"]).stdin(Stdio::null());
     let command = command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut sync = command.spawn().unwrap();
-    let has_written = wait_until(LONG, "the first accounts", || !site.enabled().is_empty());
+    // Without the backoff of `wait_until`, as the kill must come before the last write.
+    let (begun, mut has_written) = (Instant::now(), false);
+    while !has_written && begun.elapsed() < LONG {
+        thread::sleep(Duration::from_millis(200));
+        has_written = !site.enabled().is_empty();
+    }
     site.node.kill_node(KILLED).unwrap();
     let exit = sync.wait().unwrap();
-    has_written.unwrap();
+    assert!(has_written, "the sync wrote no account");
     assert!(!exit.success(), "the sync ended before the kill");
 
     let mut status = Value::Null;
