@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use crate::harness::{Dev, Session, http};
 
-/// Requests of each busy account: together they exceed the load of a cluster that counts as idle.
-const REQUESTS: usize = 3_000;
+/// Requests of each busy account. They count as 6,000 per hour, and a shard with up to 3,600 counts as idle.
+const REQUESTS: usize = 1_500;
 
 fn ask(dev: &Dev, arguments: &[&str]) -> Value {
     let arguments = [arguments, &["--json"]].concat();

@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use mailrook_tests::client::{Imap, Smtp, dot_stuffed, set_patience};
 use mailrook_tests::cluster::{Cluster, ClusterOptions, Network, PORTS, Space, is_excused};
-use mailrook_tests::harness::{Node, wait_until};
+use mailrook_tests::harness::{Node, is_long, wait_until};
 use mailrook_tests::outside::Outside;
 use serde_json::Value;
 
 /// Timeout on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
-const MESSAGES: usize = 1_000;
 const SENDERS: usize = 50;
 const SESSIONS: usize = 10;
 
@@ -27,6 +26,11 @@ if duplicate { fileinto "Trash"; stop; }
 if header :matches "subject" ["*0", "*2", "*4", "*6", "*8"] { fileinto :create "Even"; }
 else { fileinto :create "Odd"; }
 "#;
+
+/// Number of messages that are sent during the kills.
+fn message_count() -> usize {
+    if is_long() { 1_000 } else { 400 }
+}
 
 /// Messages to one user, from sessions that retry at the next node.
 struct Load {
@@ -44,7 +48,7 @@ struct Release<'a>(&'a Load);
 
 impl Drop for Release<'_> {
     fn drop(&mut self) {
-        self.0.allowed.store(MESSAGES, SeqCst);
+        self.0.allowed.store(message_count(), SeqCst);
         if thread::panicking() {
             self.0.next.store(usize::MAX / 2, SeqCst);
         }
@@ -57,7 +61,7 @@ impl Load {
         let mut session = None;
         loop {
             let number = self.next.fetch_add(1, SeqCst);
-            if number >= MESSAGES {
+            if number >= message_count() {
                 break;
             }
             wait_until(LONG, "the next kill", || number < self.allowed.load(SeqCst)).unwrap();
@@ -84,7 +88,7 @@ impl Load {
             }
         };
         // Concurrent sessions have the same sender, so they race for its reply.
-        let from = format!("sender{}@far.example", number * SENDERS / MESSAGES);
+        let from = format!("sender{}@far.example", number * SENDERS / message_count());
         let text = message(&from, &self.recipient, &number.to_string());
         smtp.send_stuffed(&from, &[&self.recipient], &text)
             .map(drop)
@@ -166,11 +170,12 @@ fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
         for session in 0..SESSIONS {
             scope.spawn(move || load.send(session));
         }
+        let tenth = message_count() / 10;
         for round in 0..3 {
             // The leader of the user's shard, a node that only forwards to it, and the leader again.
             let victim = (cluster.leader_of(0).unwrap() + round % 2) % 3;
-            load.allowed.store(300 * (round + 1), SeqCst);
-            let is_due = || load.acknowledged.load(SeqCst) >= 300 * round + 100;
+            load.allowed.store(3 * tenth * (round + 1), SeqCst);
+            let is_due = || load.acknowledged.load(SeqCst) >= tenth * (3 * round + 1);
             wait_until(LONG, "messages before the kill", is_due).unwrap();
             cluster.kill9(victim).unwrap();
             cluster.heal().unwrap();
@@ -181,11 +186,14 @@ fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
 
     let far = outside.space.within(|| far.come_back()).unwrap().unwrap();
     let queue = || cluster.anyone()?.ask(&["queue", "list"], "");
-    let has_all = || far.count() >= MESSAGES + SENDERS && queue().is_ok_and(|of| is_empty(&of));
+    let has_all =
+        || far.count() >= message_count() + SENDERS && queue().is_ok_and(|of| is_empty(&of));
     if let Err(error) = wait_until(LONG, "the queue to be empty", has_all) {
         panic!("{error}: {} arrivals, {:?}", far.count(), queue());
     }
-    let mut all: Vec<String> = (0..MESSAGES).map(|number| number.to_string()).collect();
+    let mut all: Vec<String> = (0..message_count())
+        .map(|number| number.to_string())
+        .collect();
     all.sort();
     let mut imap = cluster.imap(0, 0).unwrap();
     let mut filed = ["Even", "Odd"]

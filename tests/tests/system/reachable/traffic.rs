@@ -34,7 +34,7 @@ const FLAGS_BY_CHANGE: usize = 8;
 
 /// Pause between two messages of a sender, two commands of a mail program, and two connections of the watcher.
 fn pause() -> Duration {
-    Duration::from_millis(if is_long() { 30 } else { 120 })
+    Duration::from_millis(if is_long() { 30 } else { 300 })
 }
 
 /// Clients at work.
