@@ -4,7 +4,7 @@ use mailrook_types::{Address, Domain};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Default name of a password.
+/// Name that a password gets if none is specified.
 pub const FIRST_PASSWORD: &str = "main";
 
 /// Service for which a password is valid.
@@ -37,7 +37,7 @@ pub struct DomainInfo {
     /// Old name of the domain, while its rename is incomplete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renaming_from: Option<Domain>,
-    /// External back end that hosts the domain's users who have no account in this cluster.
+    /// External back end that hosts those users of the domain who have no account in this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backend: Option<String>,
     /// Creation time (RFC 3339).
@@ -66,8 +66,8 @@ pub struct AccountInfo {
     /// External back end that holds the mail; `None` if this cluster does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<crate::AccountHomeInfo>,
-    /// Type of an imported password, until a login replaces it with a native hash: `SSHA hash`, or
-    /// `at back end old`.
+    /// Type of an imported password, such as `SSHA hash` or `at back end old`. It is set until a
+    /// login replaces the password with a native hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported_password: Option<String>,
     /// Stable ID of the LDAP entry that the account is synced from.

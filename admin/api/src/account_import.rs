@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
-/// Maximum number of accounts in one request. Each may need a password hash.
+/// Maximum number of accounts in one import request. Each account may require hashing a password.
 pub const IMPORTED_ACCOUNTS_MAX: usize = 50;
 
 /// Account to add, or to bring up to date.
@@ -24,7 +24,7 @@ pub struct ImportedAccount {
     /// Message limit; 0 is unlimited, and `None` keeps the current limit.
     #[serde(default)]
     pub quota_messages: Option<u64>,
-    /// True disables logins. An import never enables them.
+    /// True to disable logins to the account. An import never enables logins.
     #[serde(default)]
     pub disabled: bool,
     /// External back end that hosts a new account. An import never reassigns an existing account.
@@ -41,7 +41,7 @@ pub struct ImportedAccount {
 pub enum ImportedSecret {
     /// The password itself. Only its hash is stored.
     Plaintext(Secret),
-    /// `{SCHEME}hash`.
+    /// A password hash in the form `{SCHEME}hash`.
     Hash(Secret),
 }
 
@@ -65,7 +65,7 @@ pub enum ImportResult {
 }
 
 impl ImportedAccount {
-    /// Returns an account of which only the address is known.
+    /// Creates an account to import that has only an address.
     pub fn new(address: Address) -> ImportedAccount {
         ImportedAccount {
             address,

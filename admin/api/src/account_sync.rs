@@ -16,7 +16,7 @@ pub enum AccountSyncRequest {
     Start(AccountSyncOptions),
     /// Waits a few seconds for the result of a sync that was started on this node.
     Poll { id: String },
-    /// Shows the last result.
+    /// Shows the result of the last sync.
     Status,
     /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
     /// is given.
@@ -25,7 +25,7 @@ pub enum AccountSyncRequest {
         #[serde(default)]
         password: Option<Secret>,
     },
-    /// Makes synced accounts and groups local.
+    /// Unlinks synced accounts and groups from LDAP, so that the sync no longer changes them.
     Unlink {
         select: AccountSyncSelection,
         #[serde(default)]
@@ -40,7 +40,7 @@ pub struct AccountSyncOptions {
     pub dry_run: bool,
     /// True to proceed even if many accounts would be disabled.
     pub force: bool,
-    /// Local accounts and aliases to link to the entries that have their addresses.
+    /// Local accounts and aliases to link to the LDAP entries with the same addresses.
     pub adopt: Option<AccountSyncSelection>,
 }
 
@@ -56,7 +56,7 @@ pub enum AccountSyncSelection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncReply {
-    /// The sync is waiting for another one, or running: poll for its result.
+    /// The sync is running, or is waiting for another sync to end. Poll for its result.
     Pending {
         id: String,
         done: u64,
@@ -89,18 +89,18 @@ pub struct AccountSyncReport {
     pub outcome: AccountSyncOutcome,
     /// Cause of any outcome other than `completed`.
     pub error: Option<String>,
-    /// URL of the server that listed the entries.
+    /// URL of the LDAP server that returned the entries.
     pub server: String,
     pub users: u64,
     pub groups: u64,
-    /// Number of entries without an address in a local domain.
+    /// Number of LDAP entries that were skipped because they have no address in a local domain.
     pub skipped: u64,
-    /// Number of changes by kind. After a dry or stopped run, none of them was made.
+    /// Number of changes by kind. In a dry run or a stopped sync, the changes were not applied.
     pub counts: BTreeMap<String, u64>,
-    /// The first changes.
+    /// List of the changes, truncated if there are many.
     pub changes: Vec<AccountSyncChange>,
     pub problem_count: u64,
-    /// The first conflicts, unusable entries and failed changes.
+    /// Conflicts, unusable LDAP entries and failed changes, truncated if there are many.
     pub problems: Vec<AccountSyncProblem>,
 }
 
@@ -108,7 +108,7 @@ pub struct AccountSyncReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum AccountSyncOutcome {
-    /// All entries were handled, except those with problems.
+    /// All LDAP entries were processed, except those that are reported as problems.
     Completed,
     /// Nothing was changed, because too many accounts would have been disabled.
     Stopped,
@@ -118,16 +118,16 @@ pub enum AccountSyncOutcome {
     Failed,
 }
 
-/// Change of an account, an alias or a group.
+/// Change to an account, an alias or a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncChange {
-    /// Kind, such as `account_added`.
+    /// Kind of change, such as `account_added`.
     pub kind: String,
     pub subject: Address,
     pub detail: String,
 }
 
-/// Entry or address that could not be synced. Both texts may come from LDAP, unescaped.
+/// LDAP entry or address that could not be synced. Both fields may contain unescaped LDAP data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountSyncProblem {
     /// Distinguished name or address.
@@ -135,7 +135,7 @@ pub struct AccountSyncProblem {
     pub text: String,
 }
 
-/// State of the cluster's sync.
+/// State of the cluster's account sync from LDAP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AccountSyncStatus {
@@ -145,7 +145,7 @@ pub struct AccountSyncStatus {
     pub last_success: Option<String>,
     /// `last_success` as a Unix timestamp.
     pub last_success_timestamp_seconds: Option<i64>,
-    /// True if no sync has completed for three intervals.
+    /// True if no sync has completed within the last three sync intervals.
     pub is_stale: bool,
     /// Last sync that was not a dry run. In a server's status, it lists no changes and only one
     /// problem.
@@ -157,7 +157,7 @@ pub struct AccountSyncStatus {
 pub struct AccountSyncStep {
     pub action: String,
     pub ok: bool,
-    /// Result, or the cause of the failure with its remedy.
+    /// Result of the step or, if it failed, the cause and a suggested fix.
     pub result: String,
 }
 

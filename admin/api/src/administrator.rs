@@ -19,15 +19,15 @@ pub enum AdministratorRequest {
     Set { address: Address, grant: RoleGrant },
     /// Removes an account's role and ends its console sessions. The account stays.
     Remove { address: Address },
-    /// Turns on the second factor of an administrator, and returns its key once. The account's mail
-    /// clients then need app passwords.
+    /// Turns on an administrator's second factor, and returns the key, which cannot be read again.
+    /// The account's mail clients then need app passwords.
     SecondFactor { address: Address },
-    /// Creates an API token, and returns it once.
+    /// Creates an API token and returns its secret, which cannot be read again.
     TokenAdd {
-        /// Name in lists and in the audit log: up to 64 ASCII letters, digits and `._-`.
+        /// Token name for listings and the audit log: up to 64 ASCII letters, digits and `._-`.
         name: String,
         grant: RoleGrant,
-        /// Lifetime of the token. Without one, it is valid until it is removed.
+        /// Lifetime of the token. If omitted, the token is valid until it is removed.
         #[serde(default)]
         lifetime_seconds: Option<u64>,
     },
@@ -41,17 +41,17 @@ pub enum AdministratorRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdministratorReply {
     pub changed: bool,
-    /// The administrator that the request named, or all of them.
+    /// The administrator that the request named, or all administrators.
     pub administrators: Vec<AdministratorInfo>,
-    /// The token that the request named, or all of them.
+    /// The token that the request named, or all tokens.
     pub tokens: Vec<AdminTokenInfo>,
     /// Text of a new token. It cannot be read again.
     pub token: Option<Secret>,
-    /// New second factor. It cannot be read again.
+    /// Secrets of a new second factor. They cannot be read again.
     pub second_factor: Option<NewSecondFactor>,
 }
 
-/// Account with a role.
+/// An administrator: an account that has an administrative role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AdministratorInfo {
     pub address: Address,

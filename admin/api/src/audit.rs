@@ -4,8 +4,8 @@ use std::fs;
 
 use crate::{AdminReply, AdminRequest, LimitSetting, RestoreStep, RuleInfo, RuleReply};
 
-/// HTTP header in which a client on the Unix socket names its login UID. A sandboxed server cannot
-/// read it from the kernel.
+/// HTTP header in which a client on the Unix socket reports its login UID, because a sandboxed
+/// server cannot read that UID from the kernel.
 pub const LOGIN_UID_HEADER: &str = "mailrook-login-uid";
 
 /// Returns the UID with which the user of a process logged in; sudo and su leave it unchanged.
@@ -88,7 +88,7 @@ impl AdminRequest {
         }
     }
 
-    /// True if one command sends many such requests, which then share an audit entry.
+    /// True if one CLI command sends many requests of this kind, which then share an audit entry.
     pub fn is_part_of_series(&self) -> bool {
         matches!(
             self,
@@ -100,7 +100,7 @@ impl AdminRequest {
         )
     }
 
-    /// Like [`AdminRequest::subject`], with the new values that it leaves out.
+    /// Like [`AdminRequest::subject`], but also includes the new quota or rate limit values.
     pub fn audit_subject(&self) -> Option<String> {
         let limit = |value: &Option<u64>| value.map_or("unlimited".to_owned(), |n| n.to_string());
         match self {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
-/// Settings of a back end to change. Those that are absent stay as they are.
+/// Changes to the settings of a back end. Omitted settings are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackendChange {
@@ -15,17 +15,17 @@ pub struct BackendChange {
     pub pop3: Option<BackendServer>,
     pub managesieve: Option<BackendServer>,
     pub delivery: Option<BackendDeliveryTarget>,
-    /// True to ask the delivery server about each recipient. A new server starts with true.
+    /// True to verify each recipient with the delivery server. Defaults to true for a new server.
     pub verify_recipients: Option<bool>,
     /// Trusted certificates in PEM, in place of the system's CAs.
     pub ca: Option<String>,
-    /// Name that the servers' certificates must have.
+    /// Host name to expect in the TLS certificates of the back end's servers.
     pub tls_name: Option<String>,
     pub client_address: Option<ClientAddressMethod>,
-    /// Template of login names, with `%u`, `%n` and `%d`.
+    /// Login name template: `%u` is the address, `%n` its local part and `%d` its domain.
     pub login_format: Option<String>,
     pub credentials: Option<BackendLogin>,
-    /// Settings to remove, before the others are applied.
+    /// Settings to remove before the other changes are applied.
     pub unset: Vec<BackendSetting>,
 }
 
@@ -56,11 +56,11 @@ pub enum BackendSecurity {
 pub enum BackendDeliveryTarget {
     Lmtp(BackendServer),
     Smtp(BackendServer),
-    /// The MX hosts of this domain that are preferred to the cluster.
+    /// The MX hosts of the given domain that have a higher priority than this cluster.
     BackupMx(mailrook_types::Domain),
 }
 
-/// Method of telling a back end the address of the client.
+/// Method of passing the client's IP address to a back end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
@@ -69,7 +69,7 @@ pub enum ClientAddressMethod {
     Xclient,
     /// A PROXY protocol header on every connection
     ProxyProtocol,
-    /// Do not pass the address on
+    /// Do not pass on the client's address
     Off,
 }
 
@@ -80,7 +80,7 @@ pub enum BackendLogin {
     Master {
         user: String,
         password: Secret,
-        /// `plain`, `user*master` with any separator, or `master\user`.
+        /// Master login format: `plain`, `user*master` with any separator, or `master\user`.
         format: String,
     },
     /// XOAUTH2 with the client credentials grant.
@@ -120,7 +120,7 @@ pub struct BackendInfo {
     pub managesieve: Option<BackendServer>,
     pub delivery: Option<BackendDeliveryTarget>,
     pub verify_recipients: bool,
-    /// True if the back end has trusted certificates of its own.
+    /// True if the back end is configured with its own trusted CA certificates.
     pub own_ca: bool,
     pub tls_name: Option<String>,
     pub client_address: ClientAddressMethod,
@@ -136,9 +136,9 @@ pub struct BackendInfo {
 /// Result of probing one of a back end's servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackendProbe {
-    /// `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` for a master login.
+    /// Probed service: `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` (a master login).
     pub service: String,
-    /// Host and port; for `login`, the user.
+    /// Host and port of the server; for a `login` probe, the user name.
     pub address: String,
     /// Reason for the failure; `None` if the probe succeeded.
     pub error: Option<String>,
@@ -154,7 +154,7 @@ pub struct AccountHomeInfo {
     pub switching: bool,
 }
 
-/// Prints the form that the command line accepts.
+/// Formats the server address in the syntax that the command line accepts.
 impl fmt::Display for BackendServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match self.security {

@@ -21,7 +21,7 @@ pub struct BackupDestination {
     pub s3: S3Access,
 }
 
-/// Access to an S3-compatible store.
+/// Connection settings and credentials for an S3-compatible store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct S3Access {
     /// URL of the store; defaults to Amazon S3.
@@ -95,7 +95,7 @@ pub struct BackupPruned {
     pub removed: u64,
     pub kept: u64,
     pub freed_bytes: u64,
-    /// Unreferenced bytes that a later run will free.
+    /// Size of the unreferenced data that a later pruning run will free.
     pub later_bytes: u64,
 }
 

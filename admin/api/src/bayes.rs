@@ -14,7 +14,7 @@ pub struct BayesTrainingMessage {
     pub tokens: String,
 }
 
-/// Size of the training data.
+/// Size of the spam classifier's training data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BayesStatistics {
     /// Number of spam messages.

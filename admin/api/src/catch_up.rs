@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A replica that is fetching missing data from its leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicaCatchUp {
-    /// Name of the node with the replica.
+    /// Name of the node that holds the replica.
     pub node: String,
     /// Number of the shard; zero is the meta group.
     pub shard: u32,

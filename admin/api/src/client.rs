@@ -24,7 +24,7 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Timeout for transferring a batch of messages, which may be as large as 1 GiB.
 const RESTORE_DEADLINE: Duration = Duration::from_secs(600);
-/// Timeout for looking up the caller, including a remote connection.
+/// Timeout for fetching the caller's name and role, including the time to connect remotely.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Client for a running server's admin API.
@@ -103,8 +103,8 @@ impl AdminClient {
         }
     }
 
-    /// Sends an encoded request of an import or export, and returns the encoded response. Their
-    /// format is private to `mailrook-migrate-mailbox`.
+    /// Sends an encoded import or export request, and returns the encoded response. The encoding is
+    /// private to `mailrook-migrate-mailbox`.
     pub async fn mail(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
         let http =
             Request::post("/v1/mail").header(header::CONTENT_TYPE, "application/octet-stream");
@@ -162,7 +162,7 @@ impl AdminClient {
         }
     }
 
-    /// Converts an error response, which may come from a load balancer or from another service.
+    /// Interprets an HTTP error response, which may come from a load balancer or another service.
     fn failure(&self, status: StatusCode, body: &[u8]) -> AdminClientError {
         let body = serde_json::from_slice::<ErrorBody>(body);
         let is_foreign = body.is_err() && matches!(self.endpoint, Endpoint::Remote(_));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::shards;
 
-/// One node's view of the cluster while the directory is unreachable.
+/// One node's view of the cluster while the account directory is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LocalClusterView {
     /// Reason why the directory is unreachable.
@@ -50,7 +50,7 @@ impl PeerNodeStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LocalReplicaStatus {
     pub shard: u32,
-    /// `leader`, `follower`, `learner`, `candidate` or `stopped`
+    /// Raft role: `leader`, `follower`, `learner`, `candidate` or `stopped`.
     pub role: String,
     pub stopped_because: Option<String>,
     /// Node name of the leader, as known to this replica. The following fields also hold node
@@ -171,7 +171,7 @@ pub struct ClusterNodeStatus {
     /// Address that the other nodes use to connect to this node.
     pub address: String,
     pub zone: String,
-    /// `active`, `draining` or `removed`
+    /// Membership state: `active`, `draining` or `removed`.
     pub state: String,
     /// Roles of a node that holds no replicas: `front`, `proxy`. `None` for a storage node.
     #[serde(default)]
@@ -209,8 +209,8 @@ pub struct ClusterNodeStatus {
 }
 
 impl ClusterNodeStatus {
-    /// True if the node is not leaving the cluster and may serve in this role. Nodes with a store
-    /// do not report their other roles and are assumed to have all of them, unless they are
+    /// True if the node is not leaving the cluster and may serve in the given role. Storage nodes
+    /// do not report their other roles and are assumed to have all roles, unless they are
     /// witnesses.
     pub fn has_role(&self, role: NodeRole) -> bool {
         let named = |roles: &Vec<String>| roles.iter().any(|known| known == role.name());
@@ -219,7 +219,7 @@ impl ClusterNodeStatus {
     }
 }
 
-/// State of draining a node's clients.
+/// Progress of draining client sessions from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClientDrainStatus {
     /// Time at which the remaining sessions are closed (RFC 3339); `None` leaves them open.
@@ -285,7 +285,7 @@ impl ZoneLossImpact {
 /// State of automatic rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AutoRebalanceStatus {
-    /// Average rate limit of the account moves that automatic rebalancing starts.
+    /// Limit on the average transfer rate of the account moves that automatic rebalancing starts.
     pub bytes_per_second: u64,
     /// Description of the last reported activity.
     pub activity: String,

@@ -1,11 +1,11 @@
-//! Bodies of `/v1/session` and `/v1/sign-in`.
+//! Request and response bodies of `/v1/session` and `/v1/sign-in`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{RoleGrant, Secret};
 
-/// Name of the cookie of a console session.
+/// Name of the admin console's session cookie.
 pub const CONSOLE_COOKIE: &str = "__Host-mailrook-console";
 
 /// Identity and permissions of the caller.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub enum DelegationRequest {
     /// Lets the grantee send from the address of an account or alias.
     SendAsAdd { grantee: Address, address: Address },
-    /// Revokes a `send-as-add`.
+    /// Revokes a grant that `send-as-add` made.
     SendAsRemove { grantee: Address, address: Address },
     /// Lists the grants to send from another address: all, or those in which a given address is the
     /// grantee or the sender address.
@@ -24,18 +24,18 @@ pub enum DelegationRequest {
         #[serde(default)]
         read_only: bool,
     },
-    /// Revokes a `share`.
+    /// Revokes the access that `share` granted.
     Unshare { owner: Address, grantee: Address },
     /// Lists the shares of whole accounts: all, or those in which a given address is the owner or
     /// the grantee.
     Shares { address: Option<Address> },
-    /// Creates an account without login if there is none, shares it in full with the members, and
-    /// lets them send as it.
+    /// Creates a team account without a login unless the account exists, gives the members full
+    /// access to it, and lets them send from its address.
     TeamAdd {
         address: Address,
         members: Vec<Address>,
     },
-    /// Revokes both grants of a `team-add` from these members.
+    /// Revokes the given members' access to a team account and their permission to send as it.
     TeamRemove {
         address: Address,
         members: Vec<Address>,
@@ -104,12 +104,12 @@ pub struct DelegationReply {
     pub added: Vec<Grant>,
     /// Grants that were revoked.
     pub removed: Vec<Grant>,
-    /// The listed grants. After a change, the other grants of the same kind that apply to the
-    /// grantees, directly or through a group.
+    /// Grants that a list request returns. After a change, the remaining grants of the same kind
+    /// that apply to the grantees, directly or through a group.
     pub grants: Vec<Grant>,
 }
 
-/// Permission of an account or group.
+/// A permission that has been granted to an account or group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     /// Shared account, or address to send from.
@@ -125,11 +125,11 @@ pub struct Grant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPermission {
-    /// Sending from the address.
+    /// Permission to send from the address.
     SendAs,
-    /// Reading all mailboxes, without changing any flag.
+    /// Permission to read all mailboxes, but not to change any flag.
     Read,
-    /// Everything that the owner can do with mailboxes, except sharing them.
+    /// Permission to do everything that the owner can do with mailboxes, except share them.
     Full,
 }
 

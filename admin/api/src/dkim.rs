@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum DkimKeyKind {
     /// RSA with 2,048 bits, supported by all verifiers
     Rsa,
-    /// Short and fast, but not yet supported by all verifiers
+    /// Ed25519: short and fast, but not yet supported by all verifiers
     Ed25519,
 }
 
@@ -29,7 +29,7 @@ pub struct DkimKey {
     pub name: String,
     /// Value of the key's TXT record.
     pub record: String,
-    /// Next step of the key, if the domain's keys rotate automatically.
+    /// Next rotation step for this key, if the domain's keys rotate automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<DkimRotationStep>,
 }
@@ -38,7 +38,7 @@ pub struct DkimKey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "step", rename_all = "kebab-case")]
 pub enum DkimRotationStep {
-    /// The active key gets a successor at this time.
+    /// A successor to the active key will be created at the given time.
     Rotate { at: String, every_seconds: u64 },
     /// The active key signs until its successor is activated.
     AwaitSuccessor,
@@ -47,29 +47,29 @@ pub enum DkimRotationStep {
         /// True if the rotation has waited too long for the record.
         overdue: bool,
     },
-    /// The key's record is visible, and the key starts signing at this time.
+    /// The key's record is visible in DNS, and the key starts signing at the given time.
     Activate { at: String },
-    /// The retired key's record must stay published until this time.
+    /// The retired key's DNS record must stay published until the given time.
     KeepRecord { until: String },
     /// The retired key's record can be deleted.
     DeleteRecord,
 }
 
-/// Change of a domain's automatic key rotation.
+/// Request to change a domain's automatic key rotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DkimRotationRequest {
     /// Sets the schedule, starts a rotation, or both.
     Start {
         domain: Domain,
-        /// Age at which a key gets a successor; `None` keeps the schedule.
+        /// Age at which a key is rotated; `None` leaves the schedule unchanged.
         #[serde(default)]
         every_seconds: Option<u64>,
         /// True to replace the active keys whatever their age.
         #[serde(default)]
         now: bool,
     },
-    /// Ends the schedule and any rotation in progress. The keys stay as they are.
+    /// Cancels the rotation schedule and any rotation in progress. The keys are left unchanged.
     Off { domain: Domain },
 }
 
@@ -106,7 +106,7 @@ impl DkimRotationRequest {
 pub struct DkimRotationReply {
     /// False if the request had no effect.
     pub changed: bool,
-    /// Age at which a key gets a successor; `None` without a schedule.
+    /// Age at which a key is rotated; `None` if no rotation is scheduled.
     pub every_seconds: Option<u64>,
     /// Selectors of the keys that the request created.
     pub created: Vec<String>,

@@ -10,7 +10,7 @@ use crate::Finding;
 pub struct DnsRecord {
     /// Fully qualified name, without the trailing dot.
     pub name: String,
-    /// `MX`, `TXT` or `SRV`
+    /// Record type: `MX`, `TXT` or `SRV`.
     pub kind: String,
     /// Value in zone file syntax, except that TXT values are unquoted.
     pub value: String,
@@ -18,7 +18,7 @@ pub struct DnsRecord {
     pub purpose: String,
 }
 
-/// Comparison of the records that a domain should publish with the DNS.
+/// Comparison of the records that a domain should publish with those found in DNS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DnsCheck {
     pub records: Vec<CheckedDnsRecord>,
@@ -43,13 +43,13 @@ pub struct CheckedDnsRecord {
 pub enum DnsVerdict {
     /// The suggested value is published.
     Matches,
-    /// Another value is published, and the checks found no problem with it.
+    /// A different value is published, and the checks found no problem with it.
     Differs,
     /// The published records fail a check.
     Wrong,
     /// The DNS has no such record.
     Missing,
-    /// A lookup failed, or another value is published that no check covers.
+    /// A lookup failed, or a different value is published and no check can evaluate it.
     Unknown,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Result of erasing deleted mail from the files of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErasureReport {
-    /// Names of the nodes that have erased all their replicas.
+    /// Names of the nodes that have erased the deleted mail from all their replicas.
     pub erased_on: Vec<String>,
     /// Locations where deleted mail may remain; empty if erasure is complete.
     pub remaining: Vec<ErasureGap>,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub enum Severity {
     /// Mail is not delivered, or remote hosts reject our mail.
     Broken,
-    /// Mail works, but some receivers will distrust it, or it is going to break.
+    /// Mail works, but some receivers will distrust it, or delivery will fail in the future.
     Warning,
     /// The check could not be run.
     Unknown,
@@ -28,7 +28,7 @@ pub enum Severity {
 pub struct Finding {
     /// Severity of the finding.
     pub severity: Severity,
-    /// Name of the check: `mx`, `spf`.
+    /// Name of the check, such as `mx` or `spf`.
     pub check: String,
     /// Subject of the check: a domain, host or address.
     pub about: String,
@@ -42,7 +42,7 @@ pub struct Finding {
     pub subsystem: Option<Subsystem>,
 }
 
-/// Part of a running server that can have a problem: the label `subsystem` of `mailrook_problems`.
+/// Server component that a problem belongs to; the `subsystem` label of `mailrook_problems`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Subsystem {
@@ -76,7 +76,7 @@ pub enum Subsystem {
     Replica,
     /// Holds on the outbound mail of accounts.
     Sending,
-    /// Readiness, and any subsystem unknown to this version.
+    /// Readiness of the server, and any subsystem unknown to this version.
     #[serde(other)]
     Server,
 }

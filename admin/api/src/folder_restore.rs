@@ -1,4 +1,4 @@
-//! Restore of a folder by the server, for clients that cannot read the backup repository.
+//! Server-side restore of a folder, for clients that cannot read the backup repository.
 
 use mailrook_types::{Address, Timestamp};
 use schemars::JsonSchema;
@@ -10,23 +10,23 @@ use crate::Secret;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum FolderRestoreRequest {
-    /// Lists the snapshots, newest first. Needs no key.
+    /// Lists the snapshots, newest first. Does not require the backup's secret key.
     Snapshots,
     /// Starts a dry run, which lists an account's folders at a point in time and counts the
     /// messages that are missing now.
     Preview {
-        /// Text of the secret key file. It is kept in memory until the job ends.
+        /// Contents of the backup's secret key file, kept in memory until the job ends.
         key: Secret,
         selection: FolderSelection,
     },
-    /// Starts to restore the missing messages. A cluster runs one such job at a time, and
-    /// repeating it restores nothing twice.
+    /// Starts restoring the missing messages. A cluster runs only one restore job at a time, and
+    /// repeating a job creates no duplicates.
     Start {
-        /// Text of the secret key file. It is kept in memory until the job ends.
+        /// Contents of the backup's secret key file, kept in memory until the job ends.
         key: Secret,
         selection: FolderSelection,
     },
-    /// Shows a job, on any node, until an hour after its end.
+    /// Shows a job's progress. Any node can answer, until an hour after the job has ended.
     Progress { id: String },
 }
 
@@ -36,9 +36,9 @@ pub enum FolderRestoreRequest {
 pub struct FolderSelection {
     /// Current address of an existing account.
     pub account: Address,
-    /// Point in time, in milliseconds since 1970.
+    /// Point in time to restore the mail from, in milliseconds since 1970.
     pub at: Timestamp,
-    /// Full name of a folder, which includes its subfolders. Optional only in a preview.
+    /// Full name of the folder to restore, with its subfolders. May be omitted only in a preview.
     #[serde(default)]
     pub folder: Option<String>,
     /// Folder under which to restore a copy, separate from existing mail.
@@ -52,7 +52,7 @@ pub struct FolderSelection {
 pub enum FolderRestoreReply {
     /// Reply to `snapshots`.
     Snapshots(Vec<RecoveryPoint>),
-    /// Reply to the other operations.
+    /// Reply to `preview`, `start` and `progress`.
     Job(Box<FolderRestoreJob>),
 }
 
@@ -61,7 +61,7 @@ pub enum FolderRestoreReply {
 pub struct RecoveryPoint {
     /// Name of the snapshot.
     pub id: String,
-    /// Point in time that selects it, in milliseconds since 1970.
+    /// Value of `at` that selects this snapshot in a request, in milliseconds since 1970.
     pub at: Timestamp,
 }
 
@@ -80,11 +80,11 @@ pub struct FolderRestoreJob {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FolderRestoreState {
-    /// Description of the current step.
+    /// The job is running; contains a description of the current step.
     Running(String),
-    /// The job has ended. It is incomplete if the report lists losses.
+    /// The job has ended. The restore is incomplete if the report lists losses.
     Finished(FolderRestoreReport),
-    /// Cause of the failure. The job can be repeated.
+    /// The job failed for the given reason, and can be repeated.
     Failed(String),
 }
 
@@ -104,11 +104,11 @@ pub struct FolderRestoreReport {
 pub struct RestoredFolder {
     /// Full name of the folder that receives the messages.
     pub name: String,
-    /// Messages at the point in time.
+    /// Number of messages that the folder held at the selected point in time.
     pub messages: u64,
-    /// Messages that are in another folder now, and are not restored.
+    /// Number of messages that are now in another folder, and are therefore not restored.
     pub moved: u64,
-    /// Messages that were restored, or would be in a preview.
+    /// Number of messages that were restored or, in a preview, would be restored.
     pub restored: u64,
 }
 

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum JournalRequest {
-    /// Starts a journal.
+    /// Starts journaling: sending a copy of each message, with its envelope, to an archive.
     Add(JournalInfo),
-    /// Stops a journal. Reports that are queued are still delivered.
+    /// Stops journaling. Journal reports that are already queued are still delivered.
     Remove(JournalInfo),
     /// Lists all journals.
     List,
@@ -22,7 +22,7 @@ pub enum JournalRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JournalInfo {
-    /// Local account or remote address that gets the reports.
+    /// Local account or remote address that receives the journal reports.
     pub to: Address,
     #[serde(default)]
     pub domain: Option<Domain>,
@@ -46,7 +46,7 @@ pub struct JournalBacklog {
     pub to: Address,
     /// Number of reports; a lower bound, because only the oldest jobs of each shard are read.
     pub reports: u64,
-    /// Result of the last attempt for one of them; `None` if all are on hold and untried.
+    /// Result of the last delivery attempt for one report; `None` if all are on hold and untried.
     pub last_error: Option<String>,
 }
 
@@ -77,7 +77,7 @@ impl JournalRequest {
 }
 
 impl JournalInfo {
-    /// Names the owner of the journaled mail.
+    /// Describes whose mail is journaled: an account, a domain or the site.
     pub fn scope(&self) -> String {
         match (&self.account, &self.domain) {
             (Some(account), _) => account.to_string(),

@@ -16,13 +16,14 @@ pub enum LifecycleRequest {
     DomainAliasRemove { alias: Domain },
     /// Describes a rename without changing anything.
     DomainRenamePlan { from: Domain, to: Domain },
-    /// Runs the next step of a rename. Repeat it until the reply says that the rename is complete.
+    /// Runs the next step of a domain rename. Repeat the request until the reply reports that the
+    /// rename is complete.
     DomainRename { from: Domain, to: Domain },
     /// Changes an account's address. `to` may be an alias whose only target is the account.
     AccountRename {
         from: Address,
         to: Address,
-        /// True makes `from` an alias of `to`.
+        /// True to keep `from` as an alias of `to`.
         #[serde(default)]
         keep_old_address: bool,
     },
@@ -31,7 +32,7 @@ pub enum LifecycleRequest {
     /// Describes the settings that depend on these accounts and aliases.
     AddressSettings {
         addresses: Vec<Address>,
-        /// True to include forwardings, which requires reading every account.
+        /// True to include forwarding settings, which requires reading every account.
         #[serde(default)]
         forwardings: bool,
     },
@@ -39,12 +40,12 @@ pub enum LifecycleRequest {
     DomainSettings { domain: Domain },
 }
 
-/// State in which an offboarding leaves an account.
+/// Settings to apply to the account of a user who is being offboarded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OffboardingRequest {
     pub address: Address,
-    /// Recipients of new mail; empty turns forwarding off.
+    /// Addresses to forward new mail to; an empty list turns forwarding off.
     #[serde(default)]
     pub forward_to: Vec<Address>,
     /// Text of the auto-reply; `None` turns it off.
@@ -113,7 +114,7 @@ impl LifecycleRequest {
     }
 }
 
-/// Reply to a [`LifecycleRequest`]. The rename of an account is answered with the account instead.
+/// Reply to a [`LifecycleRequest`]. An account rename returns the renamed account instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleReply {
@@ -150,7 +151,7 @@ pub struct DomainAliasChange {
 pub struct DomainRecordCounts {
     pub accounts: u64,
     pub aliases: u64,
-    /// Alias targets, catch-alls and postmaster settings that point into the domain.
+    /// Number of alias targets, catch-alls and postmaster settings with an address in the domain.
     pub targets: u64,
     /// Sieve scripts of the domain.
     pub scripts: u64,
@@ -171,13 +172,13 @@ impl std::ops::AddAssign for DomainRecordCounts {
 /// Effects that the rename of a domain would have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRenamePlan {
-    /// Number of accounts that have yet to move.
+    /// Number of accounts that have not been moved to the new domain yet.
     pub accounts: u64,
-    /// Number of aliases that have yet to move.
+    /// Number of aliases that have not been moved to the new domain yet.
     pub aliases: u64,
     /// True if the old domain is an alias of the new one already.
     pub has_begun: bool,
-    /// Obstacles, each with its remedy. The rename is refused unless this is empty.
+    /// Conflicts, each with a suggested fix. The rename is refused unless this list is empty.
     pub conflicts: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -186,7 +187,7 @@ pub struct DomainRenamePlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRenameProgress {
     pub moved: DomainRecordCounts,
-    /// False if the request must be repeated.
+    /// True if the rename is complete; false if the request must be repeated.
     pub complete: bool,
     pub warnings: Vec<String>,
 }
@@ -205,7 +206,7 @@ pub struct Offboarding {
 /// One step of an offboarding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OffboardingStep {
-    /// `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
+    /// Step name: `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
     pub step: String,
     pub outcome: StepOutcome,
     /// State after the step, or the cause of its failure.
@@ -218,7 +219,7 @@ pub struct OffboardingStep {
 pub enum StepOutcome {
     Changed,
     Unchanged,
-    /// A dry run found something to change.
+    /// The step would change something, but this is a dry run.
     Planned,
     Failed,
 }

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of messages that one request removes.
 pub const MESSAGES_REMOVED_MAX: usize = 1000;
 
-/// Request about the stored messages of many accounts.
+/// Request to search, read or remove stored messages across accounts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MessageRequest {
-    /// Finds messages, in pages.
+    /// Searches for messages, and returns one page of results.
     Search(Box<MessageSearch>),
     /// Like `Search`, for messages that the client is going to export.
     Export(Box<MessageSearch>),
@@ -19,14 +19,14 @@ pub enum MessageRequest {
     Read {
         location: MailboxLocation,
         uid: Uid,
-        /// Position in bytes: `next` from the previous chunk.
+        /// Byte offset to read from: `next` from the previous chunk.
         #[serde(default)]
         offset: u32,
     },
     /// Expunges messages that a search has found.
     Remove {
         location: MailboxLocation,
-        /// At most 1,000 messages.
+        /// UIDs of the messages to expunge, at most 1,000.
         uids: UidSet,
     },
 }
@@ -40,15 +40,15 @@ pub struct MessageSearch {
     /// Full name of the only mailbox to search in each account.
     pub mailbox: Option<String>,
     pub from: Option<String>,
-    /// Text in `To`, `Cc` or `Bcc`.
+    /// Text to search for in `To`, `Cc` or `Bcc`.
     pub to: Option<String>,
     pub subject: Option<String>,
     pub message_id: Option<String>,
-    /// Text in the header or the body.
+    /// Text to search for in the header or the body.
     pub text: Option<String>,
     /// Earliest time of arrival, in milliseconds since 1970.
     pub since: Option<Timestamp>,
-    /// Time before which the messages arrived, in milliseconds since 1970.
+    /// Selects messages that arrived before this time, in milliseconds since 1970.
     pub before: Option<Timestamp>,
     /// Pagination cursor: `next` from the previous page.
     pub after: Option<MessageCursor>,
@@ -59,9 +59,9 @@ pub struct MessageSearch {
 pub struct MessageCursor {
     /// Last account that has been searched completely.
     pub account: Option<Address>,
-    /// Last message that was searched in the following account.
+    /// Last message that was searched in the partly searched account that follows `account`.
     pub message: Option<(AccountId, MailboxId, Uid)>,
-    /// Shards that did not respond, and are not asked again.
+    /// Shards that did not respond, and are skipped for the rest of the search.
     pub unreachable_shards: Vec<u32>,
 }
 
@@ -71,7 +71,7 @@ pub struct MessageCursor {
 pub enum MessageReply {
     /// Page of a search.
     Found(MessagePage),
-    /// Messages that were expunged. The others were no longer there.
+    /// Messages that were expunged. Any other requested messages no longer existed.
     Removed(UidSet),
     /// Part of a message.
     Chunk(MessageChunk),
@@ -80,13 +80,13 @@ pub enum MessageReply {
 /// Part of a stored message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageChunk {
-    /// The bytes, in Base64.
+    /// Content of the chunk, in Base64.
     pub octets: String,
     /// Offset of the next chunk; `None` at the end of the message.
     pub next: Option<u32>,
 }
 
-/// Results of a search, or a page of them. A page may be empty although more follow.
+/// Results of a search, or one page of them. A page may be empty even if more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessagePage {
     pub messages: Vec<FoundMessage>,
@@ -125,7 +125,7 @@ pub struct FoundMessage {
     pub bytes: u32,
 }
 
-/// Mail that a search had to leave out.
+/// An account or domain whose mail could not be searched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnsearchedMail {
     /// Address of the account, or `@domain` for users who have no account in this cluster.
@@ -166,7 +166,7 @@ impl MessageRequest {
 }
 
 impl MessageSearch {
-    /// Criteria that are texts, each with the name of its option.
+    /// Returns the text search criteria, each with the name of its command-line option.
     pub fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let all = [
             ("from", &self.from),

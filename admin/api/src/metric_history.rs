@@ -1,4 +1,4 @@
-//! Time series that the cluster keeps about itself.
+//! Time series of metrics that the cluster records about itself.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,13 +18,13 @@ pub enum HistoryRange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricHistory {
     pub step_seconds: u32,
-    /// One point for each step, oldest first. The last step may still be in progress.
+    /// One point per time step, oldest first. The last step may still be in progress.
     pub points: Vec<MetricPoint>,
     /// Reasons why parts of the history could not be read. Those parts appear as gaps.
     pub incomplete: Vec<String>,
 }
 
-/// Metrics of one step. Counts are totals for the step. A value that was not measured is null.
+/// Metrics for one time step. Counts are totals for the step. An unmeasured value is null.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricPoint {
     /// Start of the step (RFC 3339).
@@ -39,7 +39,7 @@ pub struct MetricPoint {
     pub deferred: Option<u64>,
     /// Outbound deliveries that failed permanently.
     pub bounced: Option<u64>,
-    /// Recipients rejected at RCPT, plus messages rejected after their data.
+    /// Recipients rejected at RCPT, plus messages rejected at the end of DATA.
     pub rejected: Option<u64>,
     /// Messages classified as spam.
     pub spam: Option<u64>,
@@ -47,6 +47,6 @@ pub struct MetricPoint {
     pub accept_latency_us: Option<u64>,
     /// Largest sampled number of messages in the outbound queue.
     pub queued: Option<u64>,
-    /// Free disk space of the storage node that had the least.
+    /// Lowest free disk space of any storage node.
     pub disk_free_bytes: Option<u64>,
 }

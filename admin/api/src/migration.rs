@@ -20,7 +20,7 @@ pub struct MigrationAccount {
     /// Login name at the back end, if it differs from the back end's login format.
     #[serde(default)]
     pub login: Option<String>,
-    /// Password at the back end; without one, its master or OAuth credentials are used.
+    /// Password at the back end; if omitted, the back end's master or OAuth credentials are used.
     #[serde(default)]
     pub password: Option<Secret>,
 }
@@ -43,7 +43,7 @@ pub enum MigrationAction {
         #[serde(default)]
         force: bool,
     },
-    /// Ends a migration before the cutover.
+    /// Cancels a migration that has not been cut over yet.
     Cancel,
     /// Ends the rollback period now.
     Finish {
@@ -59,13 +59,13 @@ pub enum MigrationAction {
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationState {
-    /// The first copy is waiting or running.
+    /// The initial copy of the account's mail is queued or running.
     Copying,
     /// The account has been copied, and is being kept in sync.
     Following,
     /// A cutover is waiting or running.
     CuttingOver,
-    /// This cluster hosts the account, and can still be rolled back.
+    /// This cluster hosts the account, and the migration can still be rolled back.
     CutOver,
     /// A rollback is waiting or running.
     RollingBack,
@@ -108,7 +108,7 @@ pub struct MigrationInfo {
     pub user: Address,
     pub backend: String,
     pub state: MigrationState,
-    /// True until the last command for this account has succeeded or failed.
+    /// True while the last command for this account has neither succeeded nor failed.
     pub pending: bool,
     /// Number of messages that have been copied.
     pub messages: u64,
@@ -120,11 +120,11 @@ pub struct MigrationInfo {
     pub seconds_left: Option<u64>,
     /// Time of `migration-start` (RFC 3339).
     pub started: String,
-    /// End of the last complete pass (RFC 3339).
+    /// End of the last complete sync pass (RFC 3339).
     pub synced: Option<String>,
     /// End of the rollback period (RFC 3339).
     pub rollback_until: Option<String>,
-    /// Time for which the last cutover or rollback held logins.
+    /// Time for which the last cutover or rollback suspended logins.
     pub pause_ms: Option<u64>,
     /// Error that ended the last pass. The pass is retried.
     pub error: Option<String>,
@@ -135,16 +135,18 @@ pub struct MigrationInfo {
     /// True if the migration is active and has an error, an aborted step or items that failed.
     #[serde(default)]
     pub needs_attention: bool,
-    /// The first items that failed, each with its reason. Only for accounts that a request names.
+    /// The first items that could not be copied, each with the reason. Set only for accounts that
+    /// the request names.
     #[serde(default)]
     pub failures: Vec<String>,
-    /// Changes that were necessary, such as renamed folders. Only for accounts that a request names.
+    /// Adjustments made while copying, such as renamed folders. Set only for accounts that the
+    /// request names.
     #[serde(default)]
     pub notes: Vec<String>,
 }
 
 impl MigrationInfo {
-    /// True if the migration needs an administrator.
+    /// True if the migration needs an administrator's attention.
     pub fn has_problem(&self) -> bool {
         MigrationState::ACTIVE.contains(&self.state)
             && (self.error.is_some() || self.aborted.is_some() || self.failed > 0)
@@ -175,7 +177,7 @@ pub struct MigrationPreview {
     pub bytes: u64,
     /// Items that could not be copied, each with its reason.
     pub failures: Vec<String>,
-    /// Changes that would be necessary, such as renamed folders.
+    /// Adjustments that copying would require, such as renamed folders.
     pub notes: Vec<String>,
 }
 
@@ -184,11 +186,11 @@ pub struct MigrationPreview {
 pub struct MigrationSummary {
     /// Name of the node that runs the migrations; `None` if no node does.
     pub node: Option<String>,
-    /// True if no node has run the migrations for a minute. The counts are from that time.
+    /// True if no node has run the migrations for a minute. The counts are then equally stale.
     pub is_abandoned: bool,
     /// Number of migrations in each state.
     pub states: std::collections::BTreeMap<MigrationState, u64>,
-    /// Number of migrations that need an administrator.
+    /// Number of migrations that need an administrator's attention.
     pub failing: u64,
     /// Problem of one failing migration, prefixed with the account's address.
     pub example: Option<String>,

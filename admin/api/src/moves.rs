@@ -70,7 +70,7 @@ pub struct AccountMoveRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccountMoveRequestOutcome {
-    /// The move is queued, by this request or an earlier one.
+    /// The move was queued by this request or an earlier one.
     Asked,
     /// The account is already at the destination.
     There,
@@ -107,7 +107,7 @@ pub struct AccountMoveInfo {
     pub changed: String,
 }
 
-/// Load of a shard, before and after moves.
+/// Load of a shard, before and after the planned account moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardLoad {
     pub shard: u32,

@@ -17,7 +17,7 @@ pub struct Overview {
     pub problems: Vec<Finding>,
     /// Suggested improvements, such as setting up backups.
     pub advice: Vec<Finding>,
-    /// Status that the verdict is based on, with the backup, the certificates and the cluster.
+    /// Server status that the verdict is based on, including backups, certificates and the cluster.
     pub status: ServerStatus,
     /// Time since the status was collected. The queue and backup parts may be older.
     pub age_ms: u64,

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, AccountUsage};
 
-/// Limit in `account-quota` that exempts an account from the default. With `null`, the account
-/// follows the default.
+/// Value in `account-quota` that means unlimited, regardless of the default quota. With `null`, the
+/// account uses the default.
 pub const QUOTA_UNLIMITED: u64 = u64::MAX;
 
-/// Request about quotas or autoexpunge. A setting that is left out stays as it is.
+/// Request about quotas or autoexpunge. Omitted settings are left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum QuotaRequest {
@@ -37,7 +37,7 @@ pub enum QuotaRequest {
         #[schemars(range(min = 1))]
         limit: Option<u32>,
     },
-    /// Like `usage`, and makes the shards enforce the current quotas of these accounts.
+    /// Like `usage`, but also makes the shards enforce the current quotas of the listed accounts.
     Apply {
         domain: Option<Domain>,
         after: Option<Address>,
@@ -107,14 +107,14 @@ impl QuotaRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaReply {
-    /// Default quotas, the site's first.
+    /// Default quotas, starting with the site-wide default.
     Defaults(Vec<DefaultQuotaInfo>),
     /// Default quota after a change.
     DefaultSet {
         default: DefaultQuotaInfo,
         changed: bool,
     },
-    /// Page of accounts. More follow after `next`, if it is set.
+    /// Page of accounts with their usage. If `next` is set, it is the cursor for the next page.
     Usage {
         accounts: Vec<AccountWithUsage>,
         next: Option<Address>,
@@ -137,13 +137,13 @@ pub enum LimitSetting {
     /// No limit, regardless of defaults.
     #[serde(rename = "none")]
     Unlimited,
-    /// This limit.
+    /// An explicit limit.
     #[serde(untagged)]
     Value(u64),
 }
 
 impl LimitSetting {
-    /// Converts from the form that `account-quota` and the directory use.
+    /// Converts from the optional number that `account-quota` and the account directory use.
     pub fn from_stored(stored: Option<u64>) -> LimitSetting {
         match stored {
             None => LimitSetting::Inherited,
@@ -152,7 +152,7 @@ impl LimitSetting {
         }
     }
 
-    /// Converts to the form that `account-quota` and the directory use.
+    /// Converts to the optional number that `account-quota` and the account directory use.
     pub fn to_stored(self) -> Option<u64> {
         match self {
             LimitSetting::Inherited => None,
@@ -217,7 +217,7 @@ pub enum QuotaSource {
     Site,
 }
 
-/// Account in a list with usage.
+/// An account and its usage, as an entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountWithUsage {
     #[serde(flatten)]

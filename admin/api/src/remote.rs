@@ -16,7 +16,7 @@ use crate::Secret;
 /// Timeout for the TCP connection, and separately for the TLS handshake. Covers three lost packets.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Advice for a URL that leads to another service, or to none.
+/// Advice to show if the URL points to a different service, or nothing is listening there.
 pub(crate) const PORT_ADVICE: &str = "use https and the port of admin.listen_tls, usually 8443";
 
 /// URL of an admin listener: `https` for any host, `http` only for loopback.
@@ -62,7 +62,7 @@ impl fmt::Display for AdminUrl {
     }
 }
 
-/// An admin listener with the credentials for it. Clones share their TLS sessions.
+/// A remote admin listener and the credentials to access it. Clones share TLS sessions.
 #[derive(Clone, Debug)]
 pub struct RemoteServer {
     pub url: AdminUrl,
@@ -73,7 +73,7 @@ pub struct RemoteServer {
 }
 
 impl RemoteServer {
-    /// Sends a request over a new connection. The error is the cause, with advice.
+    /// Sends a request over a new connection. An error describes the cause and suggests a fix.
     pub(crate) async fn send(&self, request: Builder, body: Bytes) -> Result<HttpResponse, String> {
         let url = &self.url.0;
         let mut bearer = HeaderValue::try_from(format!("Bearer {}", self.token.reveal()))
@@ -103,7 +103,7 @@ impl RemoteServer {
     }
 }
 
-/// Runs one step of connecting, with its timeout.
+/// Runs one step of connection setup, subject to the connect timeout.
 async fn connect<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, String> {
     match timeout(CONNECT_TIMEOUT, step).await {
         Ok(result) => result.map_err(|error| explain(&error)),

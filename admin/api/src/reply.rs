@@ -14,7 +14,7 @@ use crate::{
     UnreachedShard,
 };
 
-/// A reply.
+/// A reply from the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum AdminReply {
@@ -80,7 +80,7 @@ pub enum AdminReply {
     BackendProbes {
         backend_probes: Vec<crate::BackendProbe>,
     },
-    /// Records to publish.
+    /// DNS records to publish.
     Records { records: Vec<DnsRecord> },
     /// DKIM signing keys.
     DkimKeys { dkim_keys: Vec<DkimKey> },
@@ -140,18 +140,19 @@ pub enum AdminReply {
     },
     /// Size of the queue.
     QueueOverview(QueueOverview),
-    /// Findings, the worst first.
+    /// Findings of diagnostic checks, most severe first.
     Findings { findings: Vec<Finding> },
-    /// Shard and nodes of an account.
+    /// Shard and nodes that hold an account.
     Where(AccountLocation),
     /// Results of a move request, one per account.
     MovesAsked { asked: Vec<AccountMoveRequest> },
-    /// A page of pinned accounts. More pages follow while `next` is set, even after an empty page.
+    /// A page of accounts that are pinned to their shards. More pages follow while `next` is set,
+    /// even after an empty page.
     Pins {
         pinned: Vec<Address>,
         next: Option<Address>,
     },
-    /// Moves.
+    /// Account moves between shards.
     Moves {
         moves: Vec<AccountMoveInfo>,
         /// True while all moves are paused.
@@ -182,14 +183,14 @@ pub enum AdminReply {
         account: AccountInfo,
         #[serde(default)]
         usage: Option<AccountUsage>,
-        /// Only in the reply to `account-show`.
+        /// The account's Sieve scripts, vacation and forwarding; set only for `account-show`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sieve: Option<Box<AccountSieveInfo>>,
     },
     /// Script list, vacation and forwarding of an account.
     Sieve {
         sieve: Box<AccountSieveInfo>,
-        /// True if the request changed them.
+        /// True if the request changed the scripts, the vacation or the forwarding.
         changed: bool,
     },
     /// Sieve scripts, ascending by name.
@@ -199,7 +200,7 @@ pub enum AdminReply {
     /// Result of storing a Sieve script.
     SieveStored {
         active: bool,
-        /// Name of a running script that includes this one.
+        /// Name of a script that runs at delivery and includes the stored script.
         included_by: Option<String>,
         warnings: Vec<String>,
     },
@@ -227,7 +228,7 @@ pub enum AdminReply {
         #[serde(default)]
         next: Option<u32>,
     },
-    /// Size of the training data.
+    /// Size of the spam classifier's training data.
     BayesKnown(BayesStatistics),
     /// Classification of a message.
     BayesOpinion(BayesClassification),
@@ -235,7 +236,7 @@ pub enum AdminReply {
     Level { feature_level: u32 },
     /// Result of erasing deleted mail.
     Erasure { erasure: ErasureReport },
-    /// Result of a reload.
+    /// Result of reloading the configuration and certificates.
     Reloaded(ReloadResult),
     /// State of a running or finished backup job.
     BackupRun { backup_run: BackupRun },

@@ -1,4 +1,4 @@
-//! DMARC and TLS reports that other domains send about the local ones.
+//! DMARC and TLS reports that other domains send about the local domains.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -6,12 +6,12 @@ use mailrook_types::{Address, Domain};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of an imported file. In base64 it fits in a request.
+/// Maximum size of an imported file, chosen so that its Base64 encoding fits in a request.
 pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
-/// Maximum number of rows in a list of a summary.
+/// Maximum number of rows in each list of a report summary.
 pub const REPORT_ROWS_MAX: u32 = 10_000;
 
-/// Request about received reports.
+/// Request about received DMARC and TLS reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ReportRequest {
@@ -25,18 +25,18 @@ pub enum ReportRequest {
     Dmarc { selection: ReportSelection },
     /// Summarises TLS reports.
     Tls { selection: ReportSelection },
-    /// Adds the reports in a file or message.
+    /// Imports the reports that a file or message contains.
     Import {
         /// Name of the file, for the log.
         name: String,
         /// Content in base64.
         content: String,
     },
-    /// Reads reports from the accounts that receive mail for an address.
+    /// Starts reading reports from the accounts that receive mail for an address.
     MailboxAdd { address: Address },
     /// Undoes `MailboxAdd`.
     MailboxRemove { address: Address },
-    /// Lists the accounts whose mail is read.
+    /// Lists the accounts whose mail is searched for DMARC and TLS reports.
     MailboxList,
 }
 
@@ -119,15 +119,15 @@ pub struct ReportCoverage {
     pub since: String,
     /// Number of reports that were counted.
     pub reports: u64,
-    /// Number of rows beyond the limit.
+    /// Number of rows that were omitted because they exceed the row limit.
     pub omitted_rows: u64,
-    /// Number of messages with a report, of any kind or domain, that was not counted.
+    /// Number of messages with an unusable report, regardless of report kind or domain.
     pub unreadable_count: u64,
-    /// Latest of those messages.
+    /// The most recent messages with an unusable report.
     pub unreadable: Vec<UnreadableReportInfo>,
 }
 
-/// Message with a report that was not counted.
+/// Message with an unusable report, which is not counted in the statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnreadableReportInfo {
     /// Time of receipt (RFC 3339).
@@ -143,9 +143,9 @@ pub struct DmarcSummary {
     #[serde(flatten)]
     pub coverage: ReportCoverage,
     pub messages: u64,
-    /// Messages that passed neither SPF nor DKIM in alignment.
+    /// Number of messages that passed neither aligned SPF nor aligned DKIM.
     pub failed: u64,
-    /// Sources with the most failed messages first.
+    /// Sending hosts, sorted by number of failed messages in descending order.
     pub sources: Vec<DmarcSource>,
 }
 
@@ -153,7 +153,8 @@ pub struct DmarcSummary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DmarcSource {
     pub domain: Domain,
-    /// `None` for the sum of the sources whose addresses are unknown or were not kept.
+    /// IP address of the sending host; `None` in the row that sums up the hosts whose addresses are
+    /// unknown or were not stored.
     pub source: Option<IpAddr>,
     pub messages: u64,
     pub failed: u64,
@@ -171,18 +172,18 @@ pub struct TlsSummary {
     pub coverage: ReportCoverage,
     pub successful: u64,
     pub failed: u64,
-    /// Rows with the most failed sessions first.
+    /// Session counts, sorted by number of failed sessions in descending order.
     pub sessions: Vec<TlsSessions>,
-    /// Most frequent causes first.
+    /// TLS failures, most frequent first.
     pub failures: Vec<TlsFailure>,
 }
 
-/// Sessions of one reporter under one policy.
+/// TLS session counts for a given reporter and policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TlsSessions {
     pub domain: Domain,
     pub reporter: String,
-    /// `sts`, `tlsa` or `none`.
+    /// Policy type: `sts`, `tlsa` or `none`.
     pub policy: String,
     /// MX hosts that the policy names, separated by spaces.
     pub mx: Option<String>,
@@ -190,7 +191,7 @@ pub struct TlsSessions {
     pub failed: u64,
 }
 
-/// Sessions of one reporter with one MX host that failed for one cause.
+/// Failed TLS sessions that have the same reporter, MX host and cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TlsFailure {
     pub domain: Domain,
@@ -222,17 +223,17 @@ pub struct ReportDescription {
     pub reporter: String,
     /// Start of the reporting period (RFC 3339).
     pub begin: String,
-    /// Number of messages or sessions.
+    /// Number of messages (DMARC) or sessions (TLS) that the report covers.
     pub total: u64,
     pub failed: u64,
 }
 
-/// Account whose mail is searched for reports.
+/// Account whose mail is searched for DMARC and TLS reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportMailbox {
     pub account: Address,
     /// True if an administrator added the account.
     pub added: bool,
-    /// Domains whose postmaster's mail the account receives.
+    /// Domains for which the account receives the postmaster's mail.
     pub postmaster_of: Vec<Domain>,
 }

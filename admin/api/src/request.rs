@@ -12,7 +12,7 @@ use crate::{
     RestoreStep, ScriptOwner, Secret, SessionProtocol, ShareGrantee, VacationInfo,
 };
 
-/// A request.
+/// A request to the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminRequest {
@@ -88,7 +88,7 @@ pub enum AdminRequest {
     DkimCreate {
         domain: Domain,
         algorithms: Vec<DkimKeyKind>,
-        /// Selector; by default derived from the algorithm and the date.
+        /// DKIM selector; by default derived from the algorithm and the date.
         #[serde(default)]
         selector: Option<String>,
     },
@@ -145,8 +145,8 @@ pub enum AdminRequest {
     AccountEnable { address: Address, enabled: bool },
     /// Locks an intruder out: ends all sessions, leaves `password` as the only credential, and holds queued mail.
     AccountLockout { address: Address, password: Secret },
-    /// Sets an account's quota. `None` follows the default, and
-    /// 18446744073709551615 (`QUOTA_UNLIMITED`) is unlimited.
+    /// Sets an account's quota. `None` selects the default quota, and 18446744073709551615
+    /// (`QUOTA_UNLIMITED`) means unlimited.
     AccountQuota {
         address: Address,
         quota_bytes: Option<u64>,
@@ -165,7 +165,7 @@ pub enum AdminRequest {
         name: String,
         password: Secret,
     },
-    /// Lists the passwords' names.
+    /// Lists the names of an account's passwords.
     PasswordList { address: Address },
     /// Removes a password.
     PasswordRemove { address: Address, name: String },
@@ -215,7 +215,7 @@ pub enum AdminRequest {
     MailboxShare {
         owner: Address,
         mailbox: String,
-        /// An address, or `anyone`: all users of the owner's domain.
+        /// Address to share with, or `anyone` for all users of the owner's domain.
         with: ShareGrantee,
         /// RFC 4314 rights letters; an empty string revokes all rights.
         rights: String,
@@ -230,7 +230,7 @@ pub enum AdminRequest {
     MailboxSpecialUse {
         address: Address,
         mailbox: String,
-        /// An attribute such as `\Sent`; none removes the current one.
+        /// An attribute such as `\Sent`; if omitted, the current attribute is removed.
         #[serde(default)]
         special_use: Option<String>,
     },
@@ -243,7 +243,7 @@ pub enum AdminRequest {
         #[serde(default)]
         dry_run: bool,
     },
-    /// Lists moves, ascending by id.
+    /// Lists account moves in ascending order of ID.
     MoveList {
         /// Lists only unfinished moves.
         #[serde(default)]
@@ -261,7 +261,7 @@ pub enum AdminRequest {
     },
     /// Cancels account moves that have not been committed yet.
     MoveCancel { ids: Vec<u64> },
-    /// Lists pinned accounts.
+    /// Lists pinned accounts, which automatic rebalancing does not move.
     MovePins {
         /// Pagination cursor: `next` from the previous reply.
         #[serde(default)]
@@ -276,13 +276,13 @@ pub enum AdminRequest {
         #[serde(default)]
         plan: bool,
     },
-    /// Starts to migrate accounts from their back ends, or retries their migrations.
+    /// Starts migrating accounts from their back ends, or retries their migrations.
     MigrationStart {
         accounts: Vec<crate::MigrationAccount>,
         /// Only logs in to the back end and counts the mail, without copying it.
         #[serde(default)]
         dry_run: bool,
-        /// True to start even if that deletes mail that a forced rollback left in this cluster.
+        /// True to start even if doing so deletes mail that a forced rollback left in this cluster.
         #[serde(default)]
         force: bool,
     },
@@ -290,7 +290,7 @@ pub enum AdminRequest {
     MigrationChange {
         users: Vec<Address>,
         action: crate::MigrationAction,
-        /// Only checks that the change applies.
+        /// Only checks whether the change is applicable, without making it.
         #[serde(default)]
         dry_run: bool,
     },
@@ -312,8 +312,8 @@ pub enum AdminRequest {
     NodeDrain {
         name: String,
         draining: bool,
-        /// Drains only the clients. Omitted when false, because older servers refuse unknown
-        /// fields.
+        /// Drains only the clients, and keeps the replicas on the node. Omitted when false, because
+        /// older servers refuse unknown fields.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         keep_copies: bool,
         /// Time after which the remaining sessions are closed; `None` leaves them open.
@@ -342,7 +342,7 @@ pub enum AdminRequest {
         heal_after_ms: Option<u64>,
         #[serde(default)]
         shards: Option<u32>,
-        /// Zone for leaders; empty removes the preference.
+        /// Preferred zone for Raft leaders; an empty string removes the preference.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preferred_zone: Option<String>,
         /// Rate limit of automatic rebalancing; 0 turns it off.
@@ -353,7 +353,7 @@ pub enum AdminRequest {
     ClusterVerify,
     /// Starts a scrub of all replicas on all nodes.
     ClusterScrub,
-    /// Trains the global spam classifier, and optionally a user's, on messages.
+    /// Trains the global spam classifier, and optionally a user's classifier, on messages.
     BayesLearn {
         #[serde(default)]
         user: Option<Address>,
@@ -370,7 +370,7 @@ pub enum AdminRequest {
         #[serde(default)]
         after: Option<u32>,
     },
-    /// Shows the size of the global or a user's training data.
+    /// Shows the size of the global spam training data, or of a user's training data.
     BayesStats {
         #[serde(default)]
         user: Option<Address>,
@@ -381,7 +381,7 @@ pub enum AdminRequest {
         user: Option<Address>,
         tokens: String,
     },
-    /// Deletes the global or a user's training data.
+    /// Deletes the global spam training data, or a user's training data.
     BayesForget {
         #[serde(default)]
         user: Option<Address>,
@@ -437,8 +437,8 @@ pub enum AdminRequest {
     },
     /// Summarizes the queue by destination.
     QueueSummary {
-        /// Approximate number of jobs to count by sender, for a quick reply. With a limit, the
-        /// destinations have no age and no last error.
+        /// Approximate number of jobs to count by sender, for a quick reply. If a limit is set, the
+        /// reply omits each destination's age and last error.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         limit: Option<u32>,
     },
@@ -514,7 +514,7 @@ pub enum AdminRequest {
         /// Text of the script, in Base64.
         script: String,
     },
-    /// Makes a script the account's active one; without a name, deactivates the active one.
+    /// Activates an account's script or, if no name is given, deactivates the active script.
     SieveActivate {
         address: Address,
         name: Option<String>,
@@ -543,13 +543,13 @@ pub enum AdminRequest {
     Report(crate::ReportRequest),
     /// Changes the automatic rotation of a domain's DKIM keys.
     DkimRotation(crate::DkimRotationRequest),
-    /// Default quotas, usage and autoexpunge.
+    /// Manages default quotas and autoexpunge, and lists usage.
     Quota(crate::QuotaRequest),
-    /// Sending limits, holds on accounts, and relay hosts by sender.
+    /// Manages sending limits, holds on outbound mail, and sender-dependent relay hosts.
     Sending(crate::SendingRequest),
     /// Shows message traces, logins and the audit log.
     Trace(crate::TraceRequest),
-    /// Manages journals.
+    /// Manages journals, which send copies of mail to an archive.
     Journal(crate::JournalRequest),
     /// Manages administrators and API tokens.
     Administrator(crate::AdministratorRequest),
@@ -559,7 +559,7 @@ pub enum AdminRequest {
     FolderRestore(crate::FolderRestoreRequest),
     /// Manages access rules, and the senders who may write to an alias.
     Rule(crate::RuleRequest),
-    /// Syncs accounts from LDAP, explains a login, or unlinks accounts.
+    /// Syncs accounts from LDAP, traces a login lookup, or unlinks accounts from LDAP.
     AccountSync(AccountSyncRequest),
 }
 

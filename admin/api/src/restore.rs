@@ -24,7 +24,7 @@ pub enum RestoreStep {
         #[serde(default)]
         after: Option<u32>,
     },
-    /// Creates the account, with passwords given as verifiers.
+    /// Creates the account, with its passwords given as verifiers (hashes).
     Account {
         enabled: bool,
         quota_bytes: Option<u64>,
@@ -65,27 +65,27 @@ pub enum RestoreStep {
     /// Looks up the account that was restored in place of a removed one. The request's `user` need
     /// not exist.
     FindRestored { origin: String },
-    /// Adds an inactive Sieve script, given in Base64. An existing one is never replaced.
+    /// Adds an inactive Sieve script, given in Base64. An existing script is never replaced.
     Script { name: String, script: String },
-    /// Sets the forwarding of a new account, whose targets need not exist yet.
+    /// Sets the forwarding of a new account. The forwarding targets need not exist yet.
     Forwarding { forwarding: ForwardingInfo },
     /// Stores the POP3 UIDLs of messages in INBOX that have kept their UIDs.
     Uidls { uidls: Vec<RestoredUidl> },
-    /// Compares a policy record with the live one. The request's `user` need not exist.
+    /// Compares a backed-up policy record with the live one. The request's `user` need not exist.
     Policy {
         policy: Box<RestoredPolicy>,
-        /// True to add the record if it is missing. An existing one is never replaced.
+        /// True to add the record if it is missing. An existing record is never replaced.
         add: bool,
     },
-    /// Compares contact cards with the account's.
+    /// Compares backed-up contact cards with the account's current cards.
     Cards {
         cards: Vec<RestoredCard>,
-        /// True to add those that are missing. An existing one is never replaced.
+        /// True to add the cards that are missing. An existing card is never replaced.
         add: bool,
     },
 }
 
-/// Policy record of a backup, such as a rule or a grant, in the store's format.
+/// Policy record from a backup, such as a rule or a grant, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestoredPolicy {
     pub kind: u8,
@@ -124,7 +124,7 @@ pub struct RestoredUidl {
     pub uidl: String,
 }
 
-/// Contact card of a backup, in the store's format.
+/// Contact card from a backup, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestoredCard {
     pub key: u64,
@@ -153,7 +153,7 @@ pub struct RestoredSecondFactor {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreReply {
-    /// Messages of a mailbox; none if there is no such mailbox.
+    /// Messages in a mailbox; empty if the mailbox does not exist.
     Messages(Vec<StoredMessageInfo>),
     /// The mailbox is ready for messages. They keep their original UIDs if the mailbox is empty and
     /// has its original UIDVALIDITY.
@@ -167,8 +167,8 @@ pub enum RestoreReply {
     RestoredAs { id: Option<String> },
     /// Result of comparing or adding a policy record.
     Policy(PolicyState),
-    /// Numbers of contact cards that the account lacked, that it has with other content, and that
-    /// were missing but did not fit into it.
+    /// Counts of backed-up contact cards: those that were missing from the account, those whose
+    /// content differs, and missing ones for which the account had no space.
     Cards {
         missing: u64,
         changed: u64,

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Every operation.
+    /// Full access to every operation.
     Site,
-    /// Everyday administration of some domains.
+    /// Everyday administration of specific domains.
     Domain,
     /// Lookups, password resets, sessions, lockouts, vacation responses and queue retries.
     HelpDesk,
@@ -37,8 +37,9 @@ impl fmt::Display for Role {
 #[serde(deny_unknown_fields)]
 pub struct RoleGrant {
     pub role: Role,
-    /// Absent for the whole site. An empty list covers nothing, so that removing a domain never
-    /// widens a grant. The site role takes no list, and the domain role requires one.
+    /// Domains that the role is limited to; omitted for the whole site. An empty list covers
+    /// nothing, so that removing a domain never widens a grant. The site role takes no list, and
+    /// the domain role requires one.
     #[serde(default)]
     pub domains: Option<Vec<Domain>>,
 }

@@ -6,20 +6,20 @@ use mailrook_types::{Address, Domain};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Request about access rules. Patterns are sent as they were typed.
+/// Request about access rules. Patterns are sent unparsed, as the administrator typed them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RuleRequest {
-    /// Adds a rule, or changes the one with the same scope and conditions.
+    /// Adds a rule, or updates the existing rule with the same scope and conditions.
     Add { rule: Box<NewRule> },
-    /// Lists rules by id: those of one domain or account, or all.
+    /// Lists rules in ID order: all rules, or those of a given domain or account.
     List {
         #[serde(default)]
         scope: RuleScope,
         #[serde(default)]
         after: Option<String>,
     },
-    /// Removes all of these rules, or none if an id is unknown.
+    /// Removes the given rules. If any ID is unknown, no rule is removed.
     Remove { ids: Vec<String> },
     /// Reports which rules would apply to a message.
     Test { message: Box<RuleTestMessage> },
@@ -91,7 +91,7 @@ pub struct NewRule {
     pub action: RuleAction,
     pub expires_in_seconds: Option<u64>,
     pub comment: Option<String>,
-    /// Text of the rejection.
+    /// SMTP reply text for a reject rule.
     pub message: Option<String>,
 }
 
@@ -103,7 +103,7 @@ pub struct RuleTestMessage {
     pub sender: Option<Address>,
     pub recipient: Address,
     pub client: Option<IpAddr>,
-    /// Header fields. Without a `From`, the sender is the author.
+    /// Header fields. If `From` is missing, it defaults to the envelope sender.
     #[serde(default)]
     pub headers: Vec<String>,
     /// True if SPF or DKIM authenticates the envelope sender and the `From` address.
@@ -127,14 +127,14 @@ pub enum RuleReply {
     Rules { rules: Vec<RuleInfo> },
     /// Rules that were removed.
     Removed { removed: Vec<RuleInfo> },
-    /// Result of a test.
+    /// Result of testing the rules against a message.
     Tested {
         /// Reason why an alias refuses the sender, whatever the rules say.
         alias_refusal: Option<String>,
         /// True if the rules reject the recipient before the message data.
         rejected_at_rcpt: bool,
         destinations: Vec<RuleTestDestination>,
-        /// Number of further destinations, which are not listed.
+        /// Number of additional destinations that are not listed.
         omitted: usize,
     },
     /// Senders who may send mail to an alias.
@@ -160,7 +160,7 @@ pub struct RuleInfo {
     pub id: String,
     pub scope: RuleScope,
     pub conditions: RuleConditions,
-    /// The conditions as one line.
+    /// One-line description of the rule's conditions.
     pub description: String,
     pub action: RuleAction,
     pub expires: Option<String>,
@@ -168,13 +168,13 @@ pub struct RuleInfo {
     pub comment: Option<String>,
     pub message: Option<String>,
     pub created: String,
-    /// Number of times that the rule was applied; `None` except in a list, or if the counts cannot
+    /// Number of times that the rule was applied. Set only in listings, and only if the counts can
     /// be read.
     pub hits: Option<u64>,
     pub last_hit: Option<String>,
 }
 
-/// Result of a test for one account or remote address.
+/// Result of a rule test for one destination: an account or a remote address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTestDestination {
     pub address: Address,
@@ -184,7 +184,7 @@ pub struct RuleTestDestination {
     pub matches: Vec<RuleTestMatch>,
 }
 
-/// Rule that matches in a test.
+/// Rule that matches the test message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleTestMatch {
     pub rule: RuleInfo,
@@ -207,7 +207,7 @@ impl RuleAction {
 }
 
 impl RuleScope {
-    /// The account, the domain, or `site`.
+    /// Returns the name of the scope: the account's address, the domain, or `site`.
     pub fn name(&self) -> String {
         match (&self.account, &self.domain) {
             (Some(account), _) => account.to_string(),

@@ -16,17 +16,17 @@ pub struct ScrubStatus {
     pub unverified_seconds: u64,
     /// Number of replicas on the node.
     pub replicas: usize,
-    /// Number of replicas with a pass that is due or running.
+    /// Number of replicas for which a scrub pass is due or running.
     pub pending_replicas: usize,
     /// Bytes read since the server started.
     pub read_bytes: u64,
     /// Chunks of message bodies that were repaired since the server started.
     pub repaired_chunks: u64,
-    /// Damage that is not repaired yet.
+    /// Corruption that has not been repaired yet.
     pub damage: Vec<ReplicaDamage>,
 }
 
-/// Unrepaired damage in one replica.
+/// Unrepaired corruption in one replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicaDamage {
@@ -34,7 +34,7 @@ pub struct ReplicaDamage {
     pub shard: u32,
     /// Error of the storage engine.
     pub cause: String,
-    /// Reason why the damage has not been repaired.
+    /// Reason why the corruption has not been repaired.
     pub obstacle: String,
     /// The first few messages whose bodies cannot be read.
     pub messages: Vec<DamagedMessage>,

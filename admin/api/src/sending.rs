@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ScriptOwner, Secret};
 
-/// Request about the outbound mail of senders.
+/// Request about sending limits, holds on outbound mail, or sender-dependent relay hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SendingRequest {
-    /// Applies any changes to an owner's limits, and returns the limits in effect.
+    /// Changes the limits of an account, a domain or the site, and returns the limits in effect.
     Limits {
         owner: ScriptOwner,
         #[serde(default)]
@@ -20,15 +20,16 @@ pub enum SendingRequest {
     },
     /// Lists the accounts and domains, and the site, that have limits of their own.
     LimitList,
-    /// Places a hold. Queued jobs are held when they are due; `queue-change` holds them at once.
+    /// Puts an account's outbound mail on hold. Jobs that are already queued are held when they
+    /// become due; `queue-change` holds them at once.
     Hold {
         address: Address,
         #[serde(default)]
         reason: String,
     },
-    /// Returns an account's hold.
+    /// Returns the hold on an account's outbound mail.
     HoldShow { address: Address },
-    /// Lists the holds.
+    /// Lists the accounts whose outbound mail is on hold.
     HoldList,
     /// Ends a hold. The held jobs stay held until `queue-change` releases them.
     Release { address: Address },
@@ -37,7 +38,7 @@ pub enum SendingRequest {
         sender: RelaySender,
         host: Domain,
         port: u16,
-        /// By default `verified` with a login, and `policy` without one.
+        /// TLS policy; defaults to `verified` if a login is given, and to `policy` otherwise.
         #[serde(default)]
         tls: Option<RelayTlsPolicy>,
         #[serde(default)]
@@ -53,25 +54,26 @@ pub enum SendingRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum SendingReply {
-    /// Limits in effect for an owner.
+    /// Limits in effect for an account, a domain or the site.
     Limits {
         owner: ScriptOwner,
         limits: Box<PerLimit<LimitInfo>>,
         hold: Option<HoldInfo>,
         changed: bool,
     },
-    /// Owners that set limits. `omitted` counts those that do not fit in the reply.
+    /// Accounts, domains and the site, if they have their own limits. `omitted` counts the entries
+    /// that do not fit in the reply.
     LimitList {
         owners: Vec<OwnerLimits>,
         omitted: u64,
     },
-    /// An account's hold; after a release, the hold that has ended.
+    /// The hold on an account's outbound mail; after a release, the hold that was lifted.
     Hold {
         user: Address,
         hold: Option<HoldInfo>,
         changed: bool,
     },
-    /// Holds, oldest first.
+    /// Holds on the outbound mail of accounts, oldest first.
     HoldList { holds: Vec<HoldInfo>, omitted: u64 },
     /// A relay host that was set or removed.
     Relay {
@@ -97,9 +99,9 @@ pub struct PerLimit<T> {
     pub messages: T,
     /// Recipients per hour above which submission is deferred.
     pub recipients: T,
-    /// Remote recipients above which outbound mail is held.
+    /// Remote recipients per hour above which outbound mail is held.
     pub hold_recipients: T,
-    /// Bounces above which outbound mail is held.
+    /// Bounces per hour above which outbound mail is held.
     pub hold_bounces: T,
 }
 
@@ -107,7 +109,7 @@ pub struct PerLimit<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitChange {
-    /// Uses the limit of the domain, the site or the configuration file.
+    /// Inherits the limit from the domain, the site or the configuration file.
     Inherit,
     /// Sets the limit; zero is unlimited.
     PerHour(u64),
@@ -120,7 +122,7 @@ pub struct LimitInfo {
     pub per_hour: Option<u64>,
     /// Origin of the limit: `account`, `domain`, `site`, `configuration` or `default`.
     pub set_by: String,
-    /// Cluster-wide count in the current hour, for an account.
+    /// Cluster-wide usage in the current hour; set only for the limits of an account.
     pub count: Option<u64>,
 }
 
@@ -136,7 +138,7 @@ pub struct OwnerLimits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HoldInfo {
     pub user: Address,
-    /// `spike`, `bounces` or `manual`
+    /// Cause of the hold: `spike`, `bounces` or `manual`.
     pub cause: String,
     /// The counts that caused the hold, or the administrator's reason.
     pub reason: String,
@@ -144,7 +146,7 @@ pub struct HoldInfo {
     pub since: String,
 }
 
-/// Mail that a relay host is set for.
+/// Sender whose mail is routed through a relay host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RelaySender {
@@ -161,7 +163,7 @@ pub enum RelaySender {
 #[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum RelayTlsPolicy {
-    /// DANE if the host has it, otherwise opportunistic TLS
+    /// DANE if the host supports it, otherwise opportunistic TLS
     Policy,
     /// No TLS
     Never,

@@ -108,13 +108,13 @@ pub struct SessionDetail {
     pub stalls: Vec<SessionStall>,
 }
 
-/// A stall of one command.
+/// A period during which a command was stalled by a failover or an account move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionStall {
     /// Time at which the command resumed or failed (RFC 3339).
     pub at: String,
     pub command: Option<String>,
-    /// `fail-over` or `move`
+    /// Cause of the stall: `fail-over` or `move`.
     pub cause: String,
     pub shard: u32,
     /// Name of the shard's leader before the stall, if known. The next field has the leader after
@@ -124,7 +124,7 @@ pub struct SessionStall {
     pub stalled_ms: u64,
     /// Number of store requests retried during the stall.
     pub replays: u32,
-    /// `done` or `given up`
+    /// Outcome of the stalled command: `done` or `given up`.
     pub outcome: String,
 }
 
@@ -141,7 +141,7 @@ pub struct SessionsEnded {
 }
 
 impl SessionProtocol {
-    /// Protocol of a service's sessions.
+    /// Returns the protocol that sessions of the given service use.
     pub fn of_service(service: &str) -> Option<SessionProtocol> {
         Some(match service {
             "imap" | "imaps" => SessionProtocol::Imap,
@@ -184,7 +184,7 @@ impl SessionInfo {
     }
 }
 
-/// Formats a duration in its largest unit.
+/// Formats a duration, using only the largest unit that fits.
 pub fn format_duration_ms(ms: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("d", 86_400_000),

@@ -60,7 +60,7 @@ pub struct SieveScriptInfo {
     /// True if the script runs at delivery without being included.
     pub active: bool,
     pub bytes: u64,
-    /// BLAKE3 of the text, in hexadecimal.
+    /// BLAKE3 digest of the script's text, in hexadecimal.
     pub digest: String,
 }
 
@@ -103,13 +103,13 @@ pub struct AccountSieveInfo {
     pub scripts: Vec<SieveScriptInfo>,
     pub vacation: VacationInfo,
     pub forwarding: ForwardingInfo,
-    /// Reasons why delivery leaves out forwarding targets.
+    /// Reasons why some forwarding targets are skipped at delivery.
     #[serde(default)]
     pub forwarding_problems: Vec<String>,
 }
 
 impl AccountSieveInfo {
-    /// Describes the forwarding as delivery carries it out.
+    /// Describes the forwarding that is actually applied at delivery.
     pub fn forwarding_status(&self) -> String {
         if self.forwarding_problems.is_empty() {
             return self.forwarding.to_string();

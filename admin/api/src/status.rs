@@ -49,13 +49,13 @@ pub struct ServerStatus {
     /// Backup status; `None` if backups are not configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// Scrub of this node's replicas; none if it has no replicas.
+    /// Scrub status of this node's replicas; `None` if the node has no replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scrub: Option<crate::ScrubStatus>,
     /// Migrations from external back ends; `None` if all have ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migrations: Option<crate::MigrationSummary>,
-    /// Sync of accounts from LDAP; `None` if the cluster has none.
+    /// Status of the account sync from LDAP; `None` if the cluster does not sync accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account_sync: Option<crate::AccountSyncStatus>,
     /// Problems that cannot be derived from the other fields: logged errors, unresponsive filters,

@@ -21,7 +21,7 @@ pub enum TraceRequest {
         since_ms: Option<i64>,
         #[serde(default)]
         until_ms: Option<i64>,
-        /// Number of messages, at most 500.
+        /// Maximum number of messages to show, at most 500.
         limit: u32,
     },
     /// Shows the retention of trace events, or sets it; 0 turns tracing off.
@@ -66,7 +66,7 @@ impl TraceRequest {
         }
     }
 
-    /// True if the request changes the setting, or shows users' correspondents and subjects.
+    /// True if the request changes the retention, or shows users' correspondents and subjects.
     pub fn is_audited(&self) -> bool {
         matches!(
             self,
@@ -88,12 +88,12 @@ pub enum TraceReply {
     /// Page of the audit log.
     Audit {
         entries: Vec<AuditEntryInfo>,
-        /// Set if older entries may follow, even after an empty page.
+        /// Cursor for the next page. Set if older entries may follow, even after an empty page.
         next_until_ms: Option<i64>,
     },
 }
 
-/// Result of a search in the trace.
+/// Result of searching the message traces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceResult {
     /// Matching messages, the oldest first.
@@ -102,9 +102,9 @@ pub struct TraceResult {
     pub more: bool,
     /// True if the search stopped at one of its limits, so that events may be missing.
     pub incomplete: bool,
-    /// Events about accepted mail that were not recorded in the hours searched.
+    /// Number of events about accepted mail that went unrecorded in the hours searched.
     pub dropped_events: u64,
-    /// Refusals that were not recorded in the hours searched.
+    /// Number of rejections that went unrecorded in the hours searched.
     pub dropped_refusals: u64,
     /// Current retention; 0 if tracing is off.
     pub retention_days: u32,
@@ -118,7 +118,7 @@ pub struct MessageTrace {
     pub events: Vec<TraceEventInfo>,
 }
 
-/// Something that happened to a message at one node.
+/// An event in the processing of a message on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceEventInfo {
     /// Time of the event (RFC 3339).
@@ -138,10 +138,10 @@ pub struct TraceEventInfo {
     pub steps: Vec<TraceStepInfo>,
 }
 
-/// Client that offered a message.
+/// Client that sent, or tried to send, a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceClientInfo {
-    /// Listener, `sendmail` or `jmap`.
+    /// Name of the listener that the client used, or `sendmail` or `jmap`.
     pub service: String,
     pub ip: Option<IpAddr>,
     pub helo: Option<String>,
@@ -150,7 +150,7 @@ pub struct TraceClientInfo {
     pub user: Option<String>,
 }
 
-/// A check or a result.
+/// One step within a trace event: a check on the message, or a processing result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceStepInfo {
     /// Kind of the step, such as `filter`, `stored` or `rejected`.
@@ -163,14 +163,14 @@ pub struct TraceStepInfo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceRetention {
     pub retention_days: u32,
-    /// True if the request changed it.
+    /// True if the request changed the retention.
     pub changed: bool,
 }
 
 /// Logins of an account, the newest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AccountLoginsInfo {
-    /// Last successful login of each protocol.
+    /// Last successful login for each protocol.
     pub last: Vec<LoginInfo>,
     pub failed: Vec<FailedLoginInfo>,
 }
@@ -189,7 +189,7 @@ pub struct LoginInfo {
 /// Failed logins with the same protocol, client and cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedLoginInfo {
-    /// Time of the latest one (RFC 3339).
+    /// Time of the most recent failed login (RFC 3339).
     pub at: String,
     pub protocol: String,
     pub client: Option<IpAddr>,
@@ -203,15 +203,15 @@ pub struct AuditEntryInfo {
     /// Time at which the command began (RFC 3339).
     pub at: String,
     pub node: String,
-    /// Unix user, or `token from ADDRESS`.
+    /// Issuer of the command: a Unix user, or `token from ADDRESS`.
     pub actor: String,
-    /// Original login user, if the actor was reached through sudo or su.
+    /// User who originally logged in, if the command was run through sudo or su.
     pub login_user: Option<String>,
     /// True if the kernel reported `login_user`, false if only the client claimed it.
     pub login_user_verified: bool,
     pub command: String,
     pub subject: Option<String>,
-    /// `done`, `refused`, `failed` or `started`
+    /// Outcome of the command: `done`, `refused`, `failed` or `started`.
     pub outcome: String,
     pub error: Option<String>,
 }

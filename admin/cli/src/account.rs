@@ -159,7 +159,7 @@ pub enum Command {
     /// Forward an account's mail to other addresses
     #[command(subcommand)]
     Forward(forward::Command),
-    /// Send-as grants, shares and team mailboxes
+    /// Manage send-as grants, shares and team mailboxes
     #[command(flatten)]
     Delegation(super::delegation::Command),
     /// Manage an account's passwords
@@ -398,7 +398,7 @@ fn show(address: Address, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Fetches the accounts of one domain, or of all.
+/// Fetches the accounts of a given domain, or of all domains.
 pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AccountInfo>, CliError> {
     context.ask_all(|client| async move {
         let mut all: Vec<AccountInfo> = Vec::new();
@@ -426,7 +426,7 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Accou
     })
 }
 
-/// Formats the number of passwords, and notes one that is in LDAP or is still in its imported form.
+/// Formats the number of passwords, noting if a password is in LDAP or still in its imported form.
 pub(super) fn passwords(account: &AccountInfo) -> String {
     match &account.imported_password {
         Some(form) => format!("{} ({form})", account.passwords),

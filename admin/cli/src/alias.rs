@@ -248,7 +248,7 @@ fn address_before(address: &Address) -> Option<Address> {
     Some(Address { local, domain })
 }
 
-/// Fetches the aliases of one domain, or of all.
+/// Fetches the aliases of a given domain, or of all domains.
 pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliError> {
     context.ask_all(|client| async move {
         let mut all: Vec<AliasInfo> = Vec::new();

@@ -10,15 +10,15 @@ use super::{CliError, Context, point_in_time::parse_past, table, trace};
 /// Arguments of `mailrook audit`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only entries that contain this text, such as an address, a command or a user
+    /// Show only entries that contain this text, such as an address, a command or a user
     text: Option<String>,
-    /// Only entries from this time on, such as 2w, yesterday or "2026-12-22 14:00"
+    /// Show only entries since this time, such as 2w, yesterday or "2026-12-22 14:00"
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
-    /// Only entries up to this time
+    /// Show only entries up to this time
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     until: Option<Timestamp>,
-    /// Show at most this many entries, the latest ones [default: 100, or all with --since]
+    /// Show at most this many of the latest entries [default: 100, or all with --since]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }

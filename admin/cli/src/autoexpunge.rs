@@ -85,7 +85,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Asks before a change that can make mail expire.
+/// Asks for confirmation before a change that can cause mail to be deleted.
 fn confirm_deletion(arguments: &SetArguments) -> Result<(), CliError> {
     let effect = |(mailbox, setting): (&str, Option<LimitSetting>)| match setting? {
         LimitSetting::Unlimited => None,

@@ -214,7 +214,7 @@ fn backup_run(reply: AdminReply) -> Result<BackupRun, CliError> {
     }
 }
 
-/// Resolves the location of a repository that the server opens.
+/// Resolves the location of a backup repository so that the server, not this command, can open it.
 fn repository(location: String, context: &Context) -> Result<String, CliError> {
     if context.is_remote() && !location.contains("://") && Path::new(&location).is_relative() {
         return Err(CliError::Usage(format!(

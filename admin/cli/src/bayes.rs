@@ -22,7 +22,7 @@ use super::{
     unexpected_reply,
 };
 
-/// Messages per training request: 20 yield at most half a megabyte of tokens.
+/// Messages per training request. Twenty messages yield at most half a megabyte of tokens.
 const MESSAGES_AT_ONCE: usize = 20;
 
 /// Number of most significant tokens that `score` shows.
@@ -106,7 +106,7 @@ pub struct TrainingInput {
     /// Files, directories, or mailboxes as USER/MAILBOX
     #[arg(required = true, value_name = "FILE|DIR|MAILBOX")]
     what: Vec<String>,
-    /// Also update this user's training data with the messages from files
+    /// Also add the messages that are read from files to this user's training data
     #[arg(long, value_parser = Address::parse)]
     user: Option<Address>,
 }

@@ -8,7 +8,7 @@ use mailrook_types::ShardId;
 
 use super::output::{human_bytes, shard_name, table};
 
-/// Formats the catch-ups as a table; `None` if there are none.
+/// Formats the replicas that are catching up as a table; `None` if there are none.
 pub fn catch_up_table(catch_ups: &[ReplicaCatchUp]) -> Option<String> {
     let row = |catch_up: &ReplicaCatchUp| {
         vec![

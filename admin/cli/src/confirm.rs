@@ -4,7 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use super::CliError;
 
-/// Asks for confirmation; without a terminal, fails and points to `--yes`.
+/// Asks for confirmation. Without a terminal, fails with an error that suggests `--yes`.
 pub fn confirm(question: &str) -> Result<(), CliError> {
     if !io::stdin().is_terminal() {
         return Err(CliError::Usage(format!(

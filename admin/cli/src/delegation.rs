@@ -26,7 +26,7 @@ pub enum Command {
         /// Account to share
         #[arg(value_parser = parse_address)]
         owner: Address,
-        /// Account to grant access to, or an alias to grant it to all members
+        /// Account to grant access to, or an alias to grant access to all its members
         #[arg(value_parser = parse_address)]
         grantee: Address,
         /// Access to grant
@@ -51,7 +51,7 @@ pub enum Command {
         after_help = "Examples:\n  mailrook account shares\n  mailrook account shares bob@example.org --json"
     )]
     Shares {
-        /// Show only the shares of this account, and those that it or its groups have received
+        /// Show only the shares that this account owns, or that are granted to it or its groups
         #[arg(value_parser = parse_address)]
         address: Option<Address>,
     },
@@ -69,7 +69,7 @@ pub enum SendAsCommand {
          mailrook account send-as add sales@example.org sales@example.org      every member of the alias"
     )]
     Add {
-        /// Account to grant the permission to, or an alias to grant it to all members
+        /// Account that may send from the address, or an alias to allow all its members
         #[arg(value_parser = parse_address)]
         account: Address,
         /// Account or alias address to send from
@@ -139,7 +139,7 @@ pub enum Access {
     /// Read messages, without marking them as read
     #[value(alias = "read-only")]
     Read,
-    /// Also change and remove messages, and manage mailboxes
+    /// Read, change and remove messages, and manage mailboxes
     #[value(alias = "all")]
     Full,
 }
@@ -175,7 +175,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Lists the accounts and groups that may send as `address`; none if the server refuses to say.
+/// Lists the accounts and groups that may send as `address`; empty if the query is refused.
 pub(super) fn senders_as(address: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
     let request = DelegationRequest::SendAsList {
         address: Some(address.clone()),
@@ -190,7 +190,7 @@ pub(super) fn senders_as(address: &Address, context: &Context) -> Result<Vec<Add
     Ok(grants.into_iter().map(|grant| grant.grantee).collect())
 }
 
-/// Warns if a former user's account has become a team mailbox with its passwords.
+/// Warns if a former user's account has become a team mailbox but still has its passwords.
 fn warn_of_passwords(team: &Address, context: &Context) {
     let address = team.clone();
     if let Ok(AdminReply::Passwords { passwords }) =

@@ -1,4 +1,5 @@
-//! Aliases, catch-alls and settings that depend on a name, reported before and after its removal.
+//! Aliases, catch-alls and settings that depend on an address or domain, reported before and after
+//! its removal.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,9 +17,9 @@ const SUBADDRESS_SEPARATOR: char = '+';
 /// Aliases and catch-alls that have an address as their target.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Dependents {
-    /// Aliases that have other targets too.
+    /// Aliases that have other targets besides the address.
     pub aliases: Vec<Address>,
-    /// Aliases that have no other target.
+    /// Aliases whose only target is the address.
     pub sole_target_of: Vec<Address>,
     /// Aliases that point to an alias in `sole_target_of`.
     pub indirect_aliases: Vec<Address>,
@@ -175,7 +176,7 @@ fn fetch_settings(
     }
 }
 
-/// Describes the effects of a removal on the settings, one per line.
+/// Describes how removing an address or domain affects the dependent settings, one per line.
 pub fn settings_removal(settings: &DependentSettings) -> String {
     let block = |label: &str, items: &[String]| match items.is_empty() {
         true => String::new(),

@@ -138,7 +138,7 @@ async fn ask(
     Ok(findings)
 }
 
-/// Checks a domain; returns an `Unknown` finding if the server is temporarily unable to.
+/// Checks a domain; returns an `Unknown` finding if the server temporarily cannot run the checks.
 async fn examine_domain(
     client: &AdminClient,
     domain: Domain,

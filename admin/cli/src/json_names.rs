@@ -1,5 +1,5 @@
-//! Renamed JSON fields. Nodes exchange the former names, so that versions can be mixed; commands
-//! print both names.
+//! Renamed JSON fields. Nodes exchange the former names, so that mixed-version clusters work;
+//! commands print both names.
 
 use serde::Serialize;
 use serde_json::Value;

@@ -296,7 +296,7 @@ impl From<ConfigError> for CliError {
 pub struct Context {
     /// Path of the configuration file.
     config: PathBuf,
-    /// Options of the remote server; `None` for the local one.
+    /// Options that select a remote server; `None` for the local server.
     remote: Option<RemoteArguments>,
     /// Client for the server, created on first use.
     client: OnceLock<AdminClient>,
@@ -305,7 +305,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// Creates a context for the server that the file `config` configures.
+    /// Creates a context for the server whose configuration file is `config`.
     pub fn new(config: PathBuf, output: Output) -> Context {
         Context {
             config,
@@ -397,7 +397,7 @@ impl Context {
         self.ask_all(|client| async move { Ok(client.session().await?) })
     }
 
-    /// True if the caller's role may call the API operation. The local socket may call all.
+    /// True if the caller's role permits the API operation. Always true on the local socket.
     fn may_call(&self, operation: &str) -> Result<bool, CliError> {
         Ok(!self.is_remote() || self.session()?.operations.iter().any(|id| id == operation))
     }

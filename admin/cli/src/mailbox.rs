@@ -39,8 +39,8 @@ pub enum Command {
         owner: Address,
         /// Name of the mailbox
         mailbox: String,
-        /// Account to share with, an alias for all its members, or `anyone` for all users of the owner's
-        /// domain
+        /// Account to share with, an alias to share with all its members, or `anyone` for all users
+        /// of the owner's domain
         #[arg(value_parser = ShareGrantee::parse)]
         user: ShareGrantee,
         /// Rights to grant: `read`, `write`, `all`, or RFC 4314 letters such as `lrs`

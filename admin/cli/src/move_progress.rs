@@ -61,8 +61,8 @@ async fn wait_unless(
     }
 }
 
-/// Polls the unfinished moves through `look`, in batches of the maximum request size, until none is
-/// left.
+/// Polls the unfinished moves by calling `look`, in batches of the maximum request size, until all
+/// have finished.
 async fn until_settled(
     look: impl AsyncFn(&[u64]) -> Result<AdminReply, AdminClientError>,
     asked: &[AccountMoveRequest],

@@ -340,7 +340,7 @@ fn result_text(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Strin
     lines.join("\n")
 }
 
-/// Fails if any account was not moved, so that the exit status shows it.
+/// Fails if any account was not moved, so that the exit status reflects the failure.
 fn fail_with(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Result<(), CliError> {
     let failed = moves.iter().filter(|info| info.cause.is_some()).count();
     let elsewhere = (asked.iter())

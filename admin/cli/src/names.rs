@@ -1,4 +1,4 @@
-//! Existing addresses and domains, as they are pasted from a header, a zone file or a table.
+//! Lenient parsing of existing addresses and domains pasted from a header, a zone file or a table.
 
 use mailrook_types::{Address, Domain};
 
@@ -8,12 +8,12 @@ pub fn bare(text: &str) -> &str {
     text.trim_matches(is_around).trim_end_matches('.')
 }
 
-/// Parses an address, also as `<ann@example.org>`.
+/// Parses an address, also accepting the form `<ann@example.org>`.
 pub fn parse_address(text: &str) -> Result<Address, String> {
     Address::parse(bare(text)).map_err(|error| error.to_string())
 }
 
-/// Parses a domain, also as `example.org.` or `@example.org`.
+/// Parses a domain, also accepting the forms `example.org.` and `@example.org`.
 pub fn parse_domain(text: &str) -> Result<Domain, String> {
     Domain::parse(bare(text).trim_start_matches('@')).map_err(|error| error.to_string())
 }

@@ -28,7 +28,7 @@ pub struct OffboardArguments {
     /// Text of an automatic reply to new mail
     #[arg(long, value_name = "TEXT")]
     auto_reply: Option<String>,
-    /// Give this account full access to all mailboxes
+    /// Give this account full access to all of the offboarded user's mailboxes
     #[arg(long, value_name = "ACCOUNT", value_parser = Address::parse)]
     hand_over_to: Option<Address>,
     /// Show the steps without changing anything

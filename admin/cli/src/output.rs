@@ -64,8 +64,8 @@ impl Output {
         FAILURE.get().is_some()
     }
 
-    /// Returns the error that caused output to be lost. A broken pipe does not count: the reader
-    /// wanted no more.
+    /// Returns the error that caused output to be lost. A broken pipe is ignored, because it means
+    /// that the reader stopped reading on purpose.
     pub fn loss(&self) -> Option<&'static io::Error> {
         let error = FAILURE.get()?;
         (error.kind() != io::ErrorKind::BrokenPipe).then_some(error)

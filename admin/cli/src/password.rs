@@ -107,8 +107,8 @@ impl NewPassword {
 }
 
 impl PasswordSource {
-    /// Reads or generates the password. A weak password is accepted with a warning, because scripts
-    /// and migrations depend on that.
+    /// Reads or generates the password. A weak password is accepted with a warning, because
+    /// rejecting it would break scripts and migrations.
     pub fn obtain(&self, address: &Address, context: &Context) -> Result<NewPassword, CliError> {
         let refused =
             |error: io::Error| CliError::Refused(format!("cannot read the password: {error}"));

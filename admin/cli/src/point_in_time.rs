@@ -11,7 +11,8 @@ use mailrook_types::{Timestamp, millis};
 const FORMS: &str = "use a format such as \"2026-12-22 14:00\", \"yesterday 14:00\", \"tuesday 9:30\", \"2 hours \
  ago\" or 2026-12-22T14:00:00+01:00";
 
-/// Parses a span as the configuration does, in any letter case, and also years of 365 days: `1y`.
+/// Parses a time span in the configuration file's syntax, in any letter case. Also accepts years of
+/// 365 days, such as `1y`.
 ///
 /// # Errors
 /// Returns a message that shows the accepted formats.

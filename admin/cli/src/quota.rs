@@ -20,7 +20,7 @@ use super::{
 /// Subcommands of `mailrook quota`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Set or show the quota of accounts that have none of their own
+    /// Set or show the default quota, used by accounts without their own quota
     #[command(
         after_help = "Examples:\n  mailrook quota default\n  mailrook quota default 5GB\n  mailrook quota \
          default --domain example.org 20GB --messages 500000\n  mailrook quota default --domain \
@@ -69,7 +69,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Passes a new default on to the accounts, and reports its effect.
+/// Applies a new default quota to the accounts, and reports the effect.
 fn apply(context: &Context, default: &DefaultQuotaInfo, changed: bool) -> Result<(), CliError> {
     let level = match default.domain {
         Some(_) => QuotaSource::Domain,
@@ -178,7 +178,7 @@ pub(super) fn set_for_account(
     Ok(())
 }
 
-/// Returns the limits in force. Without them in the reply, these are the account's own.
+/// Returns the account's effective limits, or its own limits if the server did not report any.
 pub(super) fn effective(account: &AccountInfo) -> EffectiveQuota {
     let own = |limit: Option<u64>| EffectiveLimit {
         limit,
@@ -209,7 +209,7 @@ pub(super) fn limit_with_source(limit: EffectiveLimit, show: fn(u64) -> String) 
     }
 }
 
-/// Requests page after page of accounts with their usage.
+/// Fetches all accounts with their usage, one page at a time.
 pub(super) fn for_each_account(
     context: &Context,
     request: impl Fn(Option<Address>) -> QuotaRequest,
@@ -242,7 +242,7 @@ pub(super) fn unexpected(reply: QuotaReply) -> CliError {
     unexpected_reply(&AdminReply::Quota { quota_reply })
 }
 
-/// Parses the words for "no limit" and "as inherited".
+/// Parses the keywords that mean "no limit" or "inherit the default".
 pub(super) fn parse_keyword(text: &str) -> Option<LimitSetting> {
     match text.trim().to_ascii_lowercase().as_str() {
         "none" | "unlimited" | "never" | "off" => Some(LimitSetting::Unlimited),

@@ -47,7 +47,7 @@ impl RemoteArguments {
         self.admin_url.is_some() || variable(URL_VARIABLE).is_some()
     }
 
-    /// Refuses credentials without a URL: the command would run locally, with the site role.
+    /// Rejects credentials without a URL, because the command would run locally with the site role.
     pub(crate) fn check(&self) -> Result<(), CliError> {
         let has_files = self.admin_token_file.is_some() || self.admin_ca_file.is_some();
         match has_files && !self.is_remote() {
@@ -153,7 +153,7 @@ fn parse_token(bytes: &[u8]) -> Result<Secret, String> {
     }
 }
 
-/// Converts a DER certificate, or PEM as editors save it, to strict PEM.
+/// Converts a certificate in DER, or in PEM that an editor has reformatted, to strict PEM.
 fn to_pem(bytes: &[u8]) -> Result<String, String> {
     match bytes {
         // A SEQUENCE with a long-form length (X.690 §8.1.3.5).

@@ -20,7 +20,7 @@ use super::{
     report_import, unexpected_reply,
 };
 
-/// Number of names that a table cell shows of a list.
+/// Maximum number of names from a list to show in one table cell.
 const NAMES_SHOWN: usize = 3;
 
 /// Subcommands of `mailrook report`.
@@ -49,7 +49,7 @@ pub enum Command {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Choose the accounts whose mail is searched for reports
+    /// Choose the accounts whose mail is searched for DMARC and TLS reports
     #[command(subcommand)]
     Mailbox(MailboxCommand),
 }
@@ -64,14 +64,14 @@ pub enum MailboxCommand {
         #[arg(value_parser = parse_address)]
         address: Address,
     },
-    /// Stop reading reports from an added account
+    /// Stop reading reports from an account that was added with `add`
     #[command(after_help = "Example:\n  mailrook report mailbox remove dmarc@example.org")]
     Remove {
         /// Account to stop reading reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
     },
-    /// List the accounts whose mail is searched for reports
+    /// List the accounts whose mail is searched for DMARC and TLS reports
     #[command(after_help = "Example:\n  mailrook report mailbox list")]
     List,
 }
@@ -79,10 +79,10 @@ pub enum MailboxCommand {
 /// Arguments that select reports.
 #[derive(Debug, clap::Args)]
 pub struct SummaryArguments {
-    /// Local domain; by default all
+    /// Local domain to summarise reports for; by default all domains
     #[arg(value_parser = parse_domain)]
     domain: Option<Domain>,
-    /// First day (UTC), as an age such as 7d or as a date
+    /// First day to include (UTC), as an age such as 7d or as a date
     #[arg(long, value_name = "AGE|DATE", default_value = "30d", value_parser = parse_since)]
     since: i64,
     /// Maximum number of rows

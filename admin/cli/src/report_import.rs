@@ -23,7 +23,7 @@ use super::{
 /// Maximum size of a file, which is read into memory. Only an mbox can usefully be this large.
 const FILE_BYTES_MAX: u64 = 1_000_000_000;
 
-/// Outcome for a report, with its origin.
+/// Result of importing one report, with the file that it was read from.
 #[derive(Serialize)]
 struct Outcome {
     file: String,

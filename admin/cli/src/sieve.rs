@@ -20,7 +20,7 @@ use super::{
     sieve_test, unexpected_reply,
 };
 
-/// Largest script that any configuration accepts.
+/// Maximum script size: the highest limit that any server configuration allows.
 const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// Subcommands of `mailrook sieve`.
@@ -59,7 +59,7 @@ pub enum Command {
         /// File with the script, or - for standard input
         #[arg(default_value = "-")]
         file: PathBuf,
-        /// Also make it the account's active script
+        /// Also make this script the account's active script
         #[arg(long)]
         activate: bool,
     },
@@ -121,7 +121,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Sends a request that returns an account's Sieve data. The flag is true if the request changed it.
+/// Sends a request that returns an account's Sieve data. The returned flag is true if the request
+/// changed that data.
 pub(super) fn ask_sieve(
     request: &AdminRequest,
     context: &Context,

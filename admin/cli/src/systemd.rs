@@ -13,7 +13,7 @@ pub const UNIT: &str = "mailrook.service";
 /// User that the server runs as, also named in the systemd unit.
 pub const USER: &str = "mailrook";
 
-/// True if systemd runs the server that `config`, read from `path`, configures.
+/// True if the server runs under systemd. `config` is its configuration, read from `path`.
 pub fn runs_server(config: &Config, path: &Path) -> bool {
     // The check of sd_booted(3). The unit also assumes the default configuration path and user.
     Path::new("/run/systemd/system").is_dir()

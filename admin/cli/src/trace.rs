@@ -14,7 +14,7 @@ use super::{
     CliError, Context, counted, human_bytes, one_line, point_in_time::parse_past, unexpected_reply,
 };
 
-/// Maximum number of characters of a line; more than the server keeps.
+/// Maximum displayed length of a line, in characters; longer than any line that the server stores.
 const LINE_CHARS_MAX: usize = 2_000;
 
 /// Arguments of `mailrook trace`.
@@ -26,13 +26,13 @@ pub struct Arguments {
     /// Sender, recipient, domain, Message-ID, log ID, queue ID, or IP address of the client
     #[arg(required = true)]
     query: Option<String>,
-    /// Only messages from this time on, such as 2h, yesterday or "2026-12-22 14:00"
+    /// Show only messages since this time, such as 2h, yesterday or "2026-12-22 14:00"
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
-    /// Only messages up to this time
+    /// Show only messages up to this time
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     until: Option<Timestamp>,
-    /// Show at most this many messages, the latest ones
+    /// Show at most this many of the latest messages
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=i64::from(TRACED_MESSAGES_MAX)))]
     limit: u32,
 }

@@ -33,10 +33,10 @@ pub enum Command {
         /// Text of the reply, or - for standard input
         #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
         text: String,
-        /// First day [default: now]
+        /// First day on which to reply [default: now]
         #[arg(long, value_name = "DATE")]
         from: Option<String>,
-        /// Last day, which is included [default: until turned off]
+        /// Last day on which to reply, inclusive [default: until turned off]
         #[arg(long, value_name = "DATE")]
         until: Option<String>,
     },
@@ -119,7 +119,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Describes a vacation's state at `now`, with times in its zone.
+/// Describes the state of a vacation reply at `now`, with times in the time zone of `now`.
 pub(super) fn status<Z: TimeZone>(vacation: &VacationInfo, now: &DateTime<Z>) -> String {
     if !vacation.enabled {
         return "off".to_owned();
@@ -172,8 +172,8 @@ fn parse_period<Z: TimeZone>(
     Ok((start.map(stamp), end.map(stamp)))
 }
 
-/// Parses a date with an optional time. A date alone means its start, or with `is_end` its end. A
-/// weekday means its first occurrence on or after `weekdays_from`.
+/// Parses a date with an optional time. A date alone means the start of that day, or the end if
+/// `is_end` is set. A weekday means its first occurrence on or after `weekdays_from`.
 pub(crate) fn parse_time<Z: TimeZone>(
     text: &str,
     is_end: bool,

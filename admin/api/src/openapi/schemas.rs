@@ -1,4 +1,4 @@
-//! JSON Schemas of single operations, taken from those of [`AdminRequest`] and [`AdminReply`].
+//! JSON Schemas of individual operations, extracted from [`AdminRequest`] and [`AdminReply`].
 
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ impl Schemas {
         bodies
     }
 
-    /// Returns the schema of an operation's replies; `None` if it names an unknown variant.
+    /// Returns the schema of an operation's replies; `None` if a reply variant is unknown.
     pub fn replies(&self, operation: &Operation) -> Option<Value> {
         let replies = operation.replies.iter().map(|name| self.reply(name));
         Some(match &replies.collect::<Option<Vec<_>>>()?[..] {
@@ -107,7 +107,7 @@ impl Schemas {
     }
 }
 
-/// Returns a schema that refers to a named one.
+/// Returns a `$ref` to the schema with the given name.
 pub(super) fn reference(name: &str) -> Value {
     json!({"$ref": format!("{REFERENCE_PREFIX}{name}")})
 }
@@ -116,7 +116,7 @@ pub(super) fn referenced_name(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str()?.strip_prefix(REFERENCE_PREFIX)
 }
 
-/// Returns the variants of an enum's schema; none for other types.
+/// Returns the variants of an enum's schema; empty for other types.
 pub(super) fn variants(schema: &Value) -> &[Value] {
     let variants = schema["oneOf"].as_array().or(schema["anyOf"].as_array());
     variants.map_or(&[], Vec::as_slice)

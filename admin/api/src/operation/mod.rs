@@ -1,4 +1,4 @@
-//! Operations: the requests as `POST /v1/commands/{id}` takes them.
+//! API operations: requests in the form that `POST /v1/commands/{id}` accepts.
 
 mod table;
 #[cfg(test)]
@@ -13,7 +13,7 @@ use crate::{AdminRequest, openapi};
 /// Fields of a request whose values, joined by `/`, are its operation id.
 pub(crate) const ID_FIELDS: [&str; 2] = ["command", "operation"];
 
-/// One kind of request, with the replies that it can get.
+/// An API operation: one kind of request, with its possible replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// Id such as `account-list` or `rule/add`.
@@ -23,8 +23,8 @@ pub struct Operation {
     /// True if no request of this kind changes anything, so that clients may retry it. Access
     /// control does not depend on this.
     pub is_read_only: bool,
-    /// Variants of [`AdminReply`](crate::AdminReply). `Rule::Added` also selects a variant of the
-    /// enum inside.
+    /// Possible replies, as variants of [`AdminReply`](crate::AdminReply). A path such as
+    /// `Rule::Added` also selects a variant of the nested enum.
     pub replies: &'static [&'static str],
 }
 
@@ -64,7 +64,8 @@ impl Operation {
         &openapi()["paths"][self.path()]["post"]
     }
 
-    /// Refuses unknown fields. For an operation without fields serde ignores them, even `dry_run`.
+    /// Rejects unknown fields. If an operation has no fields, serde would silently ignore all
+    /// fields in the body, even `dry_run`.
     fn check_field_names(&self, fields: &Map<String, Value>) -> Result<(), OperationError> {
         let known = self.request_schema()["properties"].as_object();
         let known: Vec<&String> = known.into_iter().flat_map(Map::keys).collect();

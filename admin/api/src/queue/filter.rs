@@ -28,7 +28,8 @@ pub struct QueueFilter {
     /// Selects only mail for domains that are not local.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outbound: bool,
-    /// Selects only mail that an account has received and redirected, or with `false` all other mail.
+    /// If true, selects only mail that an account has received and redirected. If false, selects
+    /// all other mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirected: Option<bool>,
 }

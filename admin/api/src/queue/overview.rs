@@ -39,11 +39,11 @@ pub struct QueueSenders {
     pub top: Vec<SenderBacklog>,
     /// Number of senders among the counted jobs.
     pub distinct: u64,
-    /// Number of jobs that were read. In a very long queue, these are only the oldest.
+    /// Number of jobs that were counted. In a very long queue, only the oldest jobs are counted.
     pub counted_jobs: u64,
 }
 
-/// Queued mail with one envelope sender and one authenticated user.
+/// Queued mail that has the same envelope sender and authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SenderBacklog {
     /// Envelope sender; `None` for the null sender of bounces.

@@ -83,7 +83,7 @@ pub struct QueuedMessageInfo {
     pub sender: Option<Address>,
     /// User who submitted the message, if any; the account ID if the account was removed.
     pub user: Option<String>,
-    /// `submission`, `inbound`, `forward`, `notice`, `report` or `journal`
+    /// Message origin: `submission`, `inbound`, `forward`, `notice`, `report` or `journal`.
     pub origin: String,
     /// ID of the message in the log.
     pub log_id: String,

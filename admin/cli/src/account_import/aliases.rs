@@ -16,10 +16,10 @@ use crate::{CliError, Context, account, domain, unexpected_reply};
 /// Number of concurrent requests, so that their Raft log writes are batched.
 const CONCURRENCY: usize = 16;
 
-/// Content of the directory, with addresses in lower case.
+/// Contents of the server's account directory, with addresses in lower case.
 struct Directory {
     domains: HashMap<Domain, DomainInfo>,
-    /// Includes the accounts that a dry run would have added.
+    /// Account addresses, including those that a dry run would have added.
     accounts: HashSet<Address>,
     aliases: HashMap<Address, HashSet<Address>>,
     planned_aliases: HashSet<Address>,
@@ -185,8 +185,9 @@ impl Directory {
         })
     }
 
-    /// Postfix expands an alias with an account's address first, which makes it a forwarding.
-    /// PostfixAdmin has one for every account, usually to the account alone.
+    /// Imports an alias that has an account's address as that account's forwarding, because Postfix
+    /// expands aliases first. PostfixAdmin has such an alias for every account, usually pointing
+    /// only to the account itself.
     async fn import_forwarding(
         &self,
         address: &Address,
@@ -231,8 +232,8 @@ impl Directory {
         })
     }
 
-    /// Sends a request, and returns the reasons for its refusal. A dry run only looks for unknown
-    /// targets.
+    /// Sends a request, and returns the reasons if the server refuses it. A dry run sends nothing,
+    /// and only checks for unknown targets.
     async fn send(
         &self,
         request: &AdminRequest,

@@ -8,12 +8,12 @@ use mailrook_types::{Address, Domain};
 use super::{AccountFile, Defaults, Entry, values};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Number of lines in which the header is looked for: titles may precede it.
+/// Number of lines to search for the header row, which title lines may precede.
 const HEADER_LINES_MAX: usize = 20;
 /// NULL, as MySQL and PostgreSQL export it.
 const NULLS: [&str; 2] = ["NULL", "\\N"];
 
-/// Names of each column without case and punctuation, the preferred one first.
+/// Accepted names of each column, without case or punctuation; the preferred name is first.
 const NAMES: [(Column, &str); 11] = [
     (
         Column::Address,
@@ -129,7 +129,8 @@ fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
 }
 
 impl Header {
-    /// Finds the line and separator that name the most columns, before the first address.
+    /// Finds the header row by choosing the line and separator that yield the most known column
+    /// names. The search stops at the first address after a candidate row.
     fn find(text: &str) -> Option<Header> {
         let mut best: Option<Header> = None;
         for (number, line) in (1..).zip(text.lines()).take(HEADER_LINES_MAX) {
@@ -222,7 +223,7 @@ impl Cells<'_> {
             || cells().eq(self.header.titles.iter().map(String::as_str))
     }
 
-    /// Refuses a row whose cells may be in the wrong columns, or that has swallowed further rows.
+    /// Rejects a row whose cells may be in the wrong columns, or that has absorbed later rows.
     fn check_shape(&self) -> Result<(), String> {
         let width = self.header.titles.len();
         let separator = char::from(self.header.separator);

@@ -27,7 +27,7 @@ use mailrook_types::{Address, Domain};
 
 use super::{CliError, Context, alias, counted, unexpected_reply};
 
-/// Enough for a million accounts.
+/// Maximum size of an import file: enough for a million accounts.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Arguments of `mailrook account import`.
@@ -42,7 +42,7 @@ pub struct ImportArguments {
     dry_run: bool,
 }
 
-/// Values for rows that lack them.
+/// Default values for the fields that a row omits.
 #[derive(Debug, Default, Args)]
 struct Defaults {
     /// Domain to append to user names without one
@@ -59,7 +59,7 @@ struct Defaults {
     backend: Option<String>,
 }
 
-/// Content of a file.
+/// Parsed content of an import file.
 #[derive(Debug, Default)]
 struct AccountFile {
     rows: Vec<Row>,
@@ -67,7 +67,7 @@ struct AccountFile {
     ignored: BTreeSet<String>,
 }
 
-/// One item of a file. A line may have several: an account and its aliases.
+/// One item to import. A line of the file may yield several items: an account and its aliases.
 #[derive(Debug)]
 struct Row {
     line: usize,
@@ -161,7 +161,7 @@ fn parse(text: &str, defaults: &Defaults) -> Result<AccountFile, String> {
     Ok(file)
 }
 
-/// Skips repetitions of an account, and fails those that contradict the first.
+/// Skips duplicate rows for an account, and fails those that contradict the account's first row.
 fn mark_duplicates(rows: &mut [Row]) {
     let mut first: HashMap<Address, (usize, ImportedAccount)> = HashMap::new();
     for row in rows {
@@ -182,8 +182,8 @@ fn mark_duplicates(rows: &mut [Row]) {
     }
 }
 
-/// Merges the rows of an address into its first. Many tables have a row for each target, but a
-/// forwarding and a catch-all are set as a whole.
+/// Merges all rows for an address into the first such row. Many tables have one row per target, but
+/// a forwarding or a catch-all must be set in a single request.
 fn merge_targets(rows: &mut [Row]) {
     let mut aliases: HashMap<Address, (usize, &mut Vec<Address>)> = HashMap::new();
     let mut catch_alls = HashMap::new();

@@ -10,7 +10,7 @@ use super::{AccountFile, Defaults, Entry, values};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// True if the text is made of such lines, or is a plain list of names, and not a table.
+/// True if the text looks like a passwd-file, a shadow file or a plain list of names, not a table.
 pub(super) fn is_plausible(text: &str) -> bool {
     let has_one_name = |line: &str| {
         let user = line.split(':').next().unwrap_or_default();
@@ -75,7 +75,7 @@ pub(super) fn parse(text: &str, defaults: &Defaults) -> AccountFile {
     file
 }
 
-/// Lines with their numbers, except empty ones and comments.
+/// Returns the lines with their line numbers, skipping empty lines and comments.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let numbered = (1..).zip(text.lines());
     numbered.filter(|(_, line)| !line.trim().is_empty() && !line.trim_start().starts_with('#'))

@@ -1,11 +1,11 @@
-//! Decoding of text files as editors and spreadsheets save them.
+//! Decoding of text files in the encodings that editors and spreadsheets use.
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// Text with LF line ends.
 pub(crate) struct Text {
     pub(crate) content: String,
-    /// True if a line was neither UTF-8 nor UTF-16.
+    /// True if the encoding had to be guessed, because a line was neither UTF-8 nor UTF-16.
     pub(super) is_guessed: bool,
 }
 

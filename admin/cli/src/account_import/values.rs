@@ -1,4 +1,4 @@
-//! Addresses, passwords, quotas and flags, as people and databases write them.
+//! Parsing of addresses, passwords, quotas and flags in the forms that people and databases use.
 
 use mailrook_admin_api::{ImportedSecret, Secret};
 use mailrook_config::ByteSize;
@@ -7,7 +7,7 @@ use mailrook_types::{Address, Domain};
 
 use crate::new_address;
 
-/// Ways to write that there is no limit.
+/// Cell values that mean "no limit".
 const UNLIMITED: [&str; 6] = ["0", "-1", "none", "unlimited", "unbegrenzt", "∞"];
 const YES: [&str; 13] = [
     "1", "y", "yes", "t", "true", "on", "x", "ja", "j", "wahr", "oui", "vrai", "1.0",
@@ -34,7 +34,7 @@ pub(super) fn scheme(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses the name of a unit of size.
+/// Parses the name of a size unit, such as `MB`.
 pub(super) fn unit(text: &str) -> Result<String, String> {
     let unit = match text.to_lowercase().as_str() {
         "byte" | "bytes" => "B",
@@ -65,7 +65,7 @@ pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, St
     }
 }
 
-/// Parses a password field. `user` is the login name as the file has it.
+/// Parses a password field. `user` is the login name as it appears in the file.
 pub(super) fn password(
     field: &str,
     default_scheme: Option<&str>,
@@ -134,8 +134,8 @@ pub(super) fn count(text: &str) -> Result<u64, String> {
     count.ok_or_else(|| format!("the message limit {text:?} is not a whole number"))
 }
 
-/// Removes thousands separators, and turns a decimal comma into a point. Returns `None` for
-/// `1,024` and `1.024`, unless the number must be whole.
+/// Removes thousands separators, and turns a decimal comma into a point. Returns `None` for the
+/// ambiguous `1,024` and `1.024`, unless `is_whole` requires an integer.
 fn plain_number(text: &str, is_whole: bool) -> Option<String> {
     let text: String = (text.chars())
         .filter(|c| !c.is_whitespace() && !matches!(c, '\'' | '’'))
@@ -154,7 +154,7 @@ fn plain_number(text: &str, is_whole: bool) -> Option<String> {
 }
 
 /// Parses a cell of a column such as `active` or `disabled`, and returns true if the row is
-/// disabled. `yes_disables` is true for the latter kind.
+/// disabled. `yes_disables` is true for a column such as `disabled`.
 pub(super) fn is_disabled(text: &str, yes_disables: bool) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
         // In a column of marks, an empty cell may mean either.

@@ -119,7 +119,7 @@ pub fn unlink(arguments: UnlinkArguments, context: &Context) -> Result<(), CliEr
     report::verdict(&unlinked, "unlinking")
 }
 
-/// Describes what the sync does after the removal of an account; empty for a local account.
+/// Describes what the LDAP sync will do once the account is removed; empty for a local account.
 pub(super) fn removal_note(address: &Address, context: &Context) -> &'static str {
     let address = address.clone();
     // An error shows again when the account is removed.

@@ -1,4 +1,4 @@
-//! Text and exit status for the results of a sync. Each text from LDAP is kept on one line.
+//! Output and exit status for the results of a sync. Each value from LDAP is printed on one line.
 
 use mailrook_admin_api::{
     AccountSyncChange, AccountSyncOutcome, AccountSyncReport, AccountSyncRun, AccountSyncStatus,
@@ -13,7 +13,7 @@ use crate::{
 /// Maximum number of changes, and of problems, that are printed as text.
 const PRINTED_MAX: usize = 100;
 
-/// Maximum length of one printed text.
+/// Maximum length of a single printed value, in characters.
 const TEXT_CHARS_MAX: usize = 1_000;
 
 /// Describes the sync in one line of `mailrook status`.

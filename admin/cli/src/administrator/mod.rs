@@ -37,7 +37,7 @@ pub enum Command {
         #[command(flatten)]
         grant: GrantArguments,
     },
-    /// Remove an account's role; the account stays
+    /// Remove an account's role; the account itself is kept
     #[command(after_help = "Example:\n  mailrook admin remove bob@example.org")]
     Remove {
         /// Account of the administrator

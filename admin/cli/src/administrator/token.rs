@@ -19,11 +19,11 @@ pub enum Command {
          A file or pipe gets only the token."
     )]
     Add {
-        /// Name for lists and the audit log: letters, digits and ._-
+        /// Token name for listings and the audit log: letters, digits and ._-
         name: String,
         #[command(flatten)]
         grant: GrantArguments,
-        /// Lifetime, such as 90d (default: until it is removed)
+        /// Lifetime, such as 90d (default: until the token is removed)
         #[arg(long, value_parser = parse_span, value_name = "TIME")]
         expires: Option<TimeSpan>,
     },

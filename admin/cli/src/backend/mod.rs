@@ -38,7 +38,7 @@ pub enum Command {
         name: String,
         #[command(flatten)]
         settings: Box<Settings>,
-        /// Remove a setting
+        /// Setting to remove
         #[arg(long, value_name = "SETTING", value_delimiter = ',')]
         unset: Vec<BackendSetting>,
     },
@@ -244,7 +244,7 @@ fn list(context: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Sends a request whose reply is a back end, and prints that with `footer`.
+/// Sends a request that returns a back end, and prints the back end followed by `footer`.
 fn show(request: &AdminRequest, footer: &str, context: &Context) -> Result<(), CliError> {
     let backend = match context.ask(request)? {
         AdminReply::Backend { backend } => backend,

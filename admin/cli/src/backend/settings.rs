@@ -39,7 +39,7 @@ pub struct Settings {
     /// Act as backup MX: relay mail to this domain's higher-priority MX hosts
     #[arg(long, group = "delivery", value_name = "DOMAIN", value_parser = Domain::parse)]
     backup_mx: Option<Domain>,
-    /// Ask the server about each recipient before accepting mail; yes by default
+    /// Verify each recipient with the back end before accepting mail; yes by default
     #[arg(long, value_name = "yes|no", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     verify_recipients: Option<bool>,
     /// Trust only the CAs, or the self-signed certificate, in this PEM file
@@ -48,7 +48,7 @@ pub struct Settings {
     /// Name to expect in the servers' certificates, if it differs from the host name
     #[arg(long, value_name = "NAME")]
     tls_name: Option<String>,
-    /// Method of passing on the client's address; xclient by default
+    /// Method of passing the client's IP address to the back end; xclient by default
     #[arg(long, value_name = "METHOD")]
     client_address: Option<ClientAddressMethod>,
     /// Form of login names: %u is the address (the default), %n its local part, %d its domain
@@ -71,13 +71,13 @@ pub struct Settings {
     /// ID of the Microsoft Entra application
     #[arg(long, value_name = "ID", requires = "microsoft_tenant")]
     client_id: Option<String>,
-    /// Token endpoint, in place of Microsoft's public cloud
+    /// OAuth token endpoint to use instead of that of Microsoft's public cloud
     #[arg(long, value_name = "URL", requires = "microsoft_tenant")]
     token_url: Option<String>,
     /// JSON key of a Google service account with domain-wide delegation, for XOAUTH2
     #[arg(long, group = "credentials", value_name = "FILE")]
     google_key: Option<PathBuf>,
-    /// Read the master's password or the client secret from the first line of standard input
+    /// Read the master password or the client secret from the first line of standard input
     #[arg(long, requires = "with_secret")]
     password_stdin: bool,
 }

@@ -1,5 +1,5 @@
-//! `mailrook message search` and `mailrook message remove`. The command that exports the results
-//! lives with the other exports, and uses [`find`].
+//! `mailrook message search` and `mailrook message remove`. The command that exports search results
+//! is implemented with the other export commands, and uses [`find`].
 
 mod remove;
 
@@ -27,7 +27,7 @@ const RESULTS_MAX: usize = 1_000_000;
 /// Width of the subject in a table.
 const SUBJECT_CHARS_MAX: usize = 60;
 
-/// Accounts to search, and the criteria that a message must all meet.
+/// Accounts to search, and the criteria, all of which a message must meet.
 #[derive(Debug, Args)]
 pub struct SearchArguments {
     /// Search only the accounts of this domain
@@ -54,10 +54,10 @@ pub struct SearchArguments {
     /// Text anywhere in the header or the body
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
-    /// Arrived at or after this time: 2d, "yesterday 14:00", 2026-12-01
+    /// Match messages that arrived at or after this time: 2d, "yesterday 14:00", 2026-12-01
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
-    /// Arrived before this time
+    /// Match messages that arrived before this time
     #[arg(long, value_name = "TIME", value_parser = parse_before)]
     before: Option<Timestamp>,
 }
@@ -104,7 +104,7 @@ pub fn run_search(arguments: &SearchArguments, context: &Context) -> Result<(), 
     check_complete(&found)
 }
 
-/// Collects all pages of a search, and warns of the mail that it had to leave out. `request` names
+/// Collects all pages of a search, and warns about mail that could not be searched. `request` names
 /// the purpose for the audit log.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! `mailrook message remove`: searches once, and expunges exactly what it has shown.
+//! `mailrook message remove`: searches once, and expunges exactly the messages that it listed.
 
 use clap::Args;
 use mailrook_admin_api::{
@@ -91,8 +91,8 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
     check_complete(&found)
 }
 
-/// Drops the results in accounts that receive a journal. A report contains the text of its message,
-/// so removing a phishing mail would otherwise remove the record of it too.
+/// Excludes search results in accounts that receive journal reports. A report contains the text of
+/// the journaled message, so removing a phishing mail would otherwise remove its record too.
 fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliError> {
     for journal in journal::ask(JournalRequest::List, context)?.journals {
         let (before, to) = (found.messages.len(), journal.to);
@@ -132,7 +132,7 @@ fn remove_all(removal: &mut Removal<'_>, context: &Context) {
     removal.not_removed = found.messages.iter().filter(is_left).collect();
 }
 
-/// Expunges messages, and leaves in `uids` those that it has not expunged.
+/// Expunges messages; the UIDs of those that were not expunged remain in `uids`.
 fn remove_from(
     location: &MailboxLocation,
     uids: &mut UidSet,

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::{CliError, Context, counted};
 
-/// Directories to translate.
+/// Postfix and Dovecot configuration directories to translate.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct Arguments {
@@ -18,7 +18,7 @@ pub struct Arguments {
     dovecot: Option<PathBuf>,
 }
 
-/// Prints the translation. Needs no server.
+/// Prints the equivalent Mailrook configuration. Does not need a running server.
 pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
     let (postfix, dovecot) = (arguments.postfix.as_deref(), arguments.dovecot.as_deref());
     let translation =

@@ -19,7 +19,7 @@ const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// Maximum number of invalid lines that an error lists.
 const ERRORS_MAX: usize = 20;
 
-/// Titles of each column without case and punctuation, the preferred one first.
+/// Accepted titles of each column, without case or punctuation; the preferred title is first.
 const ADDRESS_TITLES: &str = "address emailaddress email mailaddress primaryemail emailadresse \
                               mail username user account mailbox userprincipalname adresse login";
 const LOGIN_TITLES: &str = "backendlogin oldlogin login";
@@ -30,11 +30,11 @@ struct Columns {
     address: usize,
     login: Option<usize>,
     password: Option<usize>,
-    /// Number of titles; `None` without a header row.
+    /// Number of columns in the header row; `None` if there is no header row.
     width: Option<usize>,
 }
 
-/// Reads a list with at least one account; `-` is standard input.
+/// Reads an account list, which must not be empty. The path `-` means standard input.
 pub(super) fn read(path: &Path) -> Result<Vec<MigrationAccount>, CliError> {
     let bytes = account_import::read(path).map_err(|error| error.to_string());
     let accounts = bytes.and_then(|bytes| parse(&bytes));
@@ -93,7 +93,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<MigrationAccount>, String> {
     }
 }
 
-/// Splits a line at the separator that comes first in `model`.
+/// Splits `line` into cells, using the first separator character that occurs in `model`.
 fn cells(line: &str, model: &str) -> StringRecord {
     let separator = model.chars().find(|c| SEPARATORS.contains(c));
     let mut builder = ReaderBuilder::new();
@@ -105,7 +105,7 @@ fn cells(line: &str, model: &str) -> StringRecord {
 }
 
 impl Columns {
-    /// Reads a header row; `None` if the line is not one.
+    /// Parses a header row; `None` if the line is not a header row.
     fn find(line: &str) -> Option<Columns> {
         let name = |title: &str| -> String {
             let title = title.split(['(', '[']).next().unwrap_or_default();

@@ -61,7 +61,7 @@ pub enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// End migrations before the cutover; the accounts stay at their back end
+    /// Cancel migrations before the cutover; the accounts stay on their back end
     #[command(after_help = "Example:\n  mailrook migrate cancel alice@example.org")]
     Cancel(change::Arguments),
     /// End the rollback period now, after a last check for new mail at the back end

@@ -17,10 +17,10 @@ use crate::{
 
 /// Outcomes of a command for all its accounts.
 pub(super) struct Report {
-    /// `None` for `start`.
+    /// Requested change to the migrations; `None` for `migrate start`.
     action: Option<MigrationAction>,
-    /// True if the accounts were selected by domain, which may include some that the command does
-    /// not apply to.
+    /// True if the accounts were selected by domain, so the selection may include accounts that the
+    /// command does not apply to.
     allows_skipping: bool,
     dry_run: bool,
     outcomes: Vec<MigrationOutcome>,

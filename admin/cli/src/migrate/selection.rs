@@ -15,17 +15,17 @@ pub struct Selection {
     /// Addresses of the accounts
     #[arg(value_parser = Address::parse, value_name = "USER")]
     pub(super) users: Vec<Address>,
-    /// All accounts of this domain
+    /// Select all accounts of this domain
     #[arg(long, value_parser = Domain::parse, conflicts_with_all = ["users", "file"])]
     pub(super) domain: Option<Domain>,
-    /// The accounts in this file: one address per line, or a table with the columns address, login
-    /// and password
+    /// Select the accounts in this file: one address per line, or a table with the columns address,
+    /// login and password
     #[arg(long, value_name = "FILE", conflicts_with = "users")]
     file: Option<PathBuf>,
 }
 
 impl Selection {
-    /// True if no account was given in any way.
+    /// True if no address, domain or file was given.
     pub(super) fn is_empty(&self) -> bool {
         self.users.is_empty() && self.domain.is_none() && self.file.is_none()
     }
@@ -40,7 +40,7 @@ impl Selection {
         }
     }
 
-    /// Returns the accounts, at least one.
+    /// Returns the selected accounts; the list is never empty.
     pub(super) async fn accounts(
         &self,
         client: &AdminClient,

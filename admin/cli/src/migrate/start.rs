@@ -17,10 +17,10 @@ use crate::{CliError, Context, output::human_bytes, password::read_line};
 pub struct Arguments {
     #[command(flatten)]
     selection: Selection,
-    /// Login name at the back end; for a single account
+    /// Login name at the back end; only when migrating a single account
     #[arg(long, value_name = "NAME")]
     login: Option<String>,
-    /// Read the account's password at the back end from standard input; for a single account
+    /// Read the account's back end password from standard input; only for a single account
     #[arg(long)]
     password_stdin: bool,
     /// Set the combined rate limit of all migrations in bytes per second; "none" for no limit
@@ -29,10 +29,10 @@ pub struct Arguments {
     /// Only log in and show what would be copied
     #[arg(long)]
     dry_run: bool,
-    /// Do not wait for the first copy to finish
+    /// Do not wait for the initial copy to finish
     #[arg(long)]
     no_wait: bool,
-    /// Start even if that deletes mail that a forced rollback could not return to the back end
+    /// Start even if this deletes mail that a forced rollback could not copy to the back end
     #[arg(long)]
     force: bool,
 }

@@ -14,7 +14,7 @@ use crate::{
     unexpected_reply,
 };
 
-/// Shows the selected migrations, or all of them. Fails if one has a problem.
+/// Shows the selected migrations, or all of them. Fails if any migration has a problem.
 pub(super) fn run(selection: &Selection, context: &Context) -> Result<(), CliError> {
     let (migrations, rate, missing) = context.ask_all(|client| async move {
         let (mut migrations, rate) = list(&client, Vec::new()).await?;
@@ -170,8 +170,8 @@ pub(super) fn progress_line(migrations: &[MigrationInfo]) -> String {
     line
 }
 
-/// Estimates the time until all are copied, at the combined speed of those that are running.
-/// Accounts that have not been counted yet are taken to be of average size.
+/// Estimates the time until all accounts are copied, at the combined speed of the running
+/// migrations. Accounts whose mail has not been counted yet are assumed to be of average size.
 fn estimate_seconds(migrations: &[MigrationInfo]) -> Option<u64> {
     let left = |it: &MigrationInfo| it.messages_total.saturating_sub(it.messages) as f64;
     let speed = |it: &MigrationInfo| Some(left(it) / it.seconds_left?.max(1) as f64);

@@ -104,8 +104,8 @@ impl ChangeResult {
 }
 
 impl SelectedJobs {
-    /// Leaves out the journal reports. Nobody would learn of their loss, and they look like the
-    /// bounces that an administrator wants to get rid of.
+    /// Excludes journal reports from the selection. Their loss would go unnoticed, and they
+    /// resemble the bounces that an administrator wants to delete.
     fn spare_reports(&mut self, context: &Context) {
         for report in &self.reports {
             self.jobs.remove(report);

@@ -129,10 +129,10 @@ pub struct SelectionArguments {
     all: bool,
 }
 
-/// Options that select jobs instead of IDs.
+/// Filter options, which select jobs as an alternative to listing IDs.
 const FILTERS: [&str; 6] = ["to", "from", "user", "state", "older_than", "all"];
 
-/// Describes the mail of an account that stays queued after its removal; empty if there is none.
+/// Describes the mail that stays queued after an account is removed; empty if there is none.
 pub(super) fn leftover_mail(user: &Address, context: &Context) -> String {
     /// Number of messages whose IDs are shown.
     const NAMED_MAX: usize = 20;

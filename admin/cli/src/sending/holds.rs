@@ -135,7 +135,7 @@ pub(super) fn list(context: &Context) -> Result<(), CliError> {
 }
 
 /// Refuses `mailrook queue release` for a `user` on hold, whose mail would be held again at once.
-/// Without such a user, warns of any holds.
+/// If no user is given, warns if any account is on hold.
 pub(crate) fn check_queue_release(
     user: Option<&Address>,
     context: &Context,

@@ -11,7 +11,7 @@ use crate::{CliError, Context, output::table};
 /// Arguments of `mailrook sending limits`.
 #[derive(Debug, Args)]
 pub struct LimitsArguments {
-    /// Account, domain or `site`; without one, list all limits that are set
+    /// Account, domain or `site`; if omitted, list all limits that are set
     #[arg(value_parser = parse_owner)]
     owner: Option<ScriptOwner>,
     /// Messages per hour, above which submission is deferred

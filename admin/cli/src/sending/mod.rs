@@ -58,7 +58,7 @@ pub enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Manage relay hosts by sender
+    /// Manage sender-dependent relay hosts
     #[command(subcommand)]
     Relay(relay::Command),
 }

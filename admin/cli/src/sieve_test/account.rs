@@ -1,4 +1,4 @@
-//! The account that a dry run assumes: a new one, plus the mailboxes of `--mailbox`.
+//! The account that a dry run simulates: a new account, plus the mailboxes given with `--mailbox`.
 
 use mailrook_sieve::{Question, Store};
 use mailrook_types::{Address, MailboxName, SpecialUse};
@@ -7,11 +7,12 @@ use super::spam::SpamStatus;
 
 /// Mailboxes and address of the recipient.
 pub(super) struct AssumedAccount<'a> {
-    /// Mailboxes besides those of a new account. If there are none, the list counts as unknown.
+    /// Mailboxes in addition to those of a new account. If empty, the account's mailboxes are
+    /// treated as unknown.
     listed: &'a [MailboxName],
     /// Address in `RCPT TO`.
     pub recipient: &'a Address,
-    /// Verdict on the account's copy of the message.
+    /// Spam verdict for the account's copy of the message.
     pub spam: SpamStatus,
 }
 
@@ -19,7 +20,7 @@ pub(super) struct AssumedAccount<'a> {
 pub(super) struct Target {
     pub mailbox: String,
     pub is_created: bool,
-    /// Explanation, unless the mailbox is simply the one that the script names.
+    /// Reason why this mailbox was chosen, unless it is simply the one that the script names.
     pub note: Option<String>,
 }
 
@@ -83,7 +84,7 @@ impl<'a> AssumedAccount<'a> {
             || listed.any(|listed| listed == name || listed.is_below(name))
     }
 
-    /// Mailbox of a keep: Junk for spam, the one that the subaddress names, or INBOX.
+    /// Target mailbox of `keep`: Junk for spam, the mailbox named by the subaddress, or INBOX.
     fn default_mailbox(&self) -> &'a str {
         if self.spam.is_spam {
             return "Junk";

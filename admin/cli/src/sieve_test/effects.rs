@@ -1,4 +1,4 @@
-//! Describes the actions of a run as delivery would carry them out.
+//! Describes the actions of a script run as a real delivery would perform them.
 
 use mailrook_sieve::{Action, ActionKind, Message, Store, Vacation};
 use mailrook_sieve_mail::{
@@ -82,7 +82,7 @@ fn reason_to_keep(effects: &[Effect], trigger: &Trigger<'_>) -> Option<&'static 
     })
 }
 
-/// Code and text of the reason why delivery would leave out a redirect.
+/// Returns the reason why a real delivery would skip a redirect, as a code and a description.
 fn redirect_obstacle(address: &str, trigger: &Trigger<'_>) -> Option<(&'static str, &'static str)> {
     let Ok(target) = Address::parse_lenient(address) else {
         return Some(("invalid_address", "the address is invalid"));
@@ -144,7 +144,8 @@ fn vacation(request: &Vacation, trigger: &Trigger<'_>) -> Effect {
     effect
 }
 
-/// Builds a message as if `from` were one of the account's aliases, which only a server knows.
+/// Builds a message, assuming that `from` is one of the account's aliases. Only a server could
+/// check that assumption.
 fn with_author(
     action: &'static str,
     from: Option<&str>,

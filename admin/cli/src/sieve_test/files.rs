@@ -12,7 +12,7 @@ use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, compile};
 use super::report::{Effect, Problem};
 use crate::message_files;
 
-/// Words in the names of the files in `--out`.
+/// Keywords that appear in the names of the files written to the `--out` directory.
 const FILE_KINDS: [&str; 7] = [
     "keep", "fileinto", "redirect", "reject", "ereject", "vacation", "notify",
 ];
@@ -25,7 +25,8 @@ pub(super) fn load_script(path: &Path) -> Result<Compiled, Problem> {
     Ok(compile(&source, &CompileOptions::default()).map(Arc::new))
 }
 
-/// Finds `NAME.sieve` or `NAME`; for `:global`, in the subdirectory `global` first.
+/// Loads an included script from `NAME.sieve` or `NAME`. For `:global`, searches the subdirectory
+/// `global` first.
 pub(super) fn load_included(
     directory: &Path,
     reference: &ScriptRef,
@@ -69,8 +70,8 @@ pub(super) fn load_message(path: &Path, warnings: &mut Vec<Problem>) -> Result<V
     Ok(message)
 }
 
-/// Writes `01-fileinto.eml` and so on. The files of an earlier run are removed first, because they
-/// would be mistaken for results of this one.
+/// Writes the resulting messages to files such as `01-fileinto.eml`. Files from an earlier run are
+/// removed first, because they would be mistaken for results of this run.
 pub(super) fn write_messages(directory: &Path, effects: &mut [Effect]) -> Result<(), Problem> {
     let mut write = || -> io::Result<()> {
         fs::create_dir_all(directory)?;

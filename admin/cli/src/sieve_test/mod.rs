@@ -48,7 +48,7 @@ pub struct Arguments {
     /// Mailbox that exists besides INBOX, Archive, Drafts, Junk, Sent and Trash (repeatable)
     #[arg(long, value_name = "NAME", value_parser = MailboxName::parse)]
     mailbox: Vec<MailboxName>,
-    /// Directory of included scripts [default: that of the script]
+    /// Directory of included scripts [default: the script's directory]
     #[arg(long, value_name = "DIR")]
     scripts: Option<PathBuf>,
     /// Time of delivery: 2026-12-24, "2026-12-24 14:00" (UTC) or 2026-12-24T14:00:00+01:00
@@ -59,7 +59,7 @@ pub struct Arguments {
     out: Option<PathBuf>,
 }
 
-/// Runs the command. The report is printed even if it fails.
+/// Runs the command. The report is printed even if the test fails.
 pub fn run(arguments: &Arguments, output: &Output) -> Result<(), CliError> {
     let mut report = Report::default();
     let result = test(arguments, &mut report);
@@ -161,7 +161,7 @@ fn parse_sender(text: &str) -> Result<ReversePath, String> {
     }
 }
 
-/// Accepts an address as it is copied from a header or a log, too.
+/// Parses an address, also accepting the forms that appear in a header or a log.
 fn parse_address(text: &str) -> Result<Address, String> {
     Address::parse_lenient(text).or_else(|error| {
         let mailbox = mailrook_sieve_mail::parse_mailbox(text).filter(|_| text.contains('<'));
@@ -169,7 +169,7 @@ fn parse_address(text: &str) -> Result<Address, String> {
     })
 }
 
-/// A time without a zone is in UTC, the zone in which scripts run.
+/// Parses a delivery time. The zone defaults to UTC, in which scripts run.
 fn parse_time(text: &str) -> Result<Timestamp, String> {
     let now = Utc::now();
     let time = crate::vacation::parse_time(text, false, &now, now.date_naive())?;

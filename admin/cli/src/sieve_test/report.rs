@@ -12,7 +12,7 @@ use crate::output::escaped;
 pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     phase: Option<Phase>,
-    /// All of `errors` as text.
+    /// All entries of `errors`, formatted as one string.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     errors: Vec<Problem>,
@@ -38,12 +38,12 @@ pub(super) struct Problem {
     message: String,
 }
 
-/// Action, as delivery would carry it out.
+/// A Sieve action, as a real delivery would perform it.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Effect {
     /// Name of the Sieve command.
     pub action: &'static str,
-    /// `None` for the implicit keep.
+    /// Script line of the action; `None` for the implicit keep.
     pub line: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mailbox: Option<String>,
@@ -62,12 +62,12 @@ pub(super) struct Effect {
     pub period_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sent: Option<bool>,
-    /// Code of the reason why nothing would be sent.
+    /// Reason code, set if the action's outgoing message would be suppressed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suppressed: Option<&'static str>,
     /// Human-readable explanations.
     pub notes: Vec<String>,
-    /// Path of the message in `--out`.
+    /// Path of the file in the `--out` directory to which the message was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
     /// Message that would be stored or sent.
@@ -75,12 +75,12 @@ pub(super) struct Effect {
     pub content: Option<Vec<u8>>,
 }
 
-/// Evaluated test or command.
+/// A Sieve test or command that was evaluated during the run.
 #[derive(Debug, Serialize)]
 pub(super) struct Step {
     script: String,
     line: u32,
-    /// `None` for a command.
+    /// Result of the Sieve test; `None` if the step is a command.
     matched: Option<bool>,
     text: String,
 }

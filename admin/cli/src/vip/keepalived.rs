@@ -15,7 +15,7 @@ use super::{
 const HIGHEST: usize = 250;
 /// Priority penalty for a node that is not ready, which ranks it below all ready nodes.
 const NOT_READY: usize = 100;
-/// Priority gap between two nodes: enough for the first to take over before the second tries.
+/// Priority gap between two nodes, large enough that the higher-ranked node takes over first.
 const STEP_MAX: usize = 20;
 
 /// Generates the keepalived configuration for this node.

@@ -30,8 +30,8 @@ pub struct OutputFiles {
     pub start: &'static str,
 }
 
-/// Returns the header comment of each file: its origin, its node, and the failover order of each
-/// address.
+/// Returns the header comment for the generated files, which states how they were generated, the
+/// node that they are for, and the failover order of each address.
 pub fn about(plan: &AddressPlan, start: &str) -> String {
     let mut text = format!(
         "# {MARK} for {own}. Each node needs its own file:\n# run the same command on the other \

@@ -40,7 +40,7 @@ pub fn takeover_orders(addresses: usize, nodes: usize) -> Vec<Vec<usize>> {
     chosen.into_iter().map(whole).collect()
 }
 
-/// One possible choice of the first nodes in a virtual IP's failover order.
+/// One possible choice of the top-ranked nodes in a virtual IP's failover order.
 struct Candidate {
     order: Vec<usize>,
     /// Node that holds the address in each failure scenario.
