@@ -51,7 +51,7 @@ pub struct ClusterAdministration {
     /// The account directory, with a shorter timeout for status requests.
     pub looking: Arc<dyn AccountDirectory>,
     /// The account directory, read under this node's lease. Used for settings, because a status
-    /// request reads two per node.
+    /// request reads two settings per node.
     pub settings: Arc<dyn AccountDirectory>,
     /// Credentials of this node.
     pub keeper: Arc<NodeCredentialStore>,

@@ -18,7 +18,7 @@ pub struct ClusterPeers {
 }
 
 impl ClusterPeers {
-    /// Creates the view for the node `own`, named `name`.
+    /// Creates the view for the local node, which has the ID `own` and the name `name`.
     pub fn new(
         own: NodeId,
         name: &str,

@@ -224,7 +224,7 @@ fn node(
     }
 }
 
-/// Returns the role names used in the configuration.
+/// Returns the names of a node's front end roles, as the configuration spells them.
 fn front_roles(roles: StorelessNodeRoles) -> Vec<String> {
     let all = [
         (roles.front, NodeRole::Front),

@@ -105,7 +105,7 @@ pub struct ErasureService {
 }
 
 impl ErasureService {
-    /// Creates the service, which does not keep the node open.
+    /// Creates the service, which holds only a weak reference to the node.
     pub fn new(store: &LocalNode) -> ErasureService {
         ErasureService {
             node: Arc::downgrade(&store.node),

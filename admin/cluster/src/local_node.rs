@@ -1,4 +1,4 @@
-//! Handles of the running node.
+//! Handles to the running node's store and network.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use mailrook_types::NodeId;
 
 use crate::ClusterPeers;
 
-/// Handles of this node's store, and of its connections to the other nodes.
+/// Handles to this node's store, and to its connections to the other nodes.
 #[derive(Clone)]
 pub struct LocalNode {
     /// Replicas on this node.

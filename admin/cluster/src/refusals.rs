@@ -44,7 +44,7 @@ pub fn nothing_to_raise(view: &ClusterState) -> AdminError {
 }
 
 /// Checks that a node may be replaced as permanently lost. `reached_by` names a node that can reach
-/// it, if this node cannot.
+/// the lost node, if the local node cannot.
 ///
 /// # Errors
 /// Returns a refusal with advice.

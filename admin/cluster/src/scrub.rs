@@ -36,7 +36,7 @@ pub struct ScrubService {
     affected: Mutex<BTreeMap<ShardId, AffectedMail>>,
 }
 
-/// Messages that reference a replica's damaged chunks.
+/// Mail messages that reference a replica's damaged chunks.
 struct AffectedMail {
     chunk_keys: Vec<Vec<u8>>,
     messages: Vec<DamagedMessage>,

@@ -59,7 +59,7 @@ fn judge_run(notes: &mut FindingsBuilder, run: &AccountSyncRun) {
     }
 }
 
-/// Fits text from LDAP into a sentence on one line.
+/// Formats text from LDAP as a single-line clause for use in a finding.
 fn clause(text: &str) -> String {
     text.trim_end_matches('.').replace(char::is_control, " ")
 }

@@ -81,8 +81,8 @@ pub async fn examine_key(
     ))
 }
 
-/// Looks up whether verifiers would find a key. `None` if that is unknown: the lookup failed, or the
-/// name has other records besides the right one.
+/// Looks up whether verifiers would find a key. `None` if that is unknown: the lookup failed, or
+/// the name has other records besides the expected one.
 pub async fn is_key_published(
     dns: &dyn Resolve,
     domain: &Domain,

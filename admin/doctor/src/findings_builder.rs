@@ -1,4 +1,4 @@
-//! Collects findings.
+//! Collects the findings of the `doctor` checks.
 
 use std::fmt;
 

@@ -161,7 +161,7 @@ pub async fn examine_domain(
     sorted([all, spf, dkim, dmarc, sts, dane, tlsrpt, clients].concat())
 }
 
-/// Sorts findings by severity, most severe first, keeping the order of equal ones. Drops repeats.
+/// Sorts findings by severity, most severe first (a stable sort), and drops duplicates.
 fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| finding.severity);
     findings.dedup();

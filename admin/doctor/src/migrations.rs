@@ -4,7 +4,7 @@ use mailrook_admin_api::{MigrationSummary, Severity};
 
 use super::findings_builder::FindingsBuilder;
 
-/// Reports migrations that have failed, or that no node runs.
+/// Reports migrations that have failed, or that no node is running.
 pub(super) fn judge(notes: &mut FindingsBuilder, summary: &MigrationSummary) {
     if summary.is_abandoned {
         notes.add(

@@ -11,11 +11,12 @@ use mailrook_types::ShardId;
 
 use super::{certificate::renewed_before, findings_builder::FindingsBuilder, loss_forecast, queue};
 
-/// Warn when free space falls below 1.5 times the reserve, which leaves time to act.
+/// Warn when free space falls below 1.5 times the disk reserve, which leaves time to act.
 const ROOM: (u64, u64) = (3, 2);
 
-/// Clock offset that triggers a warning, because it shows that the clock is not synchronised. From
-/// five seconds, the cluster follows the majority's time; certificates and DKIM tolerate minutes.
+/// Clock offset that triggers a warning, because it shows that the clock is not synchronised. At
+/// five seconds or more, the cluster uses the majority's time; certificates and DKIM tolerate
+/// minutes.
 pub const CLOCK_OFF_MS: u64 = 2_000;
 
 /// Archive lag that triggers a warning. The Raft log archive usually lags by less than a minute,

@@ -62,7 +62,7 @@ pub async fn check_records(
     }
 }
 
-/// Returns the values that are published in place of a record.
+/// Looks up the values that DNS currently has for an expected record's name and type.
 async fn look_up(site: &SiteFacts, record: &DnsRecord) -> Result<Vec<String>, String> {
     let name = DnsName::parse_printable(&record.name).map_err(|error| error.to_string())?;
     let kind = match record.kind.as_str() {
@@ -116,7 +116,7 @@ fn check_of(record: &DnsRecord, domain: &Domain) -> Option<&'static str> {
     (version != SPF_VERSION || record.name == domain.as_str()).then_some(check)
 }
 
-/// Compares values, ignoring priorities, weights, and DKIM tags other than the key.
+/// Compares DNS record values, ignoring priorities, weights, and DKIM tags other than the key.
 fn is_same(expected: &DnsRecord, published: &str) -> bool {
     let value = &expected.value;
     let ends_alike = |words| {

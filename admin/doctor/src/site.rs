@@ -122,7 +122,7 @@ fn chosen() -> Vec<IpAddr> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ResolvedAddresses {
     pub found: Vec<IpAddr>,
-    /// Lookup error that may have hidden further addresses.
+    /// Lookup error that may have hidden additional addresses.
     pub trouble: Option<LookupError>,
 }
 
@@ -141,9 +141,9 @@ impl ResolvedAddresses {
 }
 
 impl SiteFacts {
-    /// Builds the facts from the configuration. `chain` is the certificate chain presented to TLS
-    /// clients, and `nodes` are the cluster's node names. Uses a fresh resolver instead of the
-    /// server's cache, so that a record that was just fixed shows at once.
+    /// Builds the checks' input from the configuration. `chain` is the certificate chain presented
+    /// to TLS clients, and `nodes` are the cluster's node names. Uses a fresh resolver instead of
+    /// the server's cache, so that a record that was just fixed shows at once.
     ///
     /// # Errors
     /// Returns a description of the configuration error.
@@ -179,7 +179,7 @@ impl SiteFacts {
         })
     }
 
-    /// Builds the facts without a running server, using the configured certificate if it is
+    /// Builds the checks' input without a running server, using the configured certificate if it is
     /// readable.
     ///
     /// # Errors

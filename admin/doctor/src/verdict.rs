@@ -22,7 +22,7 @@ pub fn overview(status: ServerStatus) -> Overview {
     }
 }
 
-/// Describes the mail that has stopped, if any.
+/// Describes which mail is affected by an outage, if there is one.
 fn outage(status: &ServerStatus) -> Option<String> {
     if status.cluster_unreached.is_some() {
         // The other side of a partition may still have a quorum.
@@ -120,7 +120,8 @@ fn backup_risk(status: &ServerStatus) -> Option<&'static str> {
     }
 }
 
-/// Collects the doctor's advice, and the remedies for risks that a site may have chosen.
+/// Collects the advice of `doctor`, plus remedies for risks that a site may accept deliberately,
+/// such as having no backup.
 fn advice(status: &ServerStatus) -> Vec<Finding> {
     let mut advice = node::judge(status);
     advice.retain(|finding| finding.severity == Severity::Advice);

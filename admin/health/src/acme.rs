@@ -1,4 +1,4 @@
-//! Failed ACME orders, and certificate files that keep ACME from taking over.
+//! Failed ACME orders, and certificate files that prevent ACME certificates from being used.
 
 use std::sync::Arc;
 

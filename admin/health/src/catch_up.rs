@@ -8,7 +8,7 @@ use mailrook_types::ShardId;
 /// two.
 const FAILURES_MIN: u32 = 3;
 
-/// Returns the catch-ups in progress on the node `name`.
+/// Returns the replicas that are catching up with their leaders on the node `name`.
 pub fn catch_ups(name: &str, node: Option<&NodeStatus>) -> Vec<ReplicaCatchUp> {
     let named = |status: &CatchUpStatus| ReplicaCatchUp {
         node: name.to_owned(),
@@ -23,7 +23,7 @@ pub fn catch_ups(name: &str, node: Option<&NodeStatus>) -> Vec<ReplicaCatchUp> {
     statuses.map(named).collect()
 }
 
-/// Returns a finding if a catch-up has failed repeatedly.
+/// Returns a finding if a replica has repeatedly failed to catch up with its leader.
 pub fn failing_catch_up(catch_up: &ReplicaCatchUp) -> Option<Finding> {
     let ReplicaCatchUp { node, failures, .. } = catch_up;
     let error = catch_up.last_error.as_ref()?;

@@ -25,7 +25,7 @@ pub struct ObservedDirectory {
 
 struct LastAnswer {
     answer: Instant,
-    /// Error of a request since the last response.
+    /// Error of a request that failed after the directory's last response.
     error: Option<String>,
 }
 

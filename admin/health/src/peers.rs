@@ -32,7 +32,7 @@ pub enum HealthRequest {
 pub struct HealthReport {
     problems: Vec<Finding>,
     settings: SettingDigests,
-    /// Replicas of that node that are catching up.
+    /// Replicas on the reporting node that are catching up.
     #[serde(default)]
     pub catch_ups: Vec<ReplicaCatchUp>,
     /// Names of the nodes that the reporting node cannot connect to and considers down, with the

@@ -50,7 +50,7 @@ impl QueueMetrics {
         self.sender.as_ref().map(QueueRunnerHandle::metrics)
     }
 
-    /// Adds the metrics of the shards that this node leads, omitting shards that time out.
+    /// Adds the queue metrics of the shards that this node leads, omitting shards that time out.
     pub async fn add(&self, page: &mut MetricsPage, store: &LocalNode) {
         add_summaries(page, &self.look(store).await.shards, Timestamp::now());
         if let Some(sender) = &self.sender {

@@ -105,7 +105,7 @@ impl Scope {
     }
 }
 
-/// Digests the settings that this node uses.
+/// Computes digests of the shared settings that this node uses.
 pub fn digests(config: &Config) -> SettingDigests {
     let root = serde_json::to_value(config).unwrap_or_default();
     let mut by_key = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! Imports accounts from another server.
 //!
 //! An import may be repeated at any time, also after users have moved. It therefore never enables
-//! an account, changes its home, or replaces a password that was set or has been used here.
+//! an account, changes which server hosts it, or replaces a password that was set or has been used
+//! in this cluster.
 
 use futures::{StreamExt, stream};
 use mailrook_admin_api::{
@@ -21,7 +22,7 @@ use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected
 /// room for logins in the hashing pool.
 const CONCURRENCY: usize = 8;
 
-/// Commands for one account, and their description.
+/// Directory commands that import one account, and a description of their effect.
 struct ImportPlan {
     commands: Vec<MetaCommand>,
     outcome: ImportOutcome,
@@ -238,7 +239,7 @@ impl ImportPlan {
     }
 }
 
-/// Describes the account's password if it still awaits its first login.
+/// Describes the account's imported password, if no login has converted it yet.
 pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
     Some(
         match record.credentials.iter().find_map(Credential::foreign)? {
@@ -252,7 +253,7 @@ pub(super) fn foreign_password(record: &AccountRecord) -> Option<String> {
     )
 }
 
-/// Applies an imported limit, of which 0 means none, to the present one.
+/// Merges an imported quota limit, where 0 means unlimited, with the account's current limit.
 fn limit(imported: Option<u64>, present: Option<u64>) -> Option<u64> {
     match imported {
         Some(0) => Some(mailrook_admin_api::QUOTA_UNLIMITED),

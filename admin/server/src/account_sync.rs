@@ -51,7 +51,8 @@ impl RequestHandler {
         Ok(AdminReply::AccountSync { account_sync_reply })
     }
 
-    /// Refuses a change that the next sync would undo, or that would break a link.
+    /// Refuses a change that the next sync would undo, or that would break the link to an LDAP
+    /// entry.
     pub(super) async fn check_not_synced(&self, request: &AdminRequest) -> Result<(), AdminError> {
         let (address, is_managed, remedy) = match request {
             AdminRequest::AccountRename { from, .. }

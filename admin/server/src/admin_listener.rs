@@ -70,7 +70,7 @@ pub struct AdminListener {
     path: PathBuf,
     unix: UnixListener,
     tcp: Vec<Listener>,
-    /// `None` without a loopback port.
+    /// Token for loopback clients; `None` without a loopback port.
     token: Option<LocalToken>,
 }
 

@@ -52,7 +52,7 @@ impl AdminEntryPoint {
         let _ = self.admin.set(admin);
     }
 
-    /// Records the listener's requests in this log from now on.
+    /// Records the listener's requests in the given audit log from now on.
     pub fn audit_to(&self, log: AuditLog) {
         // Called only once, so this cannot fail.
         let _ = self.auditor.set(Auditor::new(log));
@@ -84,7 +84,7 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Records the start of a request, unless it needs no entry of its own.
+    /// Records the start of a request in the audit log, unless it needs no entry of its own.
     pub(super) async fn begin_audit(
         &self,
         peer: &Peer,
@@ -101,7 +101,7 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Handles a request of an import or export.
+    /// Handles a request sent by `mailrook import` or `mailrook export`.
     pub async fn mail(&self, request: MailRequest) -> Result<Vec<u8>, AdminError> {
         match self.admin.get() {
             Some(admin) => Ok(request.serve(admin.stores()).await),
@@ -109,7 +109,7 @@ impl AdminEntryPoint {
         }
     }
 
-    /// Handles one request within the limits of a grant.
+    /// Handles one request with only the permissions of the caller's grant.
     pub async fn handle_as(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
         match (self.admin.get(), request) {
             (Some(admin), request) => admin.handle_as(grant, request).await,

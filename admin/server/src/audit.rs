@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{peer::Peer, request_handler::AdminError};
 
-/// Time for which the requests of a series share an audit entry.
+/// Time for which similar requests from one caller (a series) share a single audit entry.
 const SERIES_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Maximum number of refusals that a node records in [`REFUSAL_INTERVAL`] for one person or token,
@@ -19,19 +19,19 @@ const SERIES_INTERVAL: Duration = Duration::from_secs(600);
 pub(super) const REFUSALS_MAX: u32 = 30;
 pub(super) const REFUSAL_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Maximum length of the text that a reply adds to an entry.
+/// Maximum length of the text that a reply adds to an audit entry.
 const DETAIL_BYTES_MAX: usize = 600;
 
 /// Writer of audit entries for requests.
 pub(super) struct Auditor {
     log: AuditLog,
-    /// Series that have an entry, with its time.
+    /// Request series that already have an audit entry, each with the time of that entry.
     series: Mutex<HashMap<Series, Instant>>,
-    /// Start of the current interval and its number of refusals, by the name of the person or token.
+    /// Start of the current rate-limit interval and its refusal count, per person or token name.
     refusals: Mutex<HashMap<String, (Instant, u32)>>,
 }
 
-/// Originator, name and subject that the requests of a series have in common.
+/// Originator, command name and subject that the requests of a series have in common.
 type Series = (Peer, &'static str, Option<String>);
 
 /// Request that is to be audited.
@@ -41,7 +41,7 @@ pub(super) struct AuditedRequest {
     pub(super) is_part_of_series: bool,
 }
 
-/// Entry of a running request. If it is dropped, the entry stays without an outcome.
+/// Audit entry of a running request. If this value is dropped, the entry stays without an outcome.
 pub(super) struct OpenEntry<'a> {
     auditor: &'a Auditor,
     entry: AuditEntry,
@@ -107,14 +107,14 @@ impl Auditor {
 }
 
 impl OpenEntry<'_> {
-    /// Adds text from the reply to the subject.
+    /// Adds text from the reply to the subject of the audit entry.
     pub(super) fn add_detail(&mut self, detail: &str) {
         let detail = &detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)];
         let subject = self.entry.subject.get_or_insert_default();
         subject.push_str(&format!(" ({detail})"));
     }
 
-    /// Records the outcome. A series begins only with a request that succeeds.
+    /// Records the request's outcome. A request series begins only with a request that succeeds.
     pub(super) async fn finish(self, error: Option<&AdminError>) {
         let outcome = match error {
             None => AuditOutcome::Done,

@@ -48,11 +48,11 @@ pub struct AdminAuthenticator {
     recent: Mutex<RecentIdentities>,
 }
 
-/// Single sign-on as the console offers it.
+/// Single sign-on configuration of the admin console.
 pub struct ConsoleSignOn {
-    /// Service whose redirect URI is the console's.
+    /// Single sign-on service whose redirect URI points to the console.
     pub service: SingleSignOn,
-    /// Origin of that URI.
+    /// Web origin (scheme, host and port) of the console's redirect URI.
     pub origin: String,
 }
 
@@ -145,7 +145,7 @@ impl AdminAuthenticator {
         }
     }
 
-    /// Discards the last result for a credential.
+    /// Discards the cached verification result for a credential.
     pub(crate) fn forget(&self, credential: &Credential) {
         self.recent().remove(&credential.fingerprint());
     }

@@ -253,7 +253,7 @@ pub async fn fetch_auto_rebalance(
     }))
 }
 
-/// Commands that set the rate limit; 0 turns automatic rebalancing off.
+/// Builds the directory commands that set the rate limit; 0 turns automatic rebalancing off.
 pub(super) fn auto_rebalance_commands(bytes_per_second: u64) -> Vec<MetaCommand> {
     let put = |name: &str, value| MetaCommand::PutSetting {
         name: name.to_owned(),

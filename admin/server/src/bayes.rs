@@ -8,7 +8,8 @@ use mailrook_types::{AccountId, Address, MailboxName, TrainingLabel, Uid, UidSet
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
 
-/// Messages of a mailbox trained per request; 20 take tens of milliseconds.
+/// Number of a mailbox's messages that the classifier learns per request; 20 take tens of
+/// milliseconds.
 const MESSAGES_AT_ONCE: u32 = 20;
 
 impl RequestHandler {

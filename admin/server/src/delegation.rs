@@ -36,7 +36,7 @@ const SHARE: PolicyKind = PolicyKind::ACCOUNT_SHARE;
 
 type DelegationResult = Result<DelegationReply, AdminError>;
 
-/// Account or alias that a request names.
+/// Account or alias that a request names as owner or grantee.
 #[derive(Clone, Debug)]
 pub(super) struct Party {
     pub(super) subject: PolicySubject,
@@ -84,7 +84,7 @@ impl RequestHandler {
     }
 
     /// Gives an account or group `rights`, except `a`, to all present and future mailboxes of
-    /// `owner`. Returns false if it had exactly these already.
+    /// `owner`. Returns false if it already had exactly these rights.
     pub(super) async fn share_account(
         &self,
         owner: &Address,
@@ -253,7 +253,7 @@ impl RequestHandler {
         })
     }
 
-    /// Grants rights to the account of `owner`, sending from its address, or both, atomically.
+    /// Atomically grants access to the mailboxes of `owner`, send-as permission, or both.
     async fn add_grants(
         &self,
         owner: &Party,
@@ -328,7 +328,7 @@ impl RequestHandler {
         })
     }
 
-    /// Applies the changes, and returns the grants of those that had an effect.
+    /// Applies the changes, and returns the grants of the changes that had an effect.
     async fn apply_grants<T>(
         &self,
         changes: Vec<PolicyChange>,
@@ -378,7 +378,7 @@ impl RequestHandler {
         Ok(held)
     }
 
-    /// Reads the selected grants, each once.
+    /// Reads the selected grants, without duplicates.
     async fn read_grants(
         &self,
         selections: Vec<PolicySelection>,
@@ -395,7 +395,8 @@ impl RequestHandler {
         Ok(grants)
     }
 
-    /// Adds the current addresses. Skips grants whose account has been removed in the meantime.
+    /// Describes grants with their accounts' current addresses. Skips grants whose account has been
+    /// removed in the meantime.
     async fn describe_grants(
         &self,
         grants: Vec<(PolicyKey, GrantPermission)>,
@@ -424,7 +425,8 @@ impl RequestHandler {
         Ok(grants.iter().filter_map(describe).collect())
     }
 
-    /// Refuses a grant from a further owner if the grantee has reached the limit for its kind.
+    /// Refuses a grant from an additional owner if the grantee is at the limit for this kind of
+    /// grant.
     async fn require_grant_room(&self, new: &PolicyKey, grantee: &Party) -> Result<(), AdminError> {
         let selection = PolicySelection::GrantedTo(new.kind, grantee.subject.clone());
         let held = policies::records(&*self.directory, selection).await?;
@@ -442,7 +444,7 @@ impl RequestHandler {
         )))
     }
 
-    /// Fails unless the cluster's feature level supports grants.
+    /// Fails unless the cluster's feature level supports delegation.
     async fn require_delegation(&self) -> Result<(), AdminError> {
         if self.mailstore.has_feature_level(LEVEL_POLICIES).await? {
             return Ok(());

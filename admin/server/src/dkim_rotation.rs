@@ -21,9 +21,9 @@ use super::{
     request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
-/// Interval between two steps of all rotations.
+/// Interval at which the key rotations of all domains are advanced.
 pub const DKIM_ROTATION_TICK: Duration = Duration::from_secs(10 * 60);
-/// Permitted intervals of a schedule. The minimum must not be less than the grace period of
+/// Permitted rotation intervals, in days. The minimum must not be less than the grace period of
 /// retired keys.
 const EVERY_DAYS: RangeInclusive<u64> = 7..=3650;
 
@@ -86,7 +86,7 @@ impl RequestHandler {
         })
     }
 
-    /// Reads a domain's schedule.
+    /// Reads a domain's DKIM key rotation schedule.
     pub(super) async fn dkim_schedule(
         &self,
         domain: &Domain,
@@ -97,7 +97,7 @@ impl RequestHandler {
             .map(|stored| stored.value))
     }
 
-    /// Reports a rotation that waits too long, and records that can be deleted.
+    /// Reports a rotation that is overdue, and DNS records that can be deleted.
     pub(super) async fn examine_rotation(
         &self,
         domain: &Domain,
@@ -141,7 +141,7 @@ impl RequestHandler {
         Ok(findings)
     }
 
-    /// Takes the steps of a domain's rotation that are due at `now`.
+    /// Runs the steps of a domain's key rotation that are due at `now`.
     pub(super) async fn advance_rotation(
         &self,
         domain: &Domain,
@@ -236,7 +236,8 @@ impl RequestHandler {
             .await
     }
 
-    /// Creates the successors that due keys lack, and returns their selectors.
+    /// Creates missing successors for the keys that are due for rotation, and returns their
+    /// selectors.
     async fn create_successors(
         &self,
         domain: &Domain,

@@ -14,13 +14,13 @@ use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
-/// Time for which a record must be visible before its key signs. It outlasts cached negative
+/// Time for which a record must be visible in DNS before its key signs. It outlasts cached negative
 /// responses, and the delay of secondary name servers.
 const PROPAGATION: Duration = DAY;
 /// Time for which a retired key's record stays published. It outlasts the usual queue lifetime of
 /// five days.
 const GRACE: Duration = Duration::from_secs(7 * 86_400);
-/// Time after which a rotation that still waits for a record is a problem.
+/// Time after which a rotation that still waits for a DNS record is reported as a problem.
 const OVERDUE_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// Automatic rotation of one domain's keys.
@@ -28,7 +28,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(7 * 86_400);
 pub(super) struct DkimSchedule {
     /// Age at which an active key gets a successor.
     pub every_seconds: Option<u64>,
-    /// Time of `--now`. Keys that were active by then are due.
+    /// Time at which `--now` requested a rotation. Keys that were active by then are due.
     pub requested: Option<Timestamp>,
     /// Time since which DNS has shown each successor's record, by selector.
     pub visible_since: BTreeMap<String, Timestamp>,
@@ -51,7 +51,7 @@ impl DkimSchedule {
         keys.keys().iter().filter(is_due).collect()
     }
 
-    /// Lists the algorithms whose due key has no successor yet.
+    /// Lists the algorithms whose key is due for rotation but has no successor yet.
     pub fn missing_successors(&self, keys: &DomainDkimKeys, now: Timestamp) -> Vec<DkimAlgorithm> {
         let due = self
             .due_keys(keys, now)
@@ -61,7 +61,7 @@ impl DkimSchedule {
             .collect()
     }
 
-    /// Lists the successors of the due keys.
+    /// Lists the successors of the keys that are due for rotation.
     pub fn successors<'a>(
         &self,
         keys: &'a DomainDkimKeys,
@@ -85,7 +85,7 @@ impl DkimSchedule {
             .is_some_and(|since| certain_age(since, now) >= PROPAGATION)
     }
 
-    /// True if nothing is left to do, now or later.
+    /// True if the schedule has no rotation step left, now or in the future.
     pub fn is_finished(&self, keys: &DomainDkimKeys, now: Timestamp) -> bool {
         self.every_seconds.is_none()
             && self.due_keys(keys, now).is_empty()
@@ -95,7 +95,7 @@ impl DkimSchedule {
                 .all(|key| key.state != DkimKeyState::Retired)
     }
 
-    /// Returns a key's next step; `None` if the rotation has none for it.
+    /// Returns a key's next rotation step; `None` if no step is planned for the key.
     pub fn step(
         &self,
         keys: &DomainDkimKeys,
@@ -159,7 +159,7 @@ fn newest_next(keys: &DomainDkimKeys, algorithm: DkimAlgorithm) -> Option<&DkimS
     all.rfind(|key| key.algorithm == algorithm && key.state == DkimKeyState::Next)
 }
 
-/// Time since `since`, without a recent jump of the clock.
+/// Time elapsed since `since`, not counting a recent, unconfirmed clock jump.
 fn certain_age(since: Timestamp, now: Timestamp) -> Duration {
     now.saturating_since(since)
         .saturating_sub(Timestamp::unconfirmed_jump())

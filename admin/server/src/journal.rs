@@ -1,4 +1,4 @@
-//! Handlers for journal requests, and the search for reports that are stuck in the queue.
+//! Handlers for journal requests, and the search for journal reports that are stuck in the queue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
-/// Time for reading the backlog, the same as for the rest of the queue's status.
+/// Timeout for reading the journal backlog, the same as for the rest of the queue's status.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of oldest jobs that are read for each shard and domain of a journal address.
@@ -45,8 +45,8 @@ impl RequestHandler {
         Ok(AdminReply::Journal { journal_reply })
     }
 
-    /// Refuses the removal of an account that receives reports, which would end its journals
-    /// unnoticed.
+    /// Refuses the removal of an account that receives journal reports, which would silently end
+    /// that journaling.
     pub(super) async fn check_receives_no_journal(
         &self,
         address: &Address,

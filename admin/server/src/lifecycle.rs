@@ -112,7 +112,7 @@ impl RequestHandler {
         Ok(renamed)
     }
 
-    /// Returns the address in each name of its domain: the primary domain and all its alias
+    /// Returns the address under each name of its domain: the primary domain and all its alias
     /// domains.
     pub(crate) async fn address_in_all_domains(
         &self,

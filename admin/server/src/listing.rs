@@ -28,7 +28,7 @@ pub(crate) fn page_size(limit: Option<u32>, max: u32) -> Result<u32, AdminError>
     }
 }
 
-/// Selection of a page of accounts or aliases.
+/// Parameters that select a page of accounts or aliases.
 #[derive(Clone, Default)]
 pub(crate) struct AddressRange {
     pub(crate) domain: Option<Domain>,
@@ -145,7 +145,7 @@ fn seek(last: &Address, prefix: &str) -> Option<Address> {
     (cursor.local.to_lowercase().as_str() > local).then_some(cursor)
 }
 
-/// Replaces the last character with the closest lower one that is not uppercase.
+/// Replaces the last character with the closest preceding character that is not uppercase.
 fn predecessor(text: &str) -> Option<String> {
     let mut text = text[..text.floor_char_boundary(SEEK_BYTES_MAX)].to_owned();
     let last = text.pop()?;

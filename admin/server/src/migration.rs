@@ -7,7 +7,7 @@ use mailrook_types::AccountId;
 
 use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
-/// Migrations of the cluster.
+/// Interface to the cluster's account migration service.
 pub trait MigrationHost: Send + Sync + 'static {
     /// Handles one of the `migration-…` requests.
     fn handle(&self, request: AdminRequest) -> BoxFuture<'_, Result<AdminReply, AdminError>>;

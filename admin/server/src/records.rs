@@ -260,7 +260,8 @@ pub(super) fn publish(
     Ok(records)
 }
 
-/// Adapts the DKIM records to an automatic rotation, and leaves out those that are no longer needed.
+/// Adapts the DKIM records to an automatic key rotation, and omits the records that are no longer
+/// needed.
 pub(super) fn apply_rotation(records: &mut Vec<DnsRecord>, keys: &[DkimKey]) {
     records.retain_mut(|record| {
         let key = keys.iter().find(|key| key.name == record.name);

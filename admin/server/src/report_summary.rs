@@ -17,13 +17,13 @@ use mailrook_reports::received::{
 use mailrook_store_api::StoreError;
 use mailrook_types::{Domain, Timestamp};
 
-/// Maximum number of distinct rows in memory. Further rows lose their details.
+/// Maximum number of distinct rows in memory. Additional rows are summed without their details.
 const SUMMED_ROWS_MAX: usize = 100_000;
-/// Maximum number of reporters that are named for one source.
+/// Maximum number of reporting organizations that are listed per source address.
 const REPORTERS_MAX: usize = 20;
 /// Name of the reporter in rows beyond [`SUMMED_ROWS_MAX`].
 const OTHER_REPORTERS: &str = "other";
-/// Number of days whose unreadable reports are read concurrently.
+/// Number of days whose lists of unreadable reports are fetched concurrently.
 const DAYS_AT_ONCE: usize = 32;
 
 pub(super) async fn summarize_dmarc(

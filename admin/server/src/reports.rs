@@ -31,7 +31,7 @@ pub const REPORT_COLLECTION_TICK: Duration = Duration::from_secs(5 * 60);
 /// Time after which a request stops reading mail, well before its deadline.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
-/// Marks its owner as an account whose mail is searched for reports.
+/// Policy record that marks an account as a mailbox to scan for incoming DMARC and TLS reports.
 #[derive(Serialize, Deserialize)]
 struct AddedReportMailbox {}
 
@@ -98,8 +98,8 @@ impl RequestHandler {
         }
     }
 
-    /// Reads the accounts starting at the ID `from`. Returns the ID to continue with, and the
-    /// errors.
+    /// Reads the report mailboxes, starting at account ID `from`. Returns the ID to continue with,
+    /// and the errors.
     async fn read_report_mailboxes(
         &self,
         from: u64,
@@ -129,8 +129,8 @@ impl RequestHandler {
         Ok((None, errors))
     }
 
-    /// Lists the added accounts, and those that receive mail for the address in the suggested DMARC
-    /// and TLSRPT records.
+    /// Lists the accounts added as report mailboxes, and those that receive mail for the address in
+    /// the suggested DMARC and TLSRPT records.
     async fn report_mailboxes(&self) -> Result<BTreeMap<AccountId, ReportMailbox>, AdminError> {
         let mailbox = |account, added| ReportMailbox {
             account,
@@ -178,7 +178,8 @@ impl RequestHandler {
         })
     }
 
-    /// Adds or removes the accounts that receive mail for `address`, and returns those that changed.
+    /// Adds or removes the accounts that receive mail for `address` as report mailboxes, and
+    /// returns the accounts that changed.
     async fn set_report_mailbox(
         &self,
         address: &Address,

@@ -97,9 +97,9 @@ pub trait ServerHost: Send + Sync + 'static {
     }
     /// Requests a shutdown.
     fn stop(&self);
-    /// Public site of the cluster, if this node serves it.
+    /// Public HTTPS site of the cluster, if this node serves it.
     fn public_site(&self) -> Option<PublicSite>;
-    /// Returns the cluster; `None` on a standalone server.
+    /// Returns the interface to the cluster; `None` on a standalone server.
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>>;
     /// True if a `[[rewrite]]` rule accepts recipients of this domain.
     fn rewrites_domain(&self, _domain: &Domain) -> bool {
@@ -718,7 +718,8 @@ impl RequestHandler {
         }
     }
 
-    /// Converts a refusal. If it is about an address in an alias domain, names the right address.
+    /// Converts a refusal to an API error. For an address in an alias domain, the error names the
+    /// address in the primary domain.
     async fn explain(&self, refusal: MetaRefusal) -> AdminError {
         if let MetaRefusal::NoSuchAccount(typed) | MetaRefusal::NoSuchAlias(typed) = &refusal
             && let Ok(stored) = self.directory.canonical_address(typed).await

@@ -115,7 +115,7 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Disables the vacation, keeping its text. Returns false if it was off.
+    /// Disables the vacation reply, keeping its text. Returns false if it was off.
     async fn turn_off_vacation(&self, account: AccountId) -> Result<bool, AdminError> {
         let mut vacation = self.sieve.list(account).await?.vacation;
         if !vacation.is_enabled {
@@ -140,7 +140,7 @@ impl RequestHandler {
         Ok(info)
     }
 
-    /// Name of a running script that includes the owner's script `name`.
+    /// Name of an active script that includes the owner's script `name`.
     async fn includer(&self, scope: &Scope<'_>, name: &str) -> Result<Option<String>, SieveError> {
         match scope {
             Scope::Account(account) => self.sieve.includer(*account, name).await,

@@ -24,7 +24,7 @@ use super::{
 /// Maximum length of a query; longer than any address or `Message-ID` that the trace keeps.
 const QUERY_BYTES_MAX: usize = 400;
 
-/// Number of audit entries after which a page ends.
+/// Number of audit entries at which a result page is full.
 const AUDIT_PAGE: usize = 100;
 
 /// Timeout for looking up alias domains. The audit log must be readable without the directory.
@@ -89,7 +89,7 @@ impl RequestHandler {
         Ok(AdminReply::Trace { trace_reply })
     }
 
-    /// Returns the terms that a query may mean.
+    /// Returns the search terms for each possible interpretation of a query.
     async fn search_terms(&self, query: &str) -> Result<Vec<String>, AdminError> {
         let mut terms = spellings(query)?;
         let others = self.in_all_domains(&terms[terms.len() - 1]).await;
@@ -109,7 +109,7 @@ impl RequestHandler {
         Ok(terms)
     }
 
-    /// Returns an address in each name of its domain, including a name from before a rename.
+    /// Returns an address under each name of its domain, including a name from before a rename.
     /// Returns nothing for other text.
     async fn in_all_domains(&self, text: &str) -> Vec<String> {
         let Ok(address) = Address::parse(text) else {

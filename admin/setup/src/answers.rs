@@ -188,7 +188,7 @@ pub struct ServiceAddress {
 }
 
 impl ServiceAddress {
-    /// Parses an option's value.
+    /// Parses the value of `--listen`.
     pub fn parse(text: &str) -> Result<ServiceAddress, String> {
         let services = crate::SERVICES;
         let (name, address) = text

@@ -206,7 +206,7 @@ pub fn make_own(
     give_key(folder, owner)
 }
 
-/// Makes the key in the directory readable by the server's user.
+/// Makes the private key in the certificate directory readable by the server's user.
 pub fn give_key(folder: &Path, owner: Option<&UnixIdentity>) -> io::Result<()> {
     owner.map_or(Ok(()), |owner| {
         owner.give(&SelfSignedCertificateFiles::at(folder).key)

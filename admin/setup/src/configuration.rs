@@ -35,7 +35,7 @@ pub struct ConfigurationSettings<'a> {
 }
 
 impl ConfigurationSettings<'_> {
-    /// Text of the file.
+    /// Returns the text of the configuration file.
     pub fn text(&self) -> String {
         let mut text = format!(
             "# Mailrook configuration. Settings not listed here use their defaults; `mailrook \

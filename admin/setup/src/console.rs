@@ -5,7 +5,7 @@ use mailrook_types::Address;
 
 use crate::{configuration, ports, questions};
 
-/// Conventional address of the console.
+/// Default listen address of the console.
 pub const DEFAULT_ADDRESS: &str = "*:8443";
 
 /// Listen address of the console; `None` leaves it off.
@@ -24,14 +24,14 @@ impl ConsoleAddress {
         }
     }
 
-    /// True if the configuration has this address, or has no console and can adopt it.
+    /// True if the configuration already has this console address, or has no console yet.
     pub fn fits(&self, config: &Config) -> bool {
         let configured = &config.admin.listen_tls;
         configured.is_empty() || self.0.iter().any(|address| configured.contains(address))
     }
 }
 
-/// Offers the console at its conventional address, if that is free.
+/// Asks whether to enable the console at its default address, if that address is free.
 pub fn offer() -> Option<ListenAddress> {
     let address = ListenAddress::parse(DEFAULT_ADDRESS).ok()?;
     let is_free = ports::closed_port("console", &address).is_none();

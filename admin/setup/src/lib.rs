@@ -122,11 +122,11 @@ pub struct SetupArgs {
     /// machine uses to reach them)
     #[arg(long, value_name = "ADDRESS")]
     node_address: Option<String>,
-    /// Listen address of a service, or none to disable it, such as smtp=192.0.2.1:25 or pop3=none
+    /// Listen address of a service, such as smtp=192.0.2.1:25, or pop3=none to disable the service
     #[arg(long, value_name = "SERVICE=ADDRESS", value_parser = ServiceAddress::parse)]
     listen: Vec<ServiceAddress>,
     /// Enable the web admin console on this address (*:8443 if omitted), also in an existing
-    /// configuration; none leaves it off without asking
+    /// configuration; none leaves the console off without asking
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, default_missing_value = console::DEFAULT_ADDRESS, value_parser = ConsoleAddress::parse)]
     console: Option<ConsoleAddress>,
     /// DNS resolver (default: the system's)

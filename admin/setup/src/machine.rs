@@ -35,7 +35,7 @@ pub struct MachineFacts {
     pub closed_ports: Vec<ClosedPort>,
     /// Contents of the data directory.
     pub data: DataDirectoryState,
-    /// Disk of the data directory.
+    /// Space on the disk that holds the data directory.
     pub disk: DiskSpace,
     /// Method of starting the server.
     pub starter: ServerStarter,
@@ -60,7 +60,7 @@ pub enum DataDirectoryState {
     Nothing,
     /// The store of a server.
     Mail {
-        /// ID of its cluster; each server begins as a cluster of one.
+        /// ID of the cluster that the store belongs to; each server begins as a cluster of one.
         cluster: u128,
         /// True if the node has credentials for connecting to other nodes.
         has_joined: bool,

@@ -23,7 +23,7 @@ pub struct ClosedPort {
 pub enum ClosedPortCause {
     /// Another process listens on the port; `None` if it cannot be identified.
     Taken(Option<PortOwner>),
-    /// Only root may open it.
+    /// Only root may open the port.
     Forbidden,
     /// Any other reason, with the operating system's error message.
     Other(String),
@@ -35,7 +35,7 @@ pub struct PortOwner {
     /// Process ID.
     pub pid: u32,
     pub name: String,
-    /// The systemd service to stop.
+    /// The systemd service to stop in order to free the port.
     pub service: Option<String>,
 }
 

@@ -19,10 +19,10 @@ const ANSWER_BYTES_MAX: u64 = 4096;
 /// Maximum attempts per prompt before setup aborts.
 const ATTEMPTS_MAX: usize = 20;
 
-/// Time after which an unanswered offer counts as declined.
+/// Time after which an unanswered optional prompt counts as declined.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Interval at which an offer checks for an answer.
+/// Interval at which an optional prompt polls for an answer.
 const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// True if standard input and standard error are terminals.

@@ -34,9 +34,9 @@ pub struct CertificateSubject<'a> {
     pub names: &'a [&'a str],
     /// Addresses of the server, in addition to loopback.
     pub addresses: &'a [IpAddr],
-    /// Lifetime; without one, the certificate practically never expires.
+    /// Validity period; with `None`, the certificate practically never expires.
     pub lifetime: Option<Duration>,
-    /// User who may read the key; by default this process's.
+    /// User who may read the key; by default the user of this process.
     pub owner: Option<&'a UnixIdentity>,
 }
 

@@ -22,7 +22,7 @@ use super::machine::UNIT;
 /// two.
 const READY_MAX: Duration = Duration::from_secs(120);
 
-/// Interval between checks.
+/// Interval between checks of the server's state.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Timeout for the server to stop, matching the unit's `TimeoutStopSec`.

@@ -23,7 +23,7 @@ hostname = "mail.example.org"
 tls.certificate = [{ chain = "chain.pem", key = "key.pem" }]
 "#;
 
-/// Steps of the script, in the order of their dependencies.
+/// Steps of the generated shell script, in the order of their dependencies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     Domains,

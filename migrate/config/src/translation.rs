@@ -7,7 +7,7 @@ use serde::Serialize;
 /// File to which the script writes the settings, in the current directory.
 const SETTINGS_FILE: &str = "mailrook-migrated.toml";
 
-/// Equivalent of a Postfix and Dovecot configuration.
+/// Mailrook settings and commands equivalent to a Postfix and Dovecot configuration.
 #[derive(Clone, Debug, Serialize)]
 pub struct Translation {
     /// Content of the configuration file.
@@ -23,11 +23,11 @@ pub struct Translation {
 /// Setting that needs the administrator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
-    /// File and line.
+    /// File and line where the setting is defined.
     pub location: String,
     /// Name of the setting, or key of the table entry.
     pub name: String,
-    /// Reason, or advice.
+    /// Reason why the setting was not fully translated, or advice on what to do.
     pub reason: String,
 }
 

@@ -43,7 +43,7 @@ pub enum MessageCommand {
 /// Runs `mailrook message`.
 ///
 /// # Errors
-/// Fails unless the command has covered all mail.
+/// Fails unless the command has processed all mail in its scope.
 pub fn run_message(command: &MessageCommand, context: &Context) -> Result<(), CliError> {
     match command {
         MessageCommand::Search(arguments) => run_search(arguments, context),

@@ -24,7 +24,7 @@ pub(crate) struct Report {
     seen_warnings: HashSet<String>,
 }
 
-/// Messages of one folder.
+/// Message counts for one folder.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Counts {
     pub(crate) copied: u64,
@@ -48,7 +48,7 @@ impl Report {
         self.fail(problem);
     }
 
-    /// Records a warning once.
+    /// Records a warning, unless the same one is already recorded.
     pub(crate) fn warn(&mut self, problem: Problem) {
         if self.seen_warnings.insert(problem.to_string()) {
             self.warnings.push(problem);

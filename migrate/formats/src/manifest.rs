@@ -59,10 +59,10 @@ pub(crate) struct MessageDetails {
     /// True if the message must be read without converting or decompressing it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) verbatim: bool,
-    /// In an mbox, true if the final line ending was added.
+    /// In an mbox, true if the export added a final line ending that the message lacked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) unterminated: bool,
-    /// In a Maildir, the keywords that have no letter.
+    /// In a Maildir, the keywords that have no flag letter in the file name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) keywords: Vec<String>,
     /// In an mbox, the position in the POP3 listing.

@@ -39,7 +39,7 @@ pub struct Message {
     pub uid: Option<Uid>,
     /// System flags.
     pub flags: SystemFlags,
-    /// Keywords. Those from a reader may be invalid; those for a writer must be valid.
+    /// Keywords. A reader may return invalid ones; a writer must be given valid ones.
     pub keywords: Vec<String>,
     /// INTERNALDATE, if the files state a reliable one.
     pub date: Option<Timestamp>,
@@ -62,7 +62,7 @@ pub enum Label {
     Inbox,
     /// The folder with a special use.
     Special(SpecialUse),
-    /// A label of the user's, with `/` between its levels.
+    /// A user-defined label, with `/` between its levels.
     Named(String),
 }
 
@@ -91,12 +91,12 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// Creates a problem with a file or directory.
+    /// Builds a problem report for a file or directory.
     pub fn at(path: &Path, reason: impl fmt::Display) -> Problem {
         Problem::new(path.display(), reason)
     }
 
-    /// Creates a problem.
+    /// Builds a problem report from a location and a reason.
     pub fn new(location: impl fmt::Display, reason: impl fmt::Display) -> Problem {
         Problem {
             location: location.to_string(),

@@ -26,9 +26,9 @@ pub struct Source {
 /// Folder that has been found, but not yet read.
 #[derive(Debug)]
 pub struct SourceFolder {
-    /// Name.
+    /// Hierarchy levels of the folder's name.
     pub levels: Levels,
-    /// Directory or file.
+    /// Path of the folder's Maildir directory or mbox file.
     pub path: PathBuf,
     /// Metadata from the manifest of an export.
     pub listed: Folder,
@@ -39,9 +39,9 @@ pub struct SourceFolder {
 
 /// Open folder.
 pub struct FolderReader {
-    /// Metadata.
+    /// Metadata of the folder.
     pub folder: Folder,
-    /// Messages and problems.
+    /// The folder's messages, interleaved with any problems in reading them.
     pub entries: Box<dyn Iterator<Item = Entry>>,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Folder with its counters at the time of the call that returned it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Folder {
-    /// ID, which survives a rename but not a reset.
+    /// Mailbox ID, which survives a rename but not a reset of the folder.
     pub id: MailboxId,
     /// Full name.
     pub name: MailboxName,
@@ -19,7 +19,7 @@ pub struct Folder {
     pub uid_validity: UidValidity,
     /// UIDNEXT.
     pub uid_next: Uid,
-    /// HIGHESTMODSEQ, which rises with every change of the folder's messages.
+    /// HIGHESTMODSEQ, which rises with every change to the folder's messages.
     pub highest_modseq: ModSeq,
     /// Number of messages.
     pub messages: u64,

@@ -197,7 +197,7 @@ pub fn map_folders(folders: &[ForeignFolder], encoding: NameEncoding) -> Vec<Map
     mapped
 }
 
-/// Returns the name that a folder of ours gets on another server: the inverse of [`split_name`] and
+/// Returns the name that a local folder gets on another server: the inverse of [`split_name`] and
 /// [`map_folders`]. The other server's delimiter within a level becomes `_`.
 pub fn foreign_name(
     name: &MailboxName,

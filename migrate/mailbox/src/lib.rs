@@ -1,5 +1,5 @@
-//! The one writer and reader of an account's mail for import, export and migration, and the mapping
-//! of another server's folder names, flags and dates to ours.
+//! The only writer and reader of an account's mail for import, export and migration, and the
+//! mapping of another server's folder names, flags and dates to ours.
 //!
 //! [`AccountMail`] has the same methods inside the server ([`AccountMail::claim`]) and in a command
 //! that calls the admin API ([`AccountMail::connect`]). To copy a folder:

@@ -10,7 +10,7 @@ use crate::{
     request::{Request, Response, WireRequest, WireResponse},
 };
 
-/// Request of an import or export, as the server received it.
+/// Request from an import or export, as the server received it.
 pub struct MailRequest(Result<WireRequest, RecordError>);
 
 impl MailRequest {

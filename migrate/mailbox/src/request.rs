@@ -74,7 +74,7 @@ pub(crate) struct WireRequest {
     pub reads_local_copy: bool,
 }
 
-/// Body of its response.
+/// Body of the admin API's response to a [`WireRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WireResponse(pub Result<Response, MailError>);
 

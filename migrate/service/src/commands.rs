@@ -1,4 +1,4 @@
-//! Admin commands. They only write requests into the records, so any node can handle them.
+//! Admin commands. They only write requests into migration records, so any node can handle them.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ const PREVIEW_TIMEOUT: Duration = Duration::from_secs(50);
 enum Refusal {
     /// The account is already in the requested state.
     Unneeded,
-    /// The command does not apply to such an account.
+    /// The command does not apply to an account of this kind or in this state.
     Skipped(&'static str),
     Refused(String),
 }

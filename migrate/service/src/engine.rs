@@ -38,7 +38,7 @@ impl Step {
 pub(crate) struct Source {
     pub backend: BackendRecord,
     pub login: String,
-    /// The user's own password; `None` to use the back end's credentials.
+    /// The user's own password; `None` to use the back end's master or OAuth credentials.
     pub password: Option<BackendSecret>,
 }
 
@@ -107,7 +107,7 @@ pub(crate) trait AccountEngine: Send + Sync {
 /// Production engine, based on `mailrook-migrate-sync`.
 pub(crate) struct SyncEngine {
     pub stores: SyncStores,
-    /// Keeps TLS sessions and OAuth tokens across accounts.
+    /// Connector to the back ends, which caches TLS sessions and OAuth tokens across accounts.
     pub backends: Arc<ExternalBackends>,
 }
 

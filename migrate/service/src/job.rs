@@ -30,7 +30,7 @@ use crate::{
 /// Interval at which a running pass stores its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Delay after a refusal. Frequent failed logins would lock the account or ban this node.
+/// Retry delay after a refusal. Frequent failed logins would lock the account or ban this node.
 pub(crate) const REFUSED_DELAY: Duration = Duration::from_secs(3_600);
 
 /// Timeout for logging out of the back end.
@@ -69,18 +69,18 @@ impl From<SyncError> for JobError {
     }
 }
 
-/// A claimed migration.
+/// A migration that this node has claimed and is working on.
 pub(crate) struct Job {
     pub service: Arc<MigrationService>,
     /// The account record, as of this job's last change to its back end assignment.
     pub account: AccountRecord,
-    /// The record, as of this job's last write.
+    /// The migration record, as of this job's last write.
     pub record: Migration,
     engine: Option<(Box<dyn AccountEngine>, ProgressHandle)>,
     retry_after: Option<Duration>,
 }
 
-/// Runs one job. `token` is that of this process's previous job for the account.
+/// Runs one job. `token` is the fencing token of this process's previous job for the account.
 pub(crate) async fn run(
     service: Arc<MigrationService>,
     account: AccountId,
@@ -216,7 +216,7 @@ impl Job {
         Ok(())
     }
 
-    /// Clears the request. The account must no longer be *switching*.
+    /// Clears the pending request. The account must no longer be *switching*.
     pub async fn complete(&mut self, aborted: Option<String>) -> Result<(), JobError> {
         if let Some(why) = &aborted {
             warn!(user = %self.record.user, "{why}");
@@ -263,7 +263,8 @@ impl Job {
         }
     }
 
-    /// Takes the job's engine, or creates one with the current home epoch as its token.
+    /// Takes the job's sync engine, or creates one whose fencing token is the current home epoch
+    /// (the version of the account's back end assignment).
     async fn connect(&mut self) -> Result<(Box<dyn AccountEngine>, ProgressHandle), SyncError> {
         if let Some(open) = self.engine.take() {
             return Ok(open);
@@ -370,7 +371,7 @@ impl Job {
         .await
     }
 
-    /// Returns true if the account has stored findings afterwards.
+    /// Stores a pass's failures and notes. Returns true if the account has any stored afterwards.
     async fn store_findings(&self, report: &SyncReport) -> Result<bool, StoreError> {
         if report.failures.is_empty() && report.notes.is_empty() {
             return Ok(self.record.has_findings);
@@ -397,7 +398,7 @@ impl Job {
         Ok(true)
     }
 
-    /// Changes the record, unless a later job or a new request has taken over.
+    /// Changes the migration record, unless a later job or a new request has taken over.
     pub async fn save(&mut self, change: impl Fn(&mut Migration)) -> Result<(), JobError> {
         self.record = self.write(change).await?;
         Ok(())

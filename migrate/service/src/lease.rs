@@ -36,13 +36,13 @@ const KEY: &[u8] = b"l";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lease {
     pub holder: Holder,
-    /// Random, so that every write differs.
+    /// Random number that makes each written lease value unique.
     pub nonce: u64,
     pub written: Timestamp,
     pub tally: Tally,
 }
 
-/// Lease holder. Stored, so variants are only appended.
+/// Lease holder. Persisted, so new variants must be added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Holder {
     /// The node with this name.
@@ -56,7 +56,7 @@ pub(crate) enum Holder {
 /// Counts of the migrations that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
-    /// In the order of [`MigrationState::ACTIVE`].
+    /// Number of migrations in each state, in the order of [`MigrationState::ACTIVE`].
     pub states: [u64; 5],
     pub failing: u64,
     pub example: Option<String>,
@@ -94,7 +94,7 @@ pub async fn fetch_summary(
 /// One node's part in the lease protocol.
 pub(crate) struct Runner {
     service: Arc<MigrationService>,
-    /// Last value that was read or written, and the time at which it was first seen.
+    /// Last lease value that was read or written, and the time at which it was first seen.
     seen: Option<(Vec<u8>, Instant)>,
     /// Value of [`SETTING_CHANGES`] for which no work is left.
     idle_at: Option<Vec<u8>>,

@@ -1,8 +1,8 @@
 //! Stored state of one account's migration.
 //!
 //! Invariant: the account is hosted on the server that the [`Phase`] implies, except that it may be
-//! *switching* while there is a [`Request`]. A request is cleared only after the home is settled, so
-//! whoever finds a request also finds every unfinished switch.
+//! *switching* while there is a [`Request`]. A request is cleared only after the account's final
+//! server is set, so whoever finds a request also finds every unfinished switch.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ pub(crate) struct Migration {
     pub password: Option<BackendSecret>,
     pub phase: Phase,
     pub request: Option<Request>,
-    /// Number of requests so far. A job stops when it changes.
+    /// Number of requests so far. A running job stops when this number changes.
     pub request_number: u64,
     /// Number of jobs that have claimed the current request.
     pub attempts: u32,
-    /// Fencing token of the last job: a home epoch of the account.
+    /// Fencing token of the last job: a version (home epoch) of the account's back end assignment.
     pub token: u64,
     /// Write counter, which orders the versions of the record.
     pub revision: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Migration {
     pub aborted: Option<String>,
 }
 
-/// Committed stage of a migration. Stored, so variants are only appended.
+/// Committed stage of a migration. Persisted, so new variants must be added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
     Copying,
@@ -56,10 +56,10 @@ pub(crate) enum Phase {
     Finished,
 }
 
-/// Work that an administrator has asked for. Stored, so variants are only appended.
+/// Work that an administrator has requested. Persisted, so new variants must be added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Runs a pass now.
+    /// Runs a sync pass now.
     Sync,
     Cutover {
         period: Duration,
@@ -138,12 +138,13 @@ impl Migration {
         self.phase == Phase::RolledBack && self.failed > 0
     }
 
-    /// True if there is a request that may leave the account *switching*, or may have to repair that.
+    /// True if a pending request may leave the account in the *switching* state, or may have to end
+    /// that state.
     pub fn is_changing(&self) -> bool {
         self.request.is_some_and(|request| request != Request::Sync)
     }
 
-    /// Replaces the request.
+    /// Replaces the pending request with a new one.
     pub fn submit(&mut self, request: Request) {
         self.request = Some(request);
         self.request_number += 1;

@@ -40,8 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// before announcing its change.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Kind of work. Each has its own slots, so that first copies, which may take days, delay neither a
-/// cutover nor the fetching of late mail.
+/// Kind of work. Each has its own job slots, so that initial copies, which may take days, delay
+/// neither a cutover nor the fetching of late mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lane {
     Change,
@@ -169,7 +169,7 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Starts due jobs in the free slots of a lane.
+    /// Starts due jobs of one kind until its concurrency limit is reached.
     fn fill(&mut self, lane: Lane) {
         let busy = self.running.values().filter(|job| job.lane == lane).count();
         let now = Instant::now();

@@ -103,7 +103,7 @@ impl MigrationService {
         (self.clock)()
     }
 
-    /// Notifies all nodes that the table has changed.
+    /// Notifies all nodes that the table of migrations has changed.
     pub(crate) async fn announce_change(&self) -> Result<(), StoreError> {
         let value = rand::random::<[u8; 8]>().to_vec();
         self.put_setting(SETTING_CHANGES, Some(value)).await?;

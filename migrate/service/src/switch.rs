@@ -75,7 +75,8 @@ impl Job {
         self.set_home(AccountHome::Here).await
     }
 
-    /// Runs step 1. Returns the reason to abort, if there is one.
+    /// Catches up while the account is in service (step 1). Returns the reason to abort, if there
+    /// is one.
     async fn prepare(&mut self, step: Step, force: bool) -> Result<Option<String>, JobError> {
         if self.record.attempts > ATTEMPTS_MAX {
             return Ok(Some(format!("it was interrupted {ATTEMPTS_MAX} times")));
@@ -83,7 +84,8 @@ impl Job {
         Ok(objection(&self.pass(step).await?, force))
     }
 
-    /// Runs steps 2 to 5. Returns the reason why the switch was not committed, if it was not.
+    /// Switches the account to the other server (steps 2 to 5). Returns the reason if the switch
+    /// was not committed.
     async fn switch(&mut self, phase: Phase, force: bool) -> Result<Option<String>, JobError> {
         let (step, limit) = match phase.lives_here() {
             true => (Step::FinalDelta, CUTOVER_TIMEOUT),

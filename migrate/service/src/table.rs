@@ -94,7 +94,7 @@ impl MigrationTable {
         .into())
     }
 
-    /// Writes `value` if the entry is `expected`. Otherwise returns the entry.
+    /// Writes `value` if the entry equals `expected`. Otherwise returns the current entry.
     pub async fn swap(
         &self,
         key: &[u8],
@@ -124,7 +124,7 @@ impl MigrationTable {
         stored.map_or(Ok(Findings::default()), |stored| decode(&stored))
     }
 
-    /// Stores findings. Those of a migration in its final phase expire with its record.
+    /// Stores a migration's failures and notes. In its final phase, they expire with its record.
     pub async fn put_findings(
         &self,
         record: &Migration,

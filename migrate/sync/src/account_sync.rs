@@ -50,7 +50,7 @@ pub struct SyncOptions {
     /// Limit for [`AccountSync::sync`] and [`AccountSync::fetch_stragglers`]. Cutover and rollback
     /// ignore it, because the user is waiting.
     pub rate_limit: RateLimit,
-    /// Counters to update.
+    /// Progress counters that the synchronizer updates.
     pub progress: ProgressHandle,
 }
 

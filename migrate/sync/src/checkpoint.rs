@@ -23,7 +23,7 @@ enum Stored<T> {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checkpoint {
-    /// Highest fencing token of a caller.
+    /// Highest fencing token that any caller has presented.
     pub lease_token: u64,
     /// Last token that was reserved for the fence in the account's shard.
     pub shard_token: u64,
@@ -32,12 +32,12 @@ pub(crate) struct Checkpoint {
     /// Local folders that had no counterpart on the old server at the cutover: default folders and
     /// parents.
     pub placeholders: Vec<MailboxId>,
-    /// Scripts that both sides have, with the digest of the local text.
+    /// Sieve scripts that both sides have, with the digest of the local text.
     pub scripts: Vec<(String, [u8; 32])>,
     pub active_script: Option<String>,
     /// ID, UIDNEXT and message count of INBOX when all its UIDLs were last stored.
     pub uidls_done: Option<(MailboxId, Uid, u64)>,
-    /// RENAME that may have been sent.
+    /// RENAME command that may have been sent to the old server, with unknown outcome.
     pub renaming: Option<Renaming>,
     /// Number of temporary folder names used so far.
     pub parked: u32,
@@ -85,7 +85,7 @@ pub(crate) struct Link {
     pub acl: Option<Vec<SharedRights>>,
 }
 
-/// Counters of a folder on the old server.
+/// Message count, UIDNEXT and HIGHESTMODSEQ of a folder on the old server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marks {
     pub messages: u32,
@@ -105,9 +105,9 @@ pub(crate) struct SharedRights {
 pub(crate) struct Renaming {
     pub from: Vec<u8>,
     pub to: Vec<u8>,
-    /// New value of [`Link::name`].
+    /// Value that [`Link::name`] gets once the RENAME has succeeded.
     pub name: Option<MailboxName>,
-    /// Message count and UIDNEXT before the command; no UIDNEXT if the link's UIDs were invalid.
+    /// Message count and UIDNEXT before the RENAME; no UIDNEXT if the link's UIDs were invalid.
     pub counters: (Option<u32>, Option<Uid>),
 }
 
@@ -165,7 +165,7 @@ impl Checkpoint {
     }
 }
 
-/// An account's entry in the table, as last read or written.
+/// An account's entry in the checkpoint table, as last read or written.
 pub(crate) struct CheckpointEntry {
     account: AccountId,
     stored: Option<Vec<u8>>,

@@ -19,7 +19,7 @@ pub enum SyncError {
     Throttled {
         /// Time to wait before the next call.
         wait: Duration,
-        /// The server's text.
+        /// Text of the old server's response.
         text: String,
     },
     /// The old server rejected the credentials.

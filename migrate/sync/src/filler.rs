@@ -24,7 +24,7 @@ const HEADER: &str = "X-Mailrook-Filler: 1\r\n\
 
 const END: &str = "@filler.invalid>\r\n\r\nPlaceholder\r\n";
 
-/// True for a filler that an interrupted rollback has left.
+/// True for a filler message (appended to raise UIDNEXT) left by an interrupted rollback.
 pub(crate) fn is_filler(body: &[u8]) -> bool {
     let id = body
         .strip_prefix(HEADER.as_bytes())

@@ -19,10 +19,10 @@ use crate::{
 /// mail, and that mail is fetched after the cutover.
 const ROUNDS_MAX: u32 = 3;
 
-/// Extent of a pass.
+/// Thoroughness of a sync pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Trusts the old server's counters.
+    /// Relies on the old server's STATUS counters to detect changes.
     Changes,
     /// Compares every message.
     Everything,
@@ -219,7 +219,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Stores a link, replacing any that has the same local or remote folder.
+    /// Stores a folder link, replacing any link that has the same local or remote folder.
     pub fn put_link(&mut self, mut link: Link) {
         let links = &mut self.checkpoint.links;
         links.retain(|other| other.source == link.source || other.name != link.name);
@@ -287,7 +287,7 @@ impl Pass<'_> {
 /// Note for an account without any message, which may be new, or opened with the wrong login.
 pub(crate) const NO_MESSAGES: &str = "the account has no messages on the old server";
 
-/// Creates the link of a folder that has the old server's UIDVALIDITY.
+/// Creates the link between a remote folder and a local one that has the old server's UIDVALIDITY.
 pub(crate) fn mirror_link(
     planned: &PlannedFolder,
     folder: &Folder,
@@ -341,7 +341,7 @@ pub(crate) fn is_unchanged_here(planned: &PlannedFolder, link: &Link, folder: &F
         && (planned.special_use.is_none() || planned.special_use == folder.special_use)
 }
 
-/// Compares the counters of both sides. Those of a folder that is not stable may differ.
+/// Compares a folder's counters on both sides. Unless `is_stable`, the counts may differ.
 fn difference(
     planned: &PlannedFolder,
     folder: Option<&Folder>,

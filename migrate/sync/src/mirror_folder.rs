@@ -242,7 +242,7 @@ impl Pass<'_> {
         Ok(entries)
     }
 
-    /// Downloads and stores `missing`, and leaves in it the messages that are still missing.
+    /// Downloads and stores the messages in `missing`, and removes the stored ones from that set.
     async fn copy(&mut self, scan: &mut Scan<'_>, missing: &mut UidSet) -> Result<(), Fault> {
         let mut writer = Writer {
             mail: &self.mail,

@@ -1,4 +1,4 @@
-//! State of one operation, and the claim with which it starts.
+//! State of one operation, which starts by claiming (fencing) the local account.
 //!
 //! The caller's token fences the checkpoint. The shard's fence needs tokens that increase over the
 //! account's lifetime, so each one is reserved in the checkpoint first: a deposed worker cannot
@@ -18,7 +18,7 @@ use crate::{
     remote::Remote,
 };
 
-/// Purpose of a claim.
+/// Operation for which a worker claims the local account.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Mirror,
@@ -138,7 +138,7 @@ impl Pass<'_> {
             .await
     }
 
-    /// Reports the failure of an item, unless it ends the operation.
+    /// Reports the failure of an item, unless that failure ends the whole operation.
     pub fn settle<T>(
         &mut self,
         item: SyncItem,

@@ -17,7 +17,7 @@ use crate::{
 /// Top-level folders of Exchange whose items are not mail.
 const EXCHANGE_NON_MAIL: [&str; 5] = ["Calendar", "Contacts", "Files", "Journal", "Tasks"];
 
-/// Result of listing the old server.
+/// Result of listing the folders on the old server.
 pub(crate) struct Plan {
     /// Folders to copy: those with a special use first, and Gmail's All Mail last.
     pub folders: Vec<PlannedFolder>,
@@ -43,7 +43,7 @@ pub(crate) struct PlannedFolder {
 }
 
 impl Plan {
-    /// Lists the old server. Folders that are skipped or renamed are noted in the report.
+    /// Lists the old server's folders. Folders that are skipped or renamed are noted in the report.
     pub async fn read(remote: &mut Remote, report: &mut SyncReport) -> Result<Plan, SyncError> {
         remote.close().await?;
         let namespaces = imap!(remote, client => client.namespaces())?;
@@ -130,7 +130,7 @@ impl Plan {
         name == b"INBOX" || longest(&self.namespaces.personal) >= foreign
     }
 
-    /// Maps a name that is not among the folders.
+    /// Maps a name that is not among the listed folders to a local name.
     pub fn local_name(&self, source: &[u8], encoding: NameEncoding) -> MailboxName {
         let folder = ForeignFolder {
             levels: split_name(source, self.prefix(), self.delimiter()),

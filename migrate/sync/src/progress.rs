@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 pub struct ProgressHandle(Arc<Mutex<Progress>>);
 
 impl ProgressHandle {
-    /// Current values.
+    /// Returns the current progress counters.
     pub fn get(&self) -> Progress {
         *self.0.lock()
     }
 
-    /// Changes the values.
+    /// Updates the progress counters.
     pub fn update(&self, change: impl FnOnce(&mut Progress)) {
         change(&mut self.0.lock());
     }
@@ -29,6 +29,6 @@ pub struct Progress {
     pub messages_done: u64,
     /// Messages copied since the [`AccountSync`](crate::AccountSync) was created.
     pub copied: u64,
-    /// Size of those messages.
+    /// Total size of the messages counted in `copied`.
     pub copied_bytes: u64,
 }

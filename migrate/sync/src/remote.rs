@@ -13,7 +13,7 @@ use crate::{SyncError, error::Fault};
 /// Longest throttling pause that an operation waits for. A longer one should not occupy a worker.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// Maximum pauses for one command.
+/// Maximum number of throttling pauses for one command.
 const PAUSES_MAX: u32 = 10;
 
 /// Maximum attempts to list a folder whose messages are being expunged meanwhile.
@@ -143,10 +143,10 @@ impl Attempts {
 /// Connections of one account.
 pub(crate) struct Remote {
     pub server: Arc<dyn OldServer>,
-    /// Kept between passes, so that the last delta needs no login.
+    /// ManageSieve connection, kept between passes so that the final delta needs no login.
     pub sieve: Option<SieveClient>,
-    /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the last delta must not
-    /// ask again.
+    /// Refusal of the POP3 login. Servers delay such a reply by seconds, so the final delta must
+    /// not try again.
     pop3_refusal: Option<ClientError>,
     client: Option<ImapClient>,
     /// Folder to open again after reconnecting.

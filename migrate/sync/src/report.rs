@@ -16,7 +16,7 @@ const REASON_BYTES_MAX: usize = 400;
 pub struct SyncReport {
     /// Folders of the account.
     pub folders: u64,
-    /// Messages in these folders, copied now or earlier.
+    /// Messages in the account's folders, copied now or earlier.
     pub messages: u64,
     /// Messages that this operation copied.
     pub copied: u64,
@@ -85,16 +85,16 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Part of an account. Callers may store it, so variants are only appended.
+/// Part of an account. Callers may persist it, so new variants must be added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncItem {
     /// Folder with this name.
     Folder(String),
     /// One message.
     Message {
-        /// Name of its folder.
+        /// Name of the message's folder.
         folder: String,
-        /// UID on the side that it is copied from.
+        /// UID of the message on the server that it is copied from.
         uid: u32,
     },
     /// The list of folders.

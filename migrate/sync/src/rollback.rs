@@ -110,8 +110,8 @@ impl Pass<'_> {
         folder_item(&self.checkpoint.links[at].source)
     }
 
-    /// Opens the link's folder and fetches its stragglers. Those that fail are not reported: the
-    /// caller finds them among the unaccounted UIDs if they matter.
+    /// Opens the link's folder and fetches the mail that arrived after the cutover. Messages that
+    /// fail are not reported: the caller finds them among the unaccounted UIDs if they matter.
     pub async fn drain(&mut self, plan: &Plan, at: usize) -> Result<Listing, Fault> {
         let source = self.checkpoint.links[at].source.clone();
         let listing = self.remote.open(&source, Access::Write).await?;
@@ -200,8 +200,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Raises the old server's UIDNEXT to ours, and fetches every straggler below that. Leaves the
-    /// folder open for writing.
+    /// Raises the old server's UIDNEXT to the local value, and fetches all late mail with lower
+    /// UIDs. Leaves the folder open for writing.
     async fn clear_cached_uids(
         &mut self,
         plan: &Plan,
@@ -451,7 +451,8 @@ fn shared_uids(link: &Link, here: &UidSet) -> UidSet {
     here.intersection(&below(link.shared_below))
 }
 
-/// Returns the old server's UIDs of the local messages that it had or that were copied back.
+/// Returns the old server's UIDs of the local messages that it already had or that were copied back
+/// to it.
 fn expected_uids(link: &Link, here: &UidSet) -> UidSet {
     let returned: UidSet = link.returned.iter().map(|(_, there)| there).collect();
     shared_uids(link, here).union(&returned)

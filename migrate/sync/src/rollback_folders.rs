@@ -55,7 +55,8 @@ impl Pass<'_> {
         self.save().await
     }
 
-    /// Forgets the folders that were deleted on the old server, so that they are created again.
+    /// Drops the links of folders that were deleted on the old server, so that they are created
+    /// again.
     async fn drop_deleted_links(&mut self, plan: &Plan) -> Result<(), SyncError> {
         let listed: HashSet<_> = plan.sources().into_iter().collect();
         for at in (0..self.checkpoint.links.len()).rev() {
@@ -208,7 +209,7 @@ impl Pass<'_> {
         Ok(status.is_some())
     }
 
-    /// Deletes a parked folder that has no local counterpart.
+    /// Deletes a temporarily renamed (parked) folder that has no local counterpart.
     pub async fn delete_retired(&mut self, at: usize) -> Result<(), Fault> {
         let source = self.checkpoint.links[at].source.clone();
         let listing = self.remote.open(&source, Access::Read).await?;
@@ -230,7 +231,7 @@ impl Pass<'_> {
 /// Invalidates the link's UIDs if RENAME has changed the UIDVALIDITY (RFC 9051 §6.3.6).
 ///
 /// If every message was accounted for and none has arrived, the new UIDs are accounted for too, so
-/// messages deleted here do not return. Otherwise the next fetch matches them by content.
+/// messages deleted locally do not return. Otherwise the next fetch matches them by content.
 fn adopt_validity(link: &mut Link, renaming: &Renaming, status: MailboxStatus) {
     if let (Some(messages), Some(old_uid_next)) = renaming.counters
         && let (Some(validity), Some(uid_next)) = (status.uid_validity, status.uid_next)

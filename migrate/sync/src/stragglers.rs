@@ -27,7 +27,7 @@ use crate::{
 const DETAILS_PAGE: u32 = 1_000;
 
 impl Pass<'_> {
-    /// Lists the old server, and fetches the stragglers of all folders.
+    /// Lists the old server's folders, and fetches the mail that reached them after the cutover.
     pub async fn fetch_stragglers(&mut self) -> Result<Plan, SyncError> {
         self.finish_renaming().await?;
         let plan = Plan::read(self.remote, &mut self.report).await?;
@@ -91,7 +91,7 @@ impl Pass<'_> {
         self.fetch_unaccounted(plan, at, &listing).await
     }
 
-    /// Fetches the stragglers of the link's folder, which must be open.
+    /// Fetches the mail that reached the link's folder after the cutover. The folder must be open.
     pub async fn fetch_unaccounted(
         &mut self,
         plan: &Plan,
@@ -129,7 +129,7 @@ impl Pass<'_> {
         Ok(self.save().await?)
     }
 
-    /// Returns those of Gmail's messages that are also in another folder.
+    /// Returns the UIDs of the messages in Gmail's All Mail that are also in another folder.
     async fn filed_messages(&mut self, plan: &Plan, mut uids: UidSet) -> Result<UidSet, Fault> {
         let mut filed = UidSet::new();
         while let Some(window) = take_first(&mut uids, WINDOW) {

@@ -47,7 +47,7 @@ impl UidPairs {
         })
     }
 
-    /// Returns the UID on the old server.
+    /// Returns the old server's UID for a local UID.
     pub fn get(&self, here: Uid) -> Option<Uid> {
         self.0.iter().find_map(|(first, there, len)| {
             let n = here.get().checked_sub(first.get()).filter(|n| n < len)?;

@@ -34,7 +34,7 @@ pub struct ClusterSessions {
 
 /// A node that can be queried for sessions.
 struct SessionNode {
-    /// `None` for this node.
+    /// ID of the node; `None` for the local node.
     id: Option<NodeId>,
     name: String,
 }

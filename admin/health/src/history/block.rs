@@ -16,14 +16,14 @@ use super::sample::Sample;
 /// Version of the encoding.
 const VERSION: u8 = 1;
 
-/// Steps in a block. An entry stays below a kilobyte, and a query reads at most 16.
+/// Time steps per block. A stored block stays below a kilobyte, and a query reads at most 16.
 const BLOCK_STEPS: i64 = 24;
 
-/// Step length and retention of one range.
+/// Step length and retention of a history range (day or month).
 #[derive(Clone, Copy)]
 pub(super) struct Resolution {
     pub step_seconds: u32,
-    /// Number of steps that are kept.
+    /// Number of time steps that are retained.
     pub steps: i64,
 }
 
@@ -57,7 +57,7 @@ impl Resolution {
         format!("{}/{}", self.step_seconds, block_number(step)).into_bytes()
     }
 
-    /// Time at which the whole block that contains a step is out of range.
+    /// Time at which the whole block that contains a step falls out of the retention period.
     pub fn expiry(self, step: i64) -> Timestamp {
         self.start_of((block_number(step) + 1) * BLOCK_STEPS + self.steps)
     }
@@ -71,7 +71,7 @@ fn offset(step: i64) -> u8 {
     step.rem_euclid(BLOCK_STEPS) as u8
 }
 
-/// Consecutive steps of the whole cluster.
+/// Cluster-wide metric samples for a run of consecutive time steps.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Block {
     /// Recorded steps, by offset in the block.
@@ -82,9 +82,9 @@ pub(super) struct Block {
 /// One node's contribution to a block.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Contribution {
-    /// ID of the node's last sample, which identifies a retry.
+    /// ID of the node's last sample, used to detect a retried write.
     last_sample: Option<i64>,
-    /// Bit set of the offsets that the node has recorded.
+    /// Bit set of the steps, by offset in the block, that the node has recorded.
     offsets: u32,
 }
 
@@ -105,7 +105,7 @@ impl Block {
         postcard::to_extend(self, vec![VERSION]).expect("maps of numbers can be encoded")
     }
 
-    /// Adds a node's sample to a step, unless the block already has it.
+    /// Adds a node's sample to a step, unless the block already includes that sample.
     pub fn add(&mut self, node: NodeId, id: i64, step: i64, sample: Sample) {
         let writer = self.writers.entry(node).or_default();
         if writer.last_sample.replace(id) != Some(id) {

@@ -5,7 +5,7 @@ use mailrook_store_api::StoreError;
 use mailrook_types::Domain;
 use parking_lot::Mutex;
 
-/// Consecutive failed flushes that are a problem. A single one may be due to a failover.
+/// Consecutive failed flushes before a problem is reported. A single one may be due to a failover.
 const FAILURES_REPORTED_FROM: u32 = 2;
 
 /// Number of consecutive failed flushes on this node, with the last error.

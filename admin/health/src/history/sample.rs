@@ -3,7 +3,7 @@
 use mailrook_admin_api::MetricPoint;
 use serde::{Deserialize, Serialize};
 
-/// Counters that add up over nodes and over time. The order of the fields is a stored format.
+/// Counters that are summed over nodes and over time. Field order is part of the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MailCounters {
     /// Messages accepted.
@@ -43,7 +43,7 @@ impl MailCounters {
     }
 }
 
-/// Gauges, of which a step keeps the worst value. The order of the fields is a stored format.
+/// Gauges; each time step keeps the worst value. Field order is part of the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Gauges {
     /// Messages in the queue of the whole cluster.
@@ -51,7 +51,7 @@ pub(super) struct Gauges {
     pub disk_free_bytes: Option<u64>,
 }
 
-/// Measurements of one node's interval, or of a whole step.
+/// Metrics of one node's sampling interval, or of all nodes for a whole time step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub counters: MailCounters,

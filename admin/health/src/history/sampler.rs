@@ -1,4 +1,4 @@
-//! Task that samples this node's metrics at the end of each step.
+//! Task that samples this node's metrics at the end of each time step of the history.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const FIRST_SAMPLE_AFTER: Duration = Duration::from_secs(60);
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Offset between the samples of consecutive nodes, so that their writes rarely conflict.
 const STAGGER: Duration = Duration::from_millis(200);
-/// Number of different offsets.
+/// Number of distinct offsets over which the nodes' samples are staggered.
 const STAGGER_SLOTS: u64 = 32;
 
 /// Records this node's part of the metric history until shutdown. `counters` returns the totals
@@ -112,8 +112,8 @@ impl<'a> Sampler<'a> {
         let _ = timeout(FINAL_FLUSH_TIMEOUT, self.writer.flush(tables)).await;
     }
 
-    /// Ends the interval, and assigns it to the step of its midpoint. Its length comes from the
-    /// monotonic clock, so a clock jump neither loses nor repeats counts.
+    /// Ends the sampling interval, and assigns it to the step containing its midpoint. Its length
+    /// comes from the monotonic clock, so a clock jump neither loses nor repeats counts.
     fn sample(&mut self, gauges: Gauges) {
         let totals = (self.counters)();
         let counters = totals.since(self.previous);

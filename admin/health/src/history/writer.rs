@@ -17,7 +17,7 @@ use super::{
 /// Maximum number of writes kept while the store is unavailable: a day, in both resolutions.
 pub(super) const PENDING_MAX: usize = 2 * Resolution::DAY.steps as usize;
 
-/// Attempts to update a block that other nodes are updating too.
+/// Maximum attempts to update a block that other nodes are updating concurrently.
 const ATTEMPTS_MAX: usize = 8;
 
 /// One node's samples that are not known to be stored.

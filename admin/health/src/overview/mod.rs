@@ -20,17 +20,17 @@ use tokio::{
 
 pub use topology::LocalTopology;
 
-/// Lifetime of a status while nothing changes.
+/// Cache lifetime of the status while nothing changes.
 const STEADY_LIFETIME: Duration = Duration::from_secs(10);
-/// Lifetime during repairs and changes of the directory, which can last for hours.
+/// Cache lifetime during repairs and directory changes, which can last for hours.
 const BUSY_LIFETIME: Duration = Duration::from_secs(3);
-/// Lifetime after a link or a leader has changed.
+/// Cache lifetime after a link or a leader has changed.
 const FAILOVER_LIFETIME: Duration = Duration::from_millis(500);
 /// Time for which a request waits for a new status: a few round trips between regions.
 const WAIT_MAX: Duration = Duration::from_millis(750);
-/// Timeout of a collection, which can run into four successive timeouts of two seconds.
+/// Timeout for collecting a status, which can run into four successive timeouts of two seconds.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Age at which a status is too stale to base a verdict on.
+/// Age at which a status is too stale to base the overall health verdict on.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(20);
 
 /// The server whose status is cached.
@@ -39,7 +39,7 @@ pub trait StatusSource: Send + Sync {
     fn cluster_status(&self) -> BoxFuture<'_, ServerStatus>;
     /// Returns the status without the parts that other nodes provide.
     fn own_status(&self) -> ServerStatus;
-    /// Returns the current links and leaders.
+    /// Returns this node's current view of peer connections and shard leaders.
     fn topology(&self) -> LocalTopology;
 }
 
@@ -52,7 +52,7 @@ pub struct OverviewCache {
 
 struct Snapshot {
     status: ServerStatus,
-    /// Topology before the collection, so that a change during it causes another one.
+    /// Topology before the status was collected, so that a concurrent change triggers a refresh.
     topology: LocalTopology,
     collected_at: Instant,
 }

@@ -7,7 +7,7 @@ use mailrook_admin_cluster::LocalNode;
 use mailrook_transport::LinkState;
 use mailrook_types::ShardId;
 
-/// Links and leaders, as this node sees them now.
+/// Peer connections and shard leaders, as this node sees them now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalTopology {
     /// Names of the members that this node is not connected to.
@@ -38,13 +38,13 @@ impl LocalTopology {
         }
     }
 
-    /// True if the status shows a node as reachable whose link is down.
+    /// True if the status shows a node as reachable although the connection to it is down.
     pub(super) fn contradicts(&self, cluster: &ClusterStatus) -> bool {
         (cluster.nodes.iter()).any(|node| node.reachable && self.down.contains(&node.name))
     }
 
-    /// Marks the nodes that have failed since the status was collected, and updates the
-    /// leaders. The loss forecasts stay as they were.
+    /// Marks the nodes that have failed since the status was collected, and updates the leaders.
+    /// The predicted impact of losing each node is not updated.
     pub(super) fn correct(&self, cluster: &mut ClusterStatus) {
         let is_up = |name: &&String| !self.down.contains(*name);
         for group in &mut cluster.groups {

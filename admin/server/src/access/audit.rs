@@ -1,4 +1,4 @@
-//! Entries of the audit log that the domains in a scope may see.
+//! Filters the audit log for callers whose role is limited to certain domains.
 //!
 //! An entry names its target only in text. It is visible if its command is about a domain's own
 //! records, and its subject begins with a name in the scope and names no other local domain.
@@ -8,7 +8,8 @@ use mailrook_store_api::{AccountDirectory, StoreError};
 
 use super::{DomainScope, scope::domains_in};
 
-/// Prefixes of the visible commands. Journals, searches, relay hosts and roles are left out.
+/// Prefixes of the commands whose audit entries a domain-limited caller may see. Commands for
+/// journals, searches, relay hosts and roles are excluded.
 const COMMANDS: [&str; 17] = [
     "account-",
     "alias-",
@@ -29,11 +30,11 @@ const COMMANDS: [&str; 17] = [
     "vacation-",
 ];
 
-/// Visible commands about outbound mail.
+/// Commands about outbound mail whose audit entries a domain-limited caller may see.
 const SENDING_COMMANDS: [&str; 3] = ["sending-hold", "sending-limits", "sending-release"];
 
 impl DomainScope {
-    /// Returns the visible part of an entry, as far as that is known without the directory.
+    /// Returns the part of an audit entry that the caller may see, without a directory lookup.
     pub(crate) fn visible_entry(&self, mut entry: AuditEntryInfo) -> Option<AuditEntryInfo> {
         if self.is_site() {
             return Some(entry);
@@ -55,7 +56,7 @@ impl DomainScope {
         (entry.outcome == "done").then_some(entry)
     }
 
-    /// Removes the entries that also name another local domain.
+    /// Removes the audit entries that also name a local domain outside the caller's scope.
     pub(super) async fn retain_own_entries(
         &self,
         directory: &dyn AccountDirectory,

@@ -1,4 +1,4 @@
-//! Checks the targets of a request against the grant.
+//! Checks the objects that a request names against the caller's grant (role and domains).
 
 use std::collections::BTreeSet;
 
@@ -53,8 +53,9 @@ impl ScopedHandler<'_> {
         }
     }
 
-    /// Refuses other local domains. The handler would reveal whether an address exists there, and
-    /// an alias's targets may send from the alias and inherit its grants.
+    /// Refuses addresses in local domains outside the caller's scope. The handler would reveal
+    /// whether an address exists there, and an alias's targets may send from the alias and inherit
+    /// its grants.
     async fn check_own_or_remote(&self, domain: &Domain) -> CheckResult {
         match self
             .scope
@@ -86,7 +87,7 @@ impl ScopedHandler<'_> {
         Ok(())
     }
 
-    /// Returns the reason why control of an address would give the caller more than its grant.
+    /// Returns the reason, if any, why control of an address would escalate the caller's rights.
     async fn protection(&self, address: &Address) -> Result<Option<&'static str>, AdminError> {
         let directory = &*self.handler.directory;
         let address = directory.canonical_address(address).await?.to_lowercase();
@@ -143,7 +144,7 @@ impl ScopedHandler<'_> {
         Ok(None)
     }
 
-    /// Refuses a limit above both the domain's default and the account's current limit.
+    /// Refuses a quota limit above both the domain's default and the account's current limit.
     async fn check_quota(&self, address: &Address, wanted: [Option<u64>; 2]) -> CheckResult {
         let directory = &*self.handler.directory;
         let domain = directory.canonical_domain(&address.domain).await?;
@@ -203,7 +204,7 @@ fn outside_scope(domain: &Domain) -> AdminError {
     ))
 }
 
-/// Error for an id that is unknown or belongs to another domain, which must look the same.
+/// Error for an id that is unknown or in another domain; the two must be indistinguishable.
 pub(super) fn not_in_scope(object: &str) -> AdminError {
     AdminError::Forbidden(format!("there is no such {object} in your domains"))
 }

@@ -17,11 +17,12 @@ use crate::{
 /// the directory's limit for the aliases of other domains.
 const MEMBERSHIPS_MAX: usize = 500;
 
-/// Lowercase local part without its subaddress, and primary domain.
+/// Group member: its lowercase local part without the subaddress, and its primary domain.
 type Member = (String, Domain);
 
 impl ScopedHandler<'_> {
-    /// Always false for a site-wide scope, whose roles cannot add aliases.
+    /// True if the address is in too many groups for its rights to be known. Always false for a
+    /// site-wide scope, whose roles cannot add aliases.
     pub(super) async fn has_too_many_groups(&self, address: &Address) -> Result<bool, AdminError> {
         let mut groups = self.groups_by_member().await?;
         let (mut pending, mut memberships) = (vec![self.member(address)], 0);

@@ -90,7 +90,8 @@ impl ScopedHandler<'_> {
         Ok((rows, None))
     }
 
-    /// Reads pages of sessions until one has a session in the scope, which becomes the cursor.
+    /// Reads pages of sessions until one has a session in the caller's scope; that session becomes
+    /// the cursor.
     pub(super) async fn list_sessions(&self, mut request: AdminRequest) -> AdminResult {
         // The nodes can filter by one domain.
         if let AdminRequest::SessionList { domain, .. } = &mut request
@@ -128,7 +129,7 @@ impl ScopedHandler<'_> {
         Ok(AdminReply::Rule { rule_reply })
     }
 
-    /// Lists the rules of the scope's domains and accounts, ascending by id.
+    /// Lists the access rules of the scope's domains and accounts, ascending by id.
     pub(super) async fn own_rules(
         &self,
         mut after: Option<String>,
@@ -160,7 +161,7 @@ impl ScopedHandler<'_> {
     }
 }
 
-/// Fields that the lists of addresses have in common.
+/// Paging parameters that all requests for address lists have in common.
 struct Paging<'a> {
     domain: &'a mut Option<Domain>,
     after: &'a mut Option<Address>,

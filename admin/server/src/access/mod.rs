@@ -70,8 +70,8 @@ impl RequestHandler {
 }
 
 impl ScopedHandler<'_> {
-    /// Handles a checked request. Paged lists are filtered as they are read, so that their limits
-    /// and cursors refer to visible records.
+    /// Handles an authorized request. Paged lists are filtered as they are read, so that their
+    /// limits and cursors refer to visible records.
     async fn handle(&self, request: AdminRequest) -> AdminResult {
         match request {
             AdminRequest::DomainList { after, limit } => self.list_domains(after, limit),
@@ -108,13 +108,13 @@ impl ScopedHandler<'_> {
         }
     }
 
-    /// Handles a request without any check.
+    /// Handles a request without any authorization check.
     async fn pass_on(&self, request: AdminRequest) -> AdminResult {
         Box::pin(self.handler.handle(request)).await
     }
 }
 
-/// Removes the subjects from a trace, because they are message content.
+/// Removes the `Subject` texts from a message trace, because they are message content.
 fn remove_subjects(reply: &mut AdminReply) {
     if let AdminReply::Trace { trace_reply } = reply
         && let TraceReply::Trace(result) = &mut **trace_reply
@@ -125,7 +125,8 @@ fn remove_subjects(reply: &mut AdminReply) {
     }
 }
 
-/// Error for a reply of the wrong type. It omits the reply, which has not been narrowed.
+/// Error for a reply of the wrong type. It omits the reply, which has not been filtered for the
+/// caller.
 fn unexpected_reply() -> AdminError {
     AdminError::Internal("unexpected reply from the request handler".to_owned())
 }

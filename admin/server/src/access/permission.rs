@@ -10,19 +10,19 @@ use crate::request_handler::AdminError;
 /// Group of operations that the same roles may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Permission {
-    /// Reads that can be narrowed to domains.
+    /// Read operations whose results can be filtered by domain.
     Lookup,
-    /// Reads about the whole site.
+    /// Read operations that cover the whole site.
     SiteLookup,
     /// Changes that a help desk makes.
     Support,
-    /// Other administration of a domain.
+    /// Domain administration beyond help desk changes.
     Manage,
-    /// Everything else.
+    /// All other operations, which only the site role may call.
     Site,
 }
 
-/// Lists the ids of the operations that a grant may call, with at least some arguments.
+/// Lists the ids of the operations that a grant permits, with at least some arguments.
 pub fn permitted_operations(grant: &RoleGrant) -> Vec<String> {
     (OPERATIONS.iter())
         .filter(|operation| Permission::of_operation(operation.id).is_held_by(grant))
@@ -189,7 +189,7 @@ impl Permission {
             }
     }
 
-    /// True for more than a lookup.
+    /// True if the permission covers changes, not only reads.
     pub(super) fn is_change(self) -> bool {
         !matches!(self, Permission::Lookup | Permission::SiteLookup)
     }

@@ -31,8 +31,8 @@ use crate::{
 /// Maximum number of pages of the whole queue that one request scans: 100,000 jobs.
 const SCANNED_PAGES_MAX: usize = 200;
 
-/// Number of pages after which a request with a `limit` returns what it has. They cover a short
-/// queue on the maximum number of shards.
+/// Number of pages after which a request with a `limit` returns the jobs found so far. That many
+/// pages cover a short queue on the maximum number of shards.
 const QUICK_PAGES_MAX: usize = 4;
 
 /// Maximum number of jobs in a summary. Each costs a read of its envelope.
@@ -41,7 +41,7 @@ const SUMMARIZED_JOBS_MAX: u32 = 5_000;
 /// Number of envelopes that are read concurrently.
 const LOOKUPS_AT_ONCE: usize = 64;
 
-/// Limits of a scan.
+/// Limits on a scan of the queue.
 struct ScanLimits {
     jobs: u32,
     pages: usize,
@@ -159,7 +159,7 @@ impl ScopedHandler<'_> {
         Ok(own)
     }
 
-    /// Appends the jobs in the scope to `own`, until it has at least `enough`.
+    /// Appends the jobs in the caller's scope to `own`, until it holds at least `enough` jobs.
     async fn add_own_jobs(
         &self,
         mut jobs: Vec<QueuedJobInfo>,
@@ -181,7 +181,7 @@ impl ScopedHandler<'_> {
         Ok(())
     }
 
-    /// Returns those jobs of the messages that are in the scope.
+    /// Returns the delivery jobs of these messages that are in the caller's scope.
     async fn own_jobs(
         &self,
         mut messages: Vec<QueuedMessageName>,
@@ -222,7 +222,7 @@ impl ScopedHandler<'_> {
     }
 }
 
-/// Returns the alias or account that forwarded a message, from the first field that it prepended.
+/// Returns the alias or account that forwarded a message, from the first prepended header field.
 fn forwarder(envelope: &QueuedEnvelope) -> Option<&str> {
     let line = envelope.prefix.split(|byte| *byte == b'\r').next()?;
     Some(str::from_utf8(line).ok()?.split_once(": ")?.1)

@@ -53,7 +53,7 @@ impl ScopedHandler<'_> {
         Ok(reply)
     }
 
-    /// Keeps the scope's settings, and those of the site that it inherits.
+    /// Keeps only the quota settings of the caller's scope, and the site-wide ones it inherits.
     fn narrow_quota(&self, reply: &mut QuotaReply) {
         let is_visible = |account: &Option<_>, domain: &Option<_>| {
             (account.is_none() && domain.is_none()) || self.scope.contains_owner(account, domain)
@@ -112,7 +112,7 @@ impl ScopedHandler<'_> {
     }
 }
 
-/// Removes the unreadable reports, whose domain is unknown.
+/// Removes the unreadable DMARC and TLS reports, whose domain is unknown.
 fn remove_unreadable(reply: &mut ReportReply) {
     if let ReportReply::Dmarc(DmarcSummary { coverage, .. })
     | ReportReply::Tls(TlsSummary { coverage, .. }) = reply

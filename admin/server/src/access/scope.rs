@@ -11,7 +11,7 @@ use mailrook_types::{Address, Domain};
 pub(crate) struct DomainScope(Option<BTreeMap<Domain, DomainRecord>>);
 
 impl DomainScope {
-    /// Scope that hides nothing.
+    /// Site-wide scope, which covers all domains.
     pub(crate) const SITE: DomainScope = DomainScope(None);
 
     pub(super) async fn read(
@@ -44,7 +44,8 @@ impl DomainScope {
         Address::parse_lenient(text).is_ok_and(|address| self.contains(&address.domain))
     }
 
-    /// True if a setting of this account or domain is in the scope; with neither, it is the site's.
+    /// True if a setting of this account or domain is in the scope; a setting with neither owner is
+    /// site-wide.
     pub(super) fn contains_owner(
         &self,
         account: &Option<Address>,
@@ -54,7 +55,7 @@ impl DomainScope {
         domain.map_or(self.is_site(), |domain| self.contains(domain))
     }
 
-    /// Records of the domains of a limited scope, ascending by name.
+    /// Directory records of the domains in a limited scope, sorted by name.
     pub(super) fn records(&self) -> impl Iterator<Item = &DomainRecord> {
         self.0.iter().flat_map(BTreeMap::values)
     }

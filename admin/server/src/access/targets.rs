@@ -16,17 +16,18 @@ pub(super) enum Target<'a> {
     Domain(&'a Domain),
     /// Account or alias that the request reads or changes.
     Subject(&'a Address),
-    /// Like `Subject`, where the handler would follow an alias to an account in any domain.
+    /// Like `Subject`, but for requests whose handler would follow an alias to an account in any
+    /// domain.
     User(&'a Address),
     /// Account or group that gains or loses a right.
     Grantee(&'a Address),
     /// Recipient of forwarded mail, which may be remote.
     Destination(&'a Address),
-    /// Comma-separated senders of an alias, which may be remote.
+    /// Comma-separated senders permitted to mail an alias, which may be remote.
     Senders(&'a str),
-    /// New limits of an account, in bytes and in messages.
+    /// New quota limits of an account, in bytes and in messages.
     Quota(&'a Address, [Option<u64>; 2]),
-    /// A script that runs for every account of a domain, administrators included.
+    /// A Sieve script that runs for every account of a domain, administrators included.
     SharedScript,
     Session(&'a str),
     Rules(&'a [String]),

@@ -10,14 +10,15 @@ use mailrook_trace::{TraceEvent, TraceStep};
 
 use super::DomainScope;
 
-/// Topics of the SMTP replies to a client.
+/// Topics of the trace steps that record SMTP replies to a client.
 const REPLY_TOPICS: [&str; 4] = ["accepted", "deferred", "rejected", "aborted"];
 
-/// Topics of steps about the whole message that never concern another recipient.
+/// Topics of trace steps about the whole message that never concern another recipient.
 const SHARED_TOPICS: [&str; 2] = ["checks", "filter"];
 
 impl DomainScope {
-    /// Returns the visible part of one event, without regard to the others of its message.
+    /// Returns the part of a trace event that the caller may see, ignoring the message's other
+    /// events.
     pub(crate) fn visible_event(&self, event: TraceEvent) -> Option<TraceEvent> {
         if self.is_site() {
             return Some(event);
@@ -27,7 +28,8 @@ impl DomainScope {
         events.pop().map(|(_, event)| event)
     }
 
-    /// Removes the hidden events and steps of one message. Each event comes with its node.
+    /// Removes the trace events and steps of a message that the caller may not see. Each event is
+    /// paired with the node that recorded it.
     pub(crate) fn narrow_trace(&self, events: &mut Vec<(String, TraceEvent)>) {
         if self.is_site() {
             return;

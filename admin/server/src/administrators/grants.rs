@@ -20,7 +20,7 @@ use crate::AdminError;
 /// Maximum number of domains in a grant, so that one command can replace all of them.
 pub(super) const GRANT_DOMAINS_MAX: usize = (POLICY_CHANGES_MAX - 1) / 2;
 
-/// Data that a head record has about the holder of its grant.
+/// Data about a grant's holder (an administrator or API token), stored in the grant's head record.
 pub(crate) trait Holder: Serialize + DeserializeOwned + Send + Sync + 'static {
     const KIND: PolicyKind;
 }
@@ -28,9 +28,9 @@ pub(crate) trait Holder: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// Value of one record of a grant.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GrantRecord<H> {
-    /// Random number that the records of one write share.
+    /// Random number shared by all records of a grant that were written together.
     revision: u64,
-    /// `None` in the record of a domain.
+    /// Contents of the grant's head record; `None` in its per-domain records.
     head: Option<Head<H>>,
 }
 
@@ -45,7 +45,7 @@ impl<H: Holder> Policy for GrantRecord<H> {
     const KIND: PolicyKind = H::KIND;
 }
 
-/// Grant, assembled from its records.
+/// Role grant, assembled from its head record and its per-domain records.
 pub(crate) struct StoredGrant<H> {
     /// Key of the head record.
     pub(crate) key: PolicyKey,
@@ -54,7 +54,7 @@ pub(crate) struct StoredGrant<H> {
     version: u64,
 }
 
-/// Joins each head record with its domains.
+/// Joins each grant's head record with its per-domain records.
 pub(crate) fn assemble<H>(records: Vec<Stored<GrantRecord<H>>>) -> Vec<StoredGrant<H>> {
     let mut domains: HashMap<u64, Vec<_>> = HashMap::new();
     for record in &records {
@@ -90,7 +90,7 @@ pub(super) async fn list<H: Holder>(
     Ok(assemble(policies::list(directory, owner).await?))
 }
 
-/// Stores a grant atomically, provided that `old` is still the current one.
+/// Stores a grant atomically, provided that `old` is still the stored version.
 pub(super) async fn put<H: Holder>(
     directory: &dyn AccountDirectory,
     key: PolicyKey,
@@ -121,7 +121,7 @@ pub(super) async fn put<H: Holder>(
     apply(directory, changes).await
 }
 
-/// Deletes a grant atomically, provided that it is still the current one.
+/// Deletes a grant atomically, provided that it has not changed since it was read.
 pub(super) async fn delete<H: Holder>(
     directory: &dyn AccountDirectory,
     old: &StoredGrant<H>,

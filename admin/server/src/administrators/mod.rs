@@ -21,8 +21,8 @@ use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 /// Assignment of a role to an account.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Assignment {
-    /// Random id that console sessions record, so that a later assignment does not revive them. A
-    /// change of the grant keeps it.
+    /// Random id that console sessions record, so that a later assignment does not revive them. The
+    /// id stays the same when the grant changes.
     pub(crate) id: u64,
 }
 

@@ -28,19 +28,19 @@ use tracing::{info, warn};
 use super::internal;
 use crate::AdminError;
 
-/// Step of a job that has reported none yet.
+/// Progress text shown until a job reports its first step.
 pub(super) const FIRST_STEP: &str = "opening the backup";
 
 /// Interval at which a job renews its lease and stores its progress.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Lifetime of a lease.
 const LEASE: Duration = Duration::from_secs(60);
-/// Time after a renewal in which a write may begin: longer than a failover. The rest of the lease
-/// lets that write end.
+/// Time after a lease renewal in which a write may begin: longer than a failover. The rest of the
+/// lease lets that write end.
 const WRITE_WINDOW: Duration = Duration::from_secs(20);
 /// Time for which a job's result is kept.
 const RETENTION: Duration = Duration::from_secs(3600);
-/// Maximum size of each of a report's three lists, so that a job fits into a table entry.
+/// Maximum size of each of a restore report's three lists, so that a job fits into a table entry.
 const LIST_BYTES_MAX: usize = TABLE_ENTRY_BYTES_MAX / 4;
 /// Maximum length of an error, which may list all folders of an account.
 const ERROR_BYTES_MAX: usize = 4096;
@@ -92,7 +92,7 @@ pub(super) async fn start(
     Ok(tokio::spawn(supervisor.run(monitor, outcome)))
 }
 
-/// Reads a job. One whose lease has expired counts as failed.
+/// Reads a restore job. A job whose lease has expired counts as failed.
 pub(super) async fn find(
     tables: &dyn SharedTables,
     id: &str,

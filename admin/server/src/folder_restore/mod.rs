@@ -16,16 +16,16 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 pub use self::job::RestoreMonitor;
 use super::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
-/// Limits the threads that a hanging repository can block by listing its snapshots.
+/// Limits concurrent snapshot listings, so that a hanging repository blocks only a few threads.
 static LISTINGS: Semaphore = Semaphore::const_new(2);
 
 /// Reader of the configured backup repository. Errors are texts for the administrator.
 pub trait FolderRestoreHost: Send + Sync + 'static {
     /// Name of this node.
     fn node(&self) -> String;
-    /// Lists the snapshots, newest first. Blocks.
+    /// Lists the snapshots, newest first. This call blocks.
     fn snapshots(&self) -> Result<Vec<RecoveryPoint>, String>;
-    /// Compares or restores mail. Blocks.
+    /// Compares the backup with the account's mail, or restores from it. This call blocks.
     fn run(
         &self,
         task: FolderRestoreTask,
@@ -47,7 +47,7 @@ pub struct FolderRestoreTask {
     pub folder: Option<MailboxName>,
     /// Folder under which to restore a copy.
     pub into_folder: Option<MailboxName>,
-    /// True to count the missing messages only.
+    /// True to only count the missing messages, without restoring them.
     pub dry_run: bool,
 }
 

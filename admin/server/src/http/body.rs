@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::error::HttpError;
 
-/// Limits of one kind of body.
+/// Size and time limits for one kind of request body.
 #[derive(Clone, Copy)]
 pub(super) struct BodyLimit {
     bytes_max: usize,

@@ -29,7 +29,7 @@ pub(super) struct Caller {
 /// Extractor that rejects requests without valid, or recently valid, credentials.
 pub(super) struct Authentication {
     caller: Caller,
-    /// Set if the store did not confirm the credential in time.
+    /// The caller's credential, if the store did not confirm it in time.
     unconfirmed: Option<Credential>,
 }
 
@@ -133,7 +133,8 @@ impl Authentication {
     }
 }
 
-/// Maximum delay of a refusal. Prometheus must get the 401 within its default timeout of ten seconds.
+/// Maximum delay before a wrong token is refused. Prometheus must get the 401 within its default
+/// timeout of ten seconds.
 const REFUSAL_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Applies the login throttle to a wrong token. Tokens are too long to guess, so valid ones need no

@@ -21,7 +21,7 @@ use crate::{AdminEntryPoint, AdminError, access::check_role, audit::AuditedReque
 
 type Reply = Result<Json<AdminReply>, HttpError>;
 
-/// Reads that local tools repeat every few seconds.
+/// Read-only requests that local tools poll every few seconds.
 const POLLED: [&str; 6] = [
     "health",
     "overview",
@@ -100,7 +100,7 @@ pub(super) async fn restore(
     Ok(Json(outcome?))
 }
 
-/// Handles a request of an import or export.
+/// Handles a request sent by `mailrook import` or `mailrook export`.
 pub(super) async fn mail(
     State(entry_point): EntryPoint,
     authentication: Authentication,

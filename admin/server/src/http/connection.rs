@@ -18,7 +18,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct TcpClient {
     pub(crate) ip: IpAddr,
     pub(crate) is_tls: bool,
-    /// Subject to the limits before login until a request is authenticated.
+    /// Connection permit, subject to the pre-login limits until a request is authenticated.
     pub(crate) permit: Arc<ConnectionPermit>,
 }
 

@@ -13,7 +13,7 @@ use crate::AdminError;
 pub(crate) struct HttpError {
     pub(super) status: StatusCode,
     pub(super) text: String,
-    /// True for a sign-in that lacks only a valid code.
+    /// True for a sign-in that lacks only a valid second-factor code.
     pub(super) needs_code: bool,
 }
 

@@ -23,8 +23,8 @@ use crate::{AdminEntryPoint, ConsoleSignOn};
 pub const CONSOLE_SIGN_ON_CALLBACK_PATH: &str = "/v1/single-sign-on/callback";
 pub(super) const START_PATH: &str = "/v1/single-sign-on";
 
-/// Cookie with the secret of a sign-in. It is `SameSite=Lax`, because the provider's site starts the
-/// navigation that must carry it.
+/// Cookie with the secret of a sign-in in progress. It is `SameSite=Lax`, because the provider's
+/// site starts the navigation that must carry it.
 const FLOW_COOKIE: &str = "__Host-mailrook-console-sign-on";
 
 pub(super) async fn start(
@@ -94,7 +94,7 @@ fn sign_on(entry_point: &AdminEntryPoint) -> Result<&ConsoleSignOn, HttpError> {
     sign_on.ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, text))
 }
 
-/// Sends the browser to the console, which has a text for each failure.
+/// Redirects the browser to the console, which shows a message for each kind of failure.
 fn failed(failure: SignOnFailure) -> Response {
     redirect(format!("/?sign-on={}", failure_name(failure)), Vec::new())
 }

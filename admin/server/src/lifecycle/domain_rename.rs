@@ -17,7 +17,7 @@ use mailrook_types::{Address, Domain};
 
 use crate::request_handler::{AdminError, PAGE, RequestHandler, unexpected_answer};
 
-/// Maximum number of conflicts that are named.
+/// Maximum number of conflicts that a rename plan lists.
 const CONFLICTS_MAX: usize = 50;
 
 impl RequestHandler {
@@ -64,7 +64,7 @@ impl RequestHandler {
         Ok(plan)
     }
 
-    /// Begins a rename unless it has conflicts, or continues it.
+    /// Begins a rename unless it has conflicts, or continues one that is in progress.
     pub(super) async fn advance_domain_rename(
         &self,
         from: Domain,
@@ -132,7 +132,7 @@ impl RequestHandler {
     }
 }
 
-/// Collects the plan of one rename.
+/// Builder of the plan for a domain rename.
 struct Planner<'a> {
     handler: &'a RequestHandler,
     from: &'a Domain,
@@ -236,7 +236,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Checks the postmaster settings and the catch-alls.
+    /// Checks the postmaster settings and the catch-alls for conflicts with the rename.
     async fn check_fallbacks(&mut self) -> Result<(), AdminError> {
         for name in [SETTING_POSTMASTER, SETTING_ABUSE] {
             let value = self.handler.directory.text_setting(name).await?;
@@ -294,7 +294,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Notes an account or alias of the new domain. A merge would widen catch-alls and shares.
+    /// Records an account or alias in the new domain as a conflict. Merging two domains would widen
+    /// catch-alls and shares.
     fn check_address(&mut self, kind: &str, address: &Address) {
         if self.is_new_meaning && address.domain == *self.to {
             self.plan.conflicts.push(format!(

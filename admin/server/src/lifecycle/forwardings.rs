@@ -15,10 +15,11 @@ use crate::{
     request_handler::{AdminError, PAGE, RequestHandler},
 };
 
-/// Timeout for one account: longer than a failover.
+/// Timeout for reading one account's forwarding: longer than a failover.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time for the search before an alias domain is removed, well within the request's deadline.
+/// Time limit for finding forwardings before an alias domain is removed, well within the request's
+/// deadline.
 const RETARGET_SEARCH_TIME: Duration = Duration::from_secs(30);
 
 /// Result of a search for forwardings.
@@ -27,7 +28,7 @@ pub(super) struct Forwardings {
     pub(super) found: Vec<(AccountRecord, Forwarding)>,
     /// Description of the first account that could not be read.
     pub(super) failure: Option<String>,
-    /// Last account that was read, if the time ran out before the end.
+    /// Last account that was read, if the time ran out before the search was complete.
     pub(super) stopped_at: Option<Address>,
 }
 
@@ -134,7 +135,7 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Refuses a target whose account keeps no copy, and forwards back to this one.
+    /// Refuses a forwarding target whose account keeps no copy and forwards back to the source.
     pub(super) async fn check_no_loop(
         &self,
         record: &AccountRecord,
@@ -178,7 +179,7 @@ impl RequestHandler {
     }
 }
 
-/// Describes the end of a search that ran out of time.
+/// Describes which accounts were left unchecked by a search that timed out.
 pub(super) fn unchecked_after(last: &Address) -> String {
     format!(
         "the forwarding of the accounts after {last} was not checked, because the search timed out"

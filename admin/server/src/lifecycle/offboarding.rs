@@ -22,7 +22,7 @@ use mailrook_types::{Address, Rights};
 use super::references::is_acl_group;
 use crate::request_handler::{AdminError, RequestHandler, unexpected_answer};
 
-/// Difference that a step found, and the state after it.
+/// Result of an offboarding step: whether a change was needed, and the resulting state.
 struct StepResult {
     differs: bool,
     detail: String,
@@ -114,7 +114,7 @@ impl Offboarder<'_> {
         Ok(targets)
     }
 
-    /// Looks up the account that gets the mailboxes.
+    /// Looks up the account that takes over the departing user's mailboxes.
     async fn successor(&self) -> Result<Option<Box<AccountRecord>>, AdminError> {
         let Some(address) = &self.request.hand_over_to else {
             return Ok(None);
@@ -181,7 +181,7 @@ impl Offboarder<'_> {
         }))
     }
 
-    /// Deactivates the user's script, which may redirect, reject or discard mail.
+    /// Deactivates the user's Sieve script, which may redirect, reject or discard mail.
     async fn stop_script(&self) -> Result<StepResult, AdminError> {
         let sieve = &self.handler.sieve;
         let before = sieve.list(self.record.id).await?;
@@ -320,8 +320,8 @@ impl Offboarder<'_> {
     }
 }
 
-/// True for a record that links the account to something else, unlike its own settings. The groups
-/// in its ACLs are left to the shares.
+/// True for a record that links the account to something else, as opposed to its own settings. The
+/// groups in its ACLs are reported with the shares instead.
 fn is_link(key: &PolicyKey) -> bool {
     match key.target {
         Some(_) => !is_acl_group(key),

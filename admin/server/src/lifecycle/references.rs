@@ -15,10 +15,10 @@ use mailrook_types::{Address, Domain};
 use super::forwardings::unchecked_after;
 use crate::request_handler::{AdminError, RequestHandler};
 
-/// Maximum number of records of one sort that are described one by one.
+/// Maximum number of records of each kind that are described individually.
 const DESCRIBED_MAX: usize = 100;
 
-/// Time for the search for forwardings, which every removal of an address waits for.
+/// Time limit of the search for forwardings, which every removal of an address waits for.
 const FORWARDINGS_SEARCH_TIME: Duration = Duration::from_secs(3);
 
 impl RequestHandler {
@@ -50,7 +50,7 @@ impl RequestHandler {
         })
     }
 
-    /// Describes the rules, relay hosts and forwardings that have one of these addresses as text.
+    /// Describes the rules, relay hosts and forwardings that contain one of these addresses.
     pub(super) async fn mentions(
         &self,
         addresses: &[Address],

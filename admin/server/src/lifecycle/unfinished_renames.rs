@@ -8,7 +8,8 @@ use mailrook_types::Domain;
 
 use crate::request_handler::{AdminError, RequestHandler};
 
-/// Directory setting with one new name per line. The domain's record says if its rename is complete.
+/// Directory setting that lists the new names of renamed domains, one per line. Each domain's
+/// record says whether its rename is complete.
 const SETTING: &str = "domain-renames";
 
 /// Reports each incomplete rename, for `status`. Returns nothing if the directory is unreachable,
@@ -28,7 +29,7 @@ pub async fn unfinished_renames(directory: &dyn AccountDirectory) -> Vec<Finding
 }
 
 impl RequestHandler {
-    /// Records a new name before a step of its rename, and drops those of complete renames.
+    /// Records a domain's new name before a rename step, and drops the names of completed renames.
     pub(super) async fn record_rename(&self, to: &Domain) -> Result<(), AdminError> {
         let renames = renames(&*self.directory).await?;
         let mut names: Vec<&str> = renames.iter().map(|(_, new)| new.as_str()).collect();

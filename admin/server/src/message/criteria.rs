@@ -12,11 +12,12 @@ const TEXT_BYTES_MAX: usize = 998;
 pub(super) struct Criteria {
     /// Text conditions, each of which holds if any of its matchers does.
     texts: Vec<Vec<MessageMatcher>>,
-    /// Compared without the search signature, which does not cover an ID that this server added.
+    /// `Message-ID` to match. It bypasses the search signature, which does not cover an ID that
+    /// this server added.
     message_id: Option<String>,
     since: Option<Timestamp>,
     before: Option<Timestamp>,
-    /// Case-folded name.
+    /// Case-folded name of the mailbox to search.
     mailbox: Option<Vec<u8>>,
 }
 
@@ -106,7 +107,7 @@ impl Criteria {
     }
 }
 
-/// Returns the ID that a message came with, or else the one that this server added.
+/// Returns the `Message-ID` that a message arrived with, or else the one that this server added.
 pub(super) fn message_id(prefix: &[u8], envelope: &Envelope) -> Option<String> {
     let added = || {
         let field = parse_header_fields(prefix).find(|field| field.has_name("Message-ID"));

@@ -60,7 +60,7 @@ impl RequestHandler {
         Ok(page)
     }
 
-    /// Returns the next accounts of a search; none at its end.
+    /// Returns the next accounts to search; empty when the search is complete.
     async fn accounts_to_search(
         &self,
         search: &MessageSearch,
@@ -91,8 +91,8 @@ impl RequestHandler {
         Ok(accounts)
     }
 
-    /// Names the domains whose back end serves users that have no account here. Refuses a domain
-    /// that cannot have accounts.
+    /// Lists the domains whose external back end serves users with no account in this cluster.
+    /// Refuses a domain that cannot have accounts.
     async fn users_without_account(
         &self,
         only: Option<&Domain>,

@@ -18,8 +18,8 @@ use tokio::{task::spawn_blocking, time::Instant};
 use super::criteria::{Criteria, message_id};
 use crate::request_handler::PAGE;
 
-/// Time after which a page ends. It leaves room for the store's timeout of 20 seconds, so that an
-/// unreachable shard is reported within the request's deadline.
+/// Time limit for one page of results. It leaves room for the store's timeout of 20 seconds, so
+/// that an unreachable shard is reported within the request's deadline.
 const PAGE_TIME: Duration = Duration::from_secs(15);
 
 /// Number of index entries, signatures or details that are read at once.
@@ -96,7 +96,7 @@ impl<'a> Scan<'a> {
         result.map_err(|error| format!("cannot read shard {shard}: {error}"))
     }
 
-    /// Returns false if the page was full before the end of the account.
+    /// Searches an account. Returns false if the result page filled up before the account's end.
     async fn search_account(&mut self, record: &AccountRecord) -> Result<bool, StoreError> {
         let resumed = self.cursor.message.filter(|(id, ..)| *id == record.id);
         let list = self.store.mailboxes(record.id).await?;
@@ -124,7 +124,7 @@ impl<'a> Scan<'a> {
         Ok(true)
     }
 
-    /// Returns false if the page was full before the end of the mailbox.
+    /// Searches a mailbox. Returns false if the result page filled up before the mailbox's end.
     async fn search_mailbox(
         &mut self,
         location: &MailboxLocation,
@@ -149,7 +149,7 @@ impl<'a> Scan<'a> {
         Ok(true)
     }
 
-    /// Returns the last message that was searched, if the page was full before the end.
+    /// Searches a batch of messages. Returns the last one searched if the page filled up first.
     async fn search_batch(
         &mut self,
         location: &MailboxLocation,

@@ -12,7 +12,7 @@ use super::queue_info::state_of;
 #[derive(Debug)]
 pub(super) struct Selection {
     pub filter: QueueFilter,
-    /// The account of the filter's user.
+    /// Account of the user that the filter specifies.
     pub account: Option<AccountId>,
     pub now: Timestamp,
 }

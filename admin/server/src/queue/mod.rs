@@ -41,8 +41,8 @@ const _: () = assert!(CHANGED_MAX <= JOBS_CHANGED_MAX);
 /// a second.
 const READS_PER_PAGE: usize = 20;
 
-/// Full reads after which a page with a `limit` ends, unless it is still empty. The first matches of
-/// a filter then take no longer in a long queue than in a short one.
+/// Number of full shard reads after which a page with a `limit` ends, unless it is still empty. The
+/// first matches of a filter then take no longer in a long queue than in a short one.
 const READS_PER_SHORT_PAGE: usize = 2;
 
 /// Number of 256 KiB chunks returned per read request (1 MiB).

@@ -21,13 +21,13 @@ const SUMMARY_WITHIN: Duration = Duration::from_secs(2);
 
 /// Number of destinations whose last delivery error is looked up: one screenful.
 const LOOKED_INTO_MAX: usize = 25;
-/// Number of shards queried concurrently for those errors.
+/// Number of shards queried concurrently for the destinations' last delivery errors.
 const LOOKED_AT_ONCE: usize = 8;
 /// Number of oldest jobs read per destination to find its last error. The oldest may not have been
 /// attempted yet, but one of the first ten has.
 const OLDEST_JOBS: u32 = 10;
 
-/// Summaries of the shards.
+/// Queue summaries collected from the shards.
 #[derive(Debug, Default)]
 pub struct ShardQueueSummaries {
     /// Summaries of the shards that responded.

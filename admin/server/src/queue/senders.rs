@@ -21,7 +21,7 @@ use super::{
 /// Maximum number of pages read from all shards together: 50,000 jobs.
 const PAGES_MAX: usize = 100;
 
-/// Time after which no further page is requested.
+/// Time after which no further page of queued jobs is requested.
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
 /// Number of senders in the summary: one screenful.

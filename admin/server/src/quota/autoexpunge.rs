@@ -17,16 +17,17 @@ use tracing::info;
 use super::{CONCURRENCY, edited, expiry_clock::ExpiryClock, shown};
 use crate::request_handler::{AdminError, RequestHandler};
 
-/// Maximum age that can be set: a hundred years.
+/// Maximum autoexpunge age that can be set: a hundred years.
 const DAYS_MAX: u64 = 36_500;
-/// Messages in the first read of a mailbox. Usually few or none have expired.
+/// Number of messages in the first batch read from a mailbox. Usually few or none have expired.
 const FIRST_BATCH_MESSAGES: u32 = 16;
-/// Messages in each further read, and in one command.
+/// Number of messages in each later batch, and in one expunge command.
 const BATCH_MESSAGES: u32 = 1_000;
-/// Maximum number of batches per mailbox and visit. The next visit continues.
+/// Maximum number of batches per mailbox in one sweep. The next sweep continues with the rest.
 const BATCHES_MAX: usize = 20;
 
-/// Ages in days. Like a default quota, each is inherited if `None`, and may be unlimited.
+/// Ages in days at which mail in Trash and Junk is expunged. Like a default quota, each is
+/// inherited if `None`, and may be unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Autoexpunge {
@@ -51,7 +52,7 @@ impl ExpiryRules {
         self.0.is_empty()
     }
 
-    /// Returns the special uses whose mail expires in this account, each with its age.
+    /// Returns the special uses whose mail expires in this account, each with its maximum age.
     pub(super) fn ages(&self, record: &AccountRecord) -> Vec<(SpecialUse, Duration)> {
         let owners = [
             PolicySubject::Account(record.id),
@@ -132,7 +133,8 @@ impl RequestHandler {
         Ok(QuotaReply::AutoexpungeSet { setting, changed })
     }
 
-    /// Expunges an account's mail that has reached its age, unless the account is being migrated.
+    /// Expunges an account's mail that has reached its maximum age, unless the account is being
+    /// migrated.
     pub(super) async fn expire_mail(
         &self,
         record: &AccountRecord,

@@ -63,7 +63,7 @@ impl RequestHandler {
         Ok(QuotaReply::DefaultSet { default, changed })
     }
 
-    /// Adds the limits in force to a reply about one account.
+    /// Adds the effective quota limits to a reply about one account.
     pub(crate) async fn with_effective_quota(&self, mut reply: AdminReply) -> AdminResult {
         if let AdminReply::Account { account, .. } = &mut reply {
             let record = self.known_account(&account.user).await?;

@@ -16,16 +16,16 @@ const KEY: &[u8] = b"expiry-clock";
 
 /// Interval at which the time is recorded.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// Longest step between two records that counts as elapsed time.
+/// Longest interval between two recorded times that counts as elapsed time.
 const STEP_MAX: Duration = Duration::from_secs(3_600);
-/// Maximum number of gaps. Beyond it, the oldest two are merged, which only delays expiry.
+/// Maximum number of stored gaps. Beyond that, the oldest two are merged, which only delays expiry.
 const GAPS_MAX: usize = 256;
 
-/// Last recorded time, and the periods that do not count.
+/// Last recorded time, and the periods that do not count towards a message's age.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExpiryClock {
     seen: Timestamp,
-    /// Start and end of each gap, ascending.
+    /// Start and end of each period of downtime or clock jump, in ascending order.
     gaps: Vec<(Timestamp, Timestamp)>,
 }
 
@@ -48,7 +48,8 @@ impl ExpiryClock {
         Ok(clock)
     }
 
-    /// Deletes the clock while nothing expires, so that this period does not become a gap.
+    /// Deletes the clock while no autoexpunge is configured, so that this period does not become a
+    /// gap.
     pub(super) async fn stop(tables: &dyn SharedTables) -> Result<(), AdminError> {
         match load::<ExpiryClock>(tables, KEY).await? {
             Some(_) => save(tables, KEY, None).await,

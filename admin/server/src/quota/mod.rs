@@ -131,7 +131,7 @@ fn edited(stored: Option<u64>, setting: Option<LimitSetting>, is_site: bool) -> 
     }
 }
 
-/// Converts a stored limit for a reply.
+/// Converts a stored quota limit to its form in an API reply.
 fn shown(stored: Option<u64>, is_site: bool) -> LimitSetting {
     match stored {
         None if is_site => LimitSetting::Unlimited,
@@ -152,7 +152,7 @@ fn decode<T: DeserializeOwned>(stored: &[u8]) -> Result<T, AdminError> {
         .map_err(|error| AdminError::Internal(format!("cannot decode a quota record: {error}")))
 }
 
-/// Reads a record of the sweep.
+/// Reads a record of the quota sweep's state from its cluster-wide table.
 async fn load<T: DeserializeOwned>(
     tables: &dyn SharedTables,
     key: &[u8],
@@ -161,7 +161,7 @@ async fn load<T: DeserializeOwned>(
     stored.as_deref().map(decode).transpose()
 }
 
-/// Writes a record of the sweep; `None` deletes it.
+/// Writes a record of the quota sweep's state; `None` deletes it.
 async fn save(
     tables: &dyn SharedTables,
     key: &[u8],

@@ -34,13 +34,13 @@ use crate::{
 /// Interval at which to call [`QuotaSweeper::tick`]: at most 100 accounts per second are visited.
 pub const QUOTA_SWEEP_TICK: Duration = Duration::from_secs(5);
 
-/// Pause between two passes, unless a setting changes.
+/// Pause between two passes over all accounts, unless a setting changes.
 const PASS_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two passes that also expire mail.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(3_600);
-/// Timeout for one account.
+/// Timeout for processing one account.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout for reading the summary, which must not delay a metrics scrape.
+/// Timeout for reading the quota summary, which must not delay a metrics scrape.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Usage at which an account counts as full. Mail that does not fit is deferred, so few accounts
@@ -70,7 +70,7 @@ pub struct QuotaSummary {
     pub full: u64,
     /// Number of other accounts that use at least 95%.
     pub nearly_full: u64,
-    /// Fullest of these accounts, with their usage in percent.
+    /// Accounts with the highest quota usage, with their usage in percent.
     fullest: Vec<(u64, Address)>,
 }
 
@@ -95,14 +95,14 @@ struct Pass {
 /// Work to do for one account.
 struct Visit<'a> {
     record: &'a AccountRecord,
-    /// Expected limits; `None` if the account cannot have any.
+    /// Quota limits that the account's shard should enforce; `None` if the account cannot have any.
     limit: Option<QuotaLimit>,
     ages: Vec<(SpecialUse, Duration)>,
     clock: Option<&'a ExpiryClock>,
     now: Timestamp,
 }
 
-/// Usage in percent, and the first failure of the steps that do not depend on each other.
+/// Result for one account: quota usage in percent, and the first error of its independent steps.
 type Visited = (Option<u64>, Result<(), AdminError>);
 
 impl Default for QuotaSweeper {
@@ -141,7 +141,7 @@ impl QuotaSweeper {
         })))
     }
 
-    /// Returns the pass if this page was its last.
+    /// Visits the next page of accounts. Returns the completed pass if that page was the last.
     async fn advance(
         &mut self,
         admin: &RequestHandler,

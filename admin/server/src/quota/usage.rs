@@ -21,17 +21,18 @@ use crate::{
 /// Accounts per page.
 const PAGE_ACCOUNTS: u32 = 500;
 
-/// Timeout for one account in a list: longer than a failover, shorter than the store's deadline.
+/// Timeout for reading one account's usage: longer than a failover, shorter than the store's
+/// deadline.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeouts after which a shard's other accounts on the page are not tried. A single timeout may
-/// be due to the account, which may be moving.
+/// Number of timeouts after which a shard's other accounts on the page are not tried. A single
+/// timeout may be due to the account, which may be moving.
 const SHARD_TIMEOUTS_MAX: usize = 3;
 
 /// Page of the directory's accounts.
 pub(super) struct AccountPage {
     pub(super) records: Vec<AccountRecord>,
-    /// Defaults that apply to these accounts.
+    /// Default quotas that apply to the accounts on this page.
     pub(super) defaults: QuotaDefaults,
     /// Last address, if more accounts follow.
     pub(super) next: Option<Address>,
@@ -158,7 +159,7 @@ pub(crate) async fn run_on_shards<T: Send>(
     }
 }
 
-/// Returns the used part of the tighter limit, rounded down; `None` without limits.
+/// Returns the usage in percent of the tighter quota limit, rounded down; `None` without limits.
 pub(super) fn used_percent(usage: &QuotaUsage) -> Option<u64> {
     let storage = percent(usage.storage_bytes, usage.limit.storage_bytes);
     storage.max(percent(usage.messages, usage.limit.messages))

@@ -28,14 +28,14 @@ use crate::request_handler::{AdminError, RequestHandler};
 
 /// Usage at which the first warning is sent, in percent.
 const FILLING_PERCENT: u64 = 80;
-/// Usage at which the second warning is sent.
+/// Usage at which the second warning is sent, in percent.
 pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
 /// Percentage points by which usage must fall below a threshold before its warning is repeated.
 const HYSTERESIS_PERCENT: u64 = 5;
 
-/// Lifetime of a record, so that the records of removed accounts expire.
+/// Lifetime of a warning record, so that the records of removed accounts expire.
 const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
-/// Age at which a record that is still needed is written again.
+/// Age at which a warning record that is still needed is written again.
 const RECORD_RENEWAL: Duration = Duration::from_secs(30 * 86_400);
 
 /// Warning state of one account.
@@ -46,12 +46,12 @@ struct Warned {
     threshold: u64,
     /// True until the warning is known to be in the mailbox.
     is_pending: bool,
-    /// Time of the record, which identifies a pending warning.
+    /// Time at which the record was written, which identifies a pending warning.
     written: Timestamp,
 }
 
 impl Warned {
-    /// Returns the state for the current usage.
+    /// Returns the warning state for the current usage.
     fn next(self, percent: u64, now: Timestamp) -> Warned {
         let highest = |percent: u64| {
             let thresholds = [NEARLY_FULL_PERCENT, FILLING_PERCENT];
@@ -101,7 +101,7 @@ impl RequestHandler {
         Ok(())
     }
 
-    /// Replaces the state; false if it is no longer as `expected`.
+    /// Replaces the warning state by compare-and-set; false if it no longer equals `expected`.
     async fn swap_warned(
         &self,
         account: AccountId,

@@ -17,8 +17,8 @@ const ANYONE: &str = "anyone";
 const LOCAL: &str = "local";
 const MEMBERS: &str = "members";
 
-/// Maximum number of entries for one alias. Each group costs a lookup at RCPT; a longer list
-/// belongs in a group.
+/// Maximum number of permitted senders for one alias. Each group costs a lookup at RCPT; a longer
+/// list belongs in a group.
 const ENTRIES_MAX: usize = 100;
 
 impl RequestHandler {
@@ -49,7 +49,7 @@ impl RequestHandler {
         })
     }
 
-    /// Fills in the senders of the aliases that are restricted.
+    /// Fills in the permitted senders of each restricted alias.
     pub(crate) async fn with_alias_senders(
         &self,
         mut aliases: Vec<AliasInfo>,
@@ -67,7 +67,7 @@ impl RequestHandler {
         Ok(aliases)
     }
 
-    /// Returns the records that the entries stand for; none for `anyone`.
+    /// Returns the policy records for a list of permitted senders; none for `anyone`.
     async fn parse_alias_senders(
         &self,
         owner: &PolicySubject,
@@ -133,7 +133,7 @@ impl RequestHandler {
         }
     }
 
-    /// Returns the alias with exactly this address, as its record spells it.
+    /// Returns the alias with exactly this address, spelled as in its directory record.
     async fn stored_alias(&self, address: &Address) -> Result<Option<Address>, AdminError> {
         let address = self.directory.canonical_address(address).await?;
         let passed = self.directory.traversed_aliases(&address).await?;
@@ -141,7 +141,7 @@ impl RequestHandler {
         Ok(outermost.filter(|alias| alias.to_lowercase() == address.to_lowercase()))
     }
 
-    /// Lists the entries of one alias as they are typed; `None` if anyone may send mail to it.
+    /// Lists an alias's permitted senders in command-line syntax; `None` if anyone may send.
     async fn describe_alias_senders(
         &self,
         records: &[Stored<AliasSenders>],

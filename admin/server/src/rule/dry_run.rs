@@ -1,4 +1,4 @@
-//! `rule test`: tries the rules on a described message, without counting hits.
+//! `rule test`: evaluates the access rules for a hypothetical message, without counting hits.
 
 use mailrook_admin_api::{RuleReply, RuleTestDestination, RuleTestMatch, RuleTestMessage};
 use mailrook_rules::{
@@ -16,7 +16,7 @@ use crate::{AdminError, RequestHandler, access::DomainScope};
 const DESTINATIONS_MAX: usize = 200;
 
 impl RequestHandler {
-    /// Lists and counts only the destinations in `scope`.
+    /// Evaluates the rules for a test message. Lists and counts only the destinations in `scope`.
     pub(crate) async fn test_rules(
         &self,
         scope: &DomainScope,

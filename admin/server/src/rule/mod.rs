@@ -22,7 +22,7 @@ use super::{
     request_handler::{AdminError, AdminResult, PAGE, RequestHandler},
 };
 
-/// Characters of an id: digits and letters, without `i`, `l`, `o` and `u`, which are misread.
+/// Characters of a rule id: digits and letters, without `i`, `l`, `o` and `u`, which are misread.
 const ID_ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 
 /// Length of an id. With 40 random bits, the probability of a collision among 10,000 rules is 1 in

@@ -8,7 +8,7 @@ use mailrook_types::{Address, Timestamp};
 use super::{LISTED_MAX, owner_addresses, retain_visible, truncate};
 use crate::{AdminError, RequestHandler, access::DomainScope};
 
-/// Maximum length of an administrator's reason, which `status` prints on one line.
+/// Maximum length of an administrator's reason for a hold, which `status` prints on one line.
 const REASON_CHARS_MAX: usize = 200;
 
 /// Maximum number of holds that `status` names.
@@ -40,7 +40,7 @@ pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> 
 }
 
 impl RequestHandler {
-    /// Places a hold. An existing hold keeps its cause.
+    /// Places a hold on an account's outbound mail. An existing hold keeps its cause.
     pub(super) async fn place_hold(
         &self,
         address: &Address,
@@ -76,7 +76,7 @@ impl RequestHandler {
         Ok(hold_reply(account.address, record.hold, false))
     }
 
-    /// Ends a hold, and restarts the counts that can cause one.
+    /// Lifts a sending hold, and resets the counters that can trigger one.
     pub(super) async fn end_hold(&self, address: &Address) -> Result<SendingReply, AdminError> {
         let account = self.known_account(address).await?;
         let (record, version) = HoldRecord::fetch(&*self.directory, account.id).await?;
@@ -98,7 +98,7 @@ impl RequestHandler {
     }
 }
 
-/// Returns the oldest holds, and the number of further ones.
+/// Returns the oldest holds, and the number of holds omitted.
 async fn holds(
     directory: &dyn AccountDirectory,
     scope: &DomainScope,

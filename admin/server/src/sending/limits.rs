@@ -91,7 +91,7 @@ impl RequestHandler {
         Ok(SendingReply::LimitList { owners, omitted })
     }
 
-    /// Changes the limits that are named, and keeps the others.
+    /// Changes the sending limits that the request specifies, and keeps the others.
     async fn change_limits(
         &self,
         owner: PolicySubject,

@@ -71,7 +71,7 @@ impl RequestHandler {
     }
 }
 
-/// Keeps the records of the scope, and those of the site, which it inherits.
+/// Keeps only the records in the caller's scope, and the site-wide ones that it inherits.
 async fn retain_visible<P: Send + Sync>(
     directory: &dyn AccountDirectory,
     scope: &DomainScope,

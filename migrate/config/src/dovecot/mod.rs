@@ -43,7 +43,7 @@ const LISTENERS: [(&str, &str, &str, &str); 5] = [
     ),
 ];
 
-/// Settings that are built in, or only concern Dovecot's own workings.
+/// Settings whose behaviour is built into Mailrook, or that only concern Dovecot's internals.
 const NOT_NEEDED: &str = "
     auth_cache_* auth_verbose* auth_debug* base_dir first_valid_* last_valid_* *log_path
     log_timestamp login_greeting mail_debug mail_gid mail_uid mail_home mail_access_groups

@@ -49,7 +49,7 @@ pub(super) fn add_domains(main: &mut MainCf<'_>, plan: &mut Plan) -> HostedDomai
     }
 }
 
-/// Takes a list of domains, omitting the machine's non-public host names.
+/// Consumes a parameter that lists domains, omitting the machine's non-public host names.
 pub(super) fn listed_domains(main: &mut MainCf<'_>, name: &str, plan: &mut Plan) -> Vec<Domain> {
     let Some(list) = main.take(name, plan) else {
         return Vec::new();

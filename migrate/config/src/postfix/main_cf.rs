@@ -17,7 +17,7 @@ const TEXT_TABLES: [&str; 7] = ["hash", "btree", "lmdb", "cdb", "dbm", "sdbm", "
 /// Parameters of `main.cf`.
 pub(super) struct MainCf<'a> {
     pub(super) dir: &'a ConfigDir,
-    /// Values by name, for references.
+    /// Parameter values by name, for expanding `$name` references.
     values: HashMap<String, String>,
     /// Parameters that have not been translated yet, in file order.
     pub(super) remaining: Vec<Setting>,

@@ -9,7 +9,7 @@ mod settings;
 use self::main_cf::MainCf;
 use crate::{config_dir::ConfigDir, plan::Plan};
 
-/// Parameters that are built in, or only concern Postfix's own workings.
+/// Parameters whose behaviour is built into Mailrook, or that only concern Postfix's internals.
 const NOT_NEEDED: &str = "
     alias_database append_dot_mydomain biff broken_sasl_auth_clients compatibility_level
     debug_peer_level debugger_command disable_vrfy_command *_directory mail_name mail_owner

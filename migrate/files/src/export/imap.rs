@@ -148,8 +148,8 @@ impl Remote {
         Ok(())
     }
 
-    /// Returns a folder's name at the destination: that of the folder with the same special use, or
-    /// else its own.
+    /// Returns a folder's name at the destination: the name of the destination's folder with the
+    /// same special use, or else the local name.
     fn name(&self, name: &MailboxName, account: &FolderList, report: &mut Report) -> Vec<u8> {
         let folder = account.folders.iter().find(|folder| folder.name == *name);
         if let Some(special_use) = folder.and_then(|folder| folder.special_use)

@@ -47,7 +47,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Describes the failure of a message.
+/// Describes a failure to export a message.
 pub(super) fn message_problem(folder: &Folder, uid: Uid, reason: &str) -> Problem {
     Problem::new(format!("{}, UID {uid}", folder.name), reason)
 }

@@ -19,7 +19,7 @@ use super::{
 
 pub(super) struct FolderImport<'a, 'b> {
     import: &'a mut Import<'b>,
-    /// True if the folders that are opened get subscribed.
+    /// True if the import subscribes to each folder that it opens.
     subscribes: bool,
     /// Folders that have been opened; `None` in a dry run, for one that does not exist.
     opened: HashMap<MailboxName, Option<OpenedFolder>>,
@@ -257,7 +257,7 @@ impl FolderImport<'_, '_> {
         Ok(())
     }
 
-    /// Returns the UIDL to store for a message; `None` if POP3 derives the right one.
+    /// Returns the UIDL to store for a message; `None` if it equals the default that POP3 derives.
     fn uidl(
         &mut self,
         inbox: &Folder,
@@ -335,7 +335,7 @@ impl FolderImport<'_, '_> {
     }
 }
 
-/// A login name without a domain is taken to be in the owner's domain.
+/// Parses an ACL entry. A login name without a domain is taken to be in the owner's domain.
 fn parse_acl_entry(entry: &AclEntry, owner: &Address) -> Result<(Grantee, Rights), String> {
     let user = |text: &str| {
         Address::parse(text)

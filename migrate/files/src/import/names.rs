@@ -20,7 +20,7 @@ impl Names {
         Names { into }
     }
 
-    /// Maps the source's folders, in their order.
+    /// Maps the source's folders, to local folders, preserving their order.
     pub(super) fn map_folders(&self, source: &Source, report: &mut Report) -> Vec<MappedFolder> {
         let foreign: Vec<_> = source
             .folders
@@ -63,7 +63,7 @@ impl Names {
         Some(source.subscriptions.as_ref()?.iter().map(map).collect())
     }
 
-    /// Maps a Gmail label. Gmail's own labels go to the account's folders with those uses.
+    /// Maps a Gmail label to a folder. System labels map to the matching special-use folders.
     pub(super) fn map_label(&self, label: &Label, account: &FolderList) -> MappedFolder {
         let (name, special_use) = match label {
             Label::Inbox => ("INBOX", None),

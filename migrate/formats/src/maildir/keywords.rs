@@ -8,7 +8,7 @@ use crate::{Problem, SpillMap, files};
 /// each.
 pub(super) const DOVECOT_FILE: &str = "dovecot-keywords";
 
-/// Reads the keyword of each letter.
+/// Reads Dovecot's mapping from flag letters to keywords.
 pub(super) fn read_dovecot(folder: &Path) -> Result<HashMap<char, String>, Problem> {
     let text = files::read_text(&folder.join(DOVECOT_FILE))?.unwrap_or_default();
     let parse = |line: &str| {

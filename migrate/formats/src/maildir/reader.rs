@@ -46,7 +46,7 @@ struct Reader {
     uidl_validity: Option<UidValidity>,
     letters: HashMap<char, String>,
     courier_keywords: SpillMap<Vec<String>>,
-    /// [`MessageDetails`] in JSON.
+    /// [`MessageDetails`] of each exported message, in JSON.
     details: SpillMap<String>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn open_folder(directory: &Path) -> Result<FolderReader, Problem> {
     })
 }
 
-/// Sort key of a file: by UID, and then those without one by their creation time and name.
+/// Sort key of a file: files with a UID sort first, by UID; the rest by creation time and name.
 fn reading_order(uid: Option<Uid>, unique: &str, path: &OsStr) -> Vec<u8> {
     if let Some(uid) = uid {
         return [&[0][..], &uid.get().to_be_bytes()].concat();

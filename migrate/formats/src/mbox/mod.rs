@@ -22,7 +22,7 @@ use mailrook_types::SystemFlags;
 /// fields such as `Status`. The value is the message's details as JSON.
 const EXPORT_FIELD: &[u8] = b"X-Mailrook-Export:";
 
-/// Letters of `X-Status`.
+/// Letters in the `X-Status` header field, with their flags.
 const X_STATUS_LETTERS: [(char, SystemFlags); 4] = [
     ('A', SystemFlags::ANSWERED),
     ('F', SystemFlags::FLAGGED),

@@ -16,7 +16,7 @@ use crate::{
     files, line_endings::lines, manifest::MessageDetails, message::dovecot_uidl,
 };
 
-/// Fields of Dovecot, UW IMAP and mutt.
+/// Header fields in which Dovecot, UW IMAP and mutt store metadata.
 const SERVER_FIELDS: [&str; 5] = ["status", "x-status", "x-keywords", "x-uid", "x-imapbase"];
 
 const THUNDERBIRD_FIELDS: [&str; 3] = ["x-mozilla-status", "x-mozilla-status2", "x-mozilla-keys"];
@@ -132,7 +132,7 @@ struct Parser {
 }
 
 impl Parser {
-    /// Returns `None` for a deleted message.
+    /// Parses a message and its metadata. Returns `None` for a deleted message.
     fn parse(&mut self, raw: &RawMessage) -> Option<Message> {
         let mut message = Message {
             date: separator::date(&raw.separator),

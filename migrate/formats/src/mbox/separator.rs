@@ -56,7 +56,7 @@ pub fn starts_with_field(text: &[u8]) -> bool {
     name > 0 && text.get(name) == Some(&b':')
 }
 
-/// Words after `From`.
+/// Returns the words after `From` in a separator line.
 fn words(line: &[u8]) -> Vec<String> {
     let line = String::from_utf8_lossy(line);
     line.split_whitespace().skip(1).map(str::to_owned).collect()

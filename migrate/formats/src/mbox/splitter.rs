@@ -10,7 +10,7 @@ use super::{
     separator::{self, Origin, starts_with_field},
 };
 
-/// Size of a read.
+/// Number of bytes read from the stream at a time.
 const READ_BYTES: u64 = 256 << 10;
 
 /// Maximum length of a line that is examined as a whole; longer ones are handled in pieces.
@@ -43,14 +43,14 @@ pub struct RawMessage {
     pub separator: Vec<u8>,
     /// Bytes after the separator, without the final empty line.
     pub content: Vec<u8>,
-    /// True if `Content-Length` was right, so that nothing is quoted.
+    /// True if `Content-Length` was correct, so `From ` lines in the body are not quoted.
     pub has_length: bool,
 }
 
 /// Failure to read the message at an offset.
 #[derive(Debug)]
 pub enum SplitError {
-    /// The message exceeds the limit. The messages after it are read.
+    /// The message exceeds the size limit. Reading continues with the next message.
     TooLarge(u64),
     /// The stream failed, and the rest is lost.
     Read(u64, io::Error),

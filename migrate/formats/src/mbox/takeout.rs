@@ -12,7 +12,7 @@ enum Meaning {
     Unread,
     Starred,
     Important,
-    /// Implied by the other labels.
+    /// A label that the message's other labels imply.
     Redundant,
 }
 
@@ -95,7 +95,7 @@ fn meaning(name: &str) -> Option<Meaning> {
 
 /// Splits at commas. A label with a comma or a quote is quoted as in CSV (RFC 4180 §2).
 fn split(list: &str) -> Vec<String> {
-    /// Gmail's limit for an account is 10,000; a message has a handful.
+    /// Maximum labels per message. Gmail allows 10,000 per account; a message has a handful.
     const LABELS_MAX: usize = 10_000;
     let mut is_quoted = false;
     let is_separator = |c: char| {

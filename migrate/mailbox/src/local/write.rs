@@ -17,8 +17,8 @@ use tokio::{sync::oneshot, task::spawn_blocking};
 use super::LocalAccount;
 use crate::{AddOutcome, AddedMessages, Folder, ForeignMessage, MailError, internal_date};
 
-/// Size at which a command is full. The store client sends up to 384 KiB inline; more would be
-/// uploaded first, and so be written twice.
+/// Size at which a store command is full. The store client sends up to 384 KiB inline; more would
+/// be uploaded first, and so be written twice.
 const COMMAND_BYTES: usize = 360 << 10;
 
 /// Maximum number of UIDLs or UID ranges in a command: 260 KB at most.
@@ -178,7 +178,8 @@ impl LocalAccount {
     }
 }
 
-/// Prepares the runs in order, without waiting for the caller. Returns a receiver for each.
+/// Parses and compresses runs of messages in the background, in order. Returns a receiver for each
+/// run.
 fn prepare_in_background(
     runs: Vec<Vec<ForeignMessage>>,
 ) -> Vec<oneshot::Receiver<Vec<Result<Prepared, StoreError>>>> {
