@@ -38,8 +38,8 @@ const VARIABLE: &str = "MAILROOK_LOG";
 /// (systemd.exec(5)).
 const JOURNAL_VARIABLE: &str = "JOURNAL_STREAM";
 
-/// Log filter that silences libraries that dump their internal state; the calling code logs what is
-/// relevant.
+/// Log filter that silences libraries that dump their internal state; Mailrook's own code logs the
+/// relevant events.
 const DUMPING: &str = "openraft=off,hickory_net=off,hickory_proto=off";
 
 /// Initializes logging for this process. Can be called only once.
@@ -120,7 +120,7 @@ impl LogDestination {
     }
 }
 
-/// Writes events as lines.
+/// Builds the `tracing` layer that writes each event as a log line.
 fn lines<S, W>(
     format: LogFormat,
     destination: LogDestination,

@@ -1,8 +1,8 @@
 //! Revocation of proxied sessions whose user has no account and is hosted on the domain's external
 //! back end.
 //!
-//! Such a session ends when its user has an account that the revocation log names, or when the
-//! domain's back end changes, which leaves a gap in the log.
+//! Such a session ends when the revocation log names an account with the user's address, or when
+//! the domain's back end changes, which appears as a gap in the revocation log.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -46,7 +46,7 @@ const READ_AHEAD: usize = 16;
 
 static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
 
-/// Last use of an app password.
+/// Time, protocol and client network of the last login with an app password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppPasswordUse {
     /// Time of the login. Later logins within an hour are not recorded.

@@ -41,7 +41,7 @@ pub struct AppPasswordInfo {
     pub scopes: Vec<CredentialScope>,
     /// Creation time.
     pub created: Timestamp,
-    /// Last use; `None` if it was never used.
+    /// Last login with the app password; `None` if it was never used.
     pub last_use: Option<AppPasswordUse>,
 }
 

@@ -13,9 +13,9 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{LoginFailure, login::log_unavailable};
 
-/// Maximum concurrent checks per node; below Dovecot's default of 100 login processes.
+/// Maximum concurrent password checks per node; below Dovecot's default of 100 login processes.
 const CHECKS_MAX: usize = 64;
-/// Timeout for a check. Dovecot delays its response to a failed login by up to 15 seconds.
+/// Timeout for a password check. Dovecot delays its response to a failed login by up to 15 seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Verifies a password by logging in to an external back end.

@@ -46,7 +46,7 @@ pub struct BrowserLoginFacts {
     pub has_password: bool,
     /// True if the account is synced from LDAP, where its password is changed.
     pub is_synced: bool,
-    /// True if the user was authenticated so recently that changes need no password.
+    /// True if the login is so recent that credential changes do not require the password again.
     pub is_recent: bool,
 }
 
@@ -82,7 +82,7 @@ pub enum BrowserLoginFailure {
     Credentials,
     /// The password is correct, but the second-factor code is missing, incorrect or already used.
     CodeRequired,
-    /// The password is correct, but too many incorrect codes have been entered.
+    /// The password is correct, but too many wrong second-factor codes have been entered.
     Wait(Duration),
     /// The password is correct, but this request requires an app password.
     AppPasswordNeeded,
@@ -484,8 +484,8 @@ impl BrowserLogins {
         recheck_sessions(&*self.directory, user.account).await
     }
 
-    /// Terminates the matching sessions of an account and their event streams, and returns their
-    /// number. Without a match, the directory is not written.
+    /// Terminates the matching sessions of an account and their event streams, and returns the
+    /// number of sessions. If none matches, nothing is written to the directory.
     pub(crate) async fn end_sessions_where(
         &self,
         account: AccountId,

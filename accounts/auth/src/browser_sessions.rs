@@ -72,10 +72,10 @@ pub struct BrowserSession {
     pub(crate) login: SessionLogin,
 }
 
-/// Valid browser sessions with their users' email addresses, most recently used first.
+/// List of valid browser sessions with their users' email addresses, most recently used first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrowserSessionList {
-    /// The sessions.
+    /// Each session with its user's email address.
     pub sessions: Vec<(Address, BrowserSession)>,
     /// True if the list may be incomplete.
     pub is_truncated: bool,
@@ -94,7 +94,7 @@ pub struct RequestUser {
     pub address: Address,
     /// Browser session; `None` if the request was authenticated by password or token.
     pub session: Option<BrowserSessionId>,
-    /// Credentials of a request without a session.
+    /// Credentials that authenticated the request, if it has no browser session.
     pub(crate) grant: Option<LoginGrant>,
     /// Expiry time of a single sign-on session.
     pub(crate) sign_on_ends_at: Option<Timestamp>,
@@ -115,7 +115,8 @@ struct TrustedCheck {
 /// Authentication method that started a session. The variants are stored, so only append to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SessionLogin {
-    /// Login form, with the password of this [version](mailrook_store_api::meta::Credential::version).
+    /// Password login through the form; holds the password's
+    /// [version](mailrook_store_api::meta::Credential::version).
     Password(u64),
     /// Single sign-on.
     Provider(ProviderGrant),
@@ -135,9 +136,9 @@ struct Row<Login = SessionLogin> {
 /// Stored row format. Append-only: the variant index is the format version.
 #[derive(Serialize, Deserialize)]
 enum StoredRow {
-    /// Session with the version of its password.
+    /// Session that began with a password login; holds the password's version.
     V1(Row<u64>),
-    /// Any other kind of session; requires feature level 13.
+    /// Single sign-on or console session; requires feature level 13.
     V2(Row),
 }
 
@@ -454,7 +455,7 @@ async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreE
     tables.update(vec![delete]).await.map(|_| ())
 }
 
-/// True if the account still allows a session that was authenticated this way.
+/// True if the account still allows a session that began with the given authentication method.
 fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
     let mut passwords = record.credentials.iter();
     record.enabled

@@ -3,7 +3,7 @@
 //! They are stored with the webmail's sessions, so listing and terminating browser sessions covers
 //! both kinds. Neither kind is accepted in place of the other. A console session needs a second
 //! factor or single sign-on, has a fixed lifetime, and is read from the store for every request.
-//! Roles are left to the caller.
+//! The caller must check the user's admin role.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::{
 /// Lifetime of a console session: a working day (NIST SP 800-63B-3 §4.2.3).
 pub const CONSOLE_SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
-/// User who has authenticated strongly enough for the console.
+/// User who has authenticated for the admin console, with a second factor or single sign-on.
 pub struct ConsoleLogin {
     /// Account of the user.
     pub account: AccountId,
@@ -37,7 +37,7 @@ pub struct ConsoleLogin {
 /// Reason why a password login to the console failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsoleLoginFailure {
-    /// The webmail would refuse the login too.
+    /// The login failed for a reason that also applies to webmail logins.
     Login(BrowserLoginFailure),
     /// The password is correct, but this account has no second factor.
     NoSecondFactor(Address),
@@ -50,13 +50,13 @@ pub struct ConsoleUser {
     pub account: AccountId,
     /// Current address of the account.
     pub address: Address,
-    /// Id of the role assignment under which the session began.
+    /// Id of the admin role assignment that the user had when the session began.
     pub assignment: u64,
     /// Expiry time of the session.
     pub ends_at: Timestamp,
 }
 
-/// Stored part of a console session.
+/// Console-specific data in the stored row of a browser session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConsoleGrant {
     proof: ConsoleProof,
@@ -80,7 +80,8 @@ impl<E: Into<BrowserLoginFailure>> From<E> for ConsoleLoginFailure {
 }
 
 impl BrowserLogins {
-    /// Checks a password and a code, with the same throttle and log lines as the webmail's login.
+    /// Checks a password and a second-factor code, with the same throttle and log lines as the
+    /// webmail's login.
     ///
     /// # Errors
     /// Fails unless both are correct.

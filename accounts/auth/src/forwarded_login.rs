@@ -1,9 +1,9 @@
 //! Logins that the proxy must forward because the user is hosted on an external back end.
 //!
-//! A password goes to the back end, which alone decides. Any other proof (SCRAM, a token, an app
-//! password, a master login) is verified here, and the proxy then logs in with the back end's own
-//! master credentials. The password of an account that is synced from LDAP is verified here too, and
-//! passed on only if the back end has no such credentials.
+//! A password is forwarded to the back end, which alone verifies it. Any other credential (SCRAM, a
+//! token, an app password, a master login) is verified here, and the proxy then logs in with the
+//! back end's own master credentials. The password of an account that is synced from LDAP is
+//! verified here too, and passed on only if the back end has no such credentials.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ use crate::{
 /// more.
 pub const SWITCH_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Interval at which a waiting login reads its account. The read is local, under the node's lease.
+/// Interval at which a login that waits for a cutover re-reads its account. The read is local,
+/// under the node's lease.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Login that must be passed on to a back end. The session reports the back end's verdict with
@@ -33,7 +34,7 @@ const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct ForwardedLogin {
     /// Address of the user.
     pub address: Address,
-    /// The back end.
+    /// External back end that hosts the user.
     pub backend: Box<BackendRecord>,
     /// Login name at the back end.
     pub login_name: String,
@@ -41,12 +42,13 @@ pub struct ForwardedLogin {
     pub password: Option<Password>,
     /// User as authenticated on this node; `None` for a user without an account.
     pub(crate) user: Option<Box<LoggedInUser>>,
-    /// Attempt that the throttle has yet to count.
+    /// Login attempt that the throttle has not counted yet.
     pub(crate) attempt: Option<LoginAttemptFacts>,
     pub(crate) protocol: &'static str,
 }
 
-/// Looks up a login name. Except for submission, waits while the account's cutover is in progress.
+/// Looks up a login name. Except for SMTP submission, waits while the account's cutover is in
+/// progress.
 pub(crate) async fn settled_target(
     directory: &dyn AccountDirectory,
     name: &str,

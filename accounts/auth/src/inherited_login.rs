@@ -25,7 +25,7 @@ use crate::{
     stored_passwords::salt_of,
 };
 
-/// Time for which a login waits for its password to be stored. The next login tries again.
+/// Timeout for storing the password during a login. After a timeout, the next login tries again.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Login whose plaintext password matches none of the account's native verifiers.
@@ -37,8 +37,9 @@ pub(crate) struct InheritedLogin<'a> {
 }
 
 /// Stores a password that the account's back end has just accepted, so that submission needs no
-/// back end and the user can log in after a cutover. Does nothing if the password is known, or if
-/// the account's password was set in this cluster. `record` must have been read before the login.
+/// back end and the user can log in after a cutover. Does nothing if the password is already
+/// stored, or if the account's password was set in this cluster. `record` must have been read
+/// before the login.
 pub async fn learn_password(
     record: &AccountRecord,
     password: &Password,
@@ -83,8 +84,8 @@ pub(crate) fn inherited_password(
 }
 
 impl InheritedLogin<'_> {
-    /// Checks the password against the account's inherited one. If it is correct, stores it and
-    /// returns its index in the record.
+    /// Checks the password against the account's inherited password (one from another server). If
+    /// it is correct, stores it and returns its index in the account record.
     pub(crate) async fn check(
         &self,
         record: &AccountRecord,

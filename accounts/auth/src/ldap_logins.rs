@@ -1,8 +1,9 @@
 //! Password checks for accounts that are synced from LDAP.
 //!
-//! A check asks, in this order: the node's memory, the account's replicated [`PasswordState`], and
-//! the LDAP server. Before a bind, the node notes it in the replicated state. The cluster therefore
-//! sends one bind per account at a time, and a node that dies during a bind cannot hide a failure.
+//! A check consults, in this order: the node's cache, the account's replicated [`PasswordState`],
+//! and the LDAP server. Before a bind, the node notes it in the replicated state. The cluster
+//! therefore sends one bind per account at a time, and a node that dies during a bind cannot hide a
+//! failure.
 
 mod names;
 mod state;
@@ -47,17 +48,17 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(50);
 const KNOWN_PASSWORD_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a login waits for LDAP to come back, once it is known to be down.
 const OUTAGE_WAIT: Duration = Duration::from_millis(500);
-/// Time for which a login waits for other binds of its account.
+/// Maximum time that a login waits for other LDAP binds of the same account to finish.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Interval at which a waiting login reads the account's state.
+/// Interval at which a login that waits for another bind re-reads the account's password state.
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which LDAP is assumed to be down after a failure, unless a request succeeds sooner.
 const OUTAGE_ASSUMED_FOR: Duration = Duration::from_secs(300);
-/// Cache lifetime of a password that was accepted in an outage.
+/// Cache lifetime of a password that was accepted during an LDAP outage.
 const OUTAGE_CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum number of cached passwords, one per account: about 20 MB.
 const CACHED_MAX: usize = 200_000;
-/// Maximum number of checks in progress on a node.
+/// Maximum number of concurrent LDAP password checks on a node.
 const CHECKS_MAX: usize = 10_000;
 
 /// Settings of LDAP logins.
@@ -65,7 +66,7 @@ const CHECKS_MAX: usize = 10_000;
 pub struct LdapLoginSettings {
     /// Time after a successful bind during which the same password is accepted without a new bind.
     pub cache_lifetime: Duration,
-    /// Time after a successful bind during which its password is accepted in an outage.
+    /// Time after a successful bind during which the same password is accepted if LDAP is down.
     pub outage_lifetime: Duration,
     /// Maximum consecutive wrong passwords sent to LDAP per account; 0 for no limit.
     pub failed_binds_max: u64,
@@ -73,7 +74,7 @@ pub struct LdapLoginSettings {
     pub failed_binds_window: Duration,
 }
 
-/// A node's service for the logins of synced accounts.
+/// Per-node password checker for accounts that are synced from LDAP.
 pub struct LdapLogins {
     source: Arc<dyn UserSource>,
     tables: Arc<dyn SharedTables>,
@@ -89,7 +90,8 @@ pub struct LdapLogins {
     stats: Mutex<LdapLoginStats>,
 }
 
-/// Key that identifies a password check. Disabling or relinking an account changes the version.
+/// Key that identifies a password check. Disabling or relinking an account changes its credential
+/// version.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct CheckKey {
     account: AccountId,
@@ -105,7 +107,7 @@ struct CachedPassword {
     expires: Instant,
 }
 
-/// Password to be checked.
+/// Password to be checked against LDAP, with the context of the login.
 pub(crate) struct LdapCheck {
     pub(crate) key: CheckKey,
     pub(crate) entry: EntryId,
@@ -162,7 +164,8 @@ impl CheckKey {
 }
 
 impl LdapCheck {
-    /// Derives the salt, which all nodes must agree on. The entry's ID makes it unique among sites.
+    /// Derives the salt for an account's password hash, which is the same on all nodes. The LDAP
+    /// entry's ID makes it unique among installations.
     fn salt(&self) -> PasswordSalt {
         let mut hasher = blake3::Hasher::new_derive_key("mailrook LDAP password salt 1");
         hasher.update(&self.key.account.0.to_be_bytes());
@@ -175,7 +178,7 @@ impl LdapCheck {
 }
 
 impl LdapLogins {
-    /// Creates the service of a node.
+    /// Creates this node's LDAP password checker.
     pub fn new(
         source: Arc<dyn UserSource>,
         tables: Arc<dyn SharedTables>,

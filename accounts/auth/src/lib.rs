@@ -15,8 +15,9 @@
 //!
 //! The [`RevocationWatcher`] terminates sessions whose access is revoked after login.
 //!
-//! Passwords from another server are upgraded at their first login ([`ForeignPasswords`]). Back ends
-//! are asked about a password through a [`BackendPasswordChecker`], and LDAP through [`LdapLogins`].
+//! Passwords from another server are upgraded at their first login ([`ForeignPasswords`]).
+//! Passwords are checked at external back ends through a [`BackendPasswordChecker`], and in LDAP
+//! through [`LdapLogins`].
 //!
 //! *Architecture Invariant:* this crate is protocol-independent. The session decides how to report
 //! a [`LoginFailure`] to the client. The failure reveals neither whether the user exists nor which

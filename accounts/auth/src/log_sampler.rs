@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Minimum interval between two lines: frequent enough to follow live, and at most six lines a
-/// minute.
+/// Minimum interval between two log lines of the same kind: frequent enough to follow live, and at
+/// most six lines a minute.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Rate limiter for one kind of log line.

@@ -96,7 +96,7 @@ pub struct LoggedInUser {
     pub account: LoginAccount,
     /// Password that was used; `None` for a token or a master login.
     pub password: Option<Credential>,
-    /// Master who logged in for the user.
+    /// Master user who logged in on the user's behalf; `None` for an ordinary login.
     pub master: Option<MasterGrant>,
 }
 
@@ -166,17 +166,17 @@ pub struct LoginDriver {
     protocol: &'static str,
     /// Login name sent by the client, once known.
     user: Option<Box<str>>,
-    /// User that a master wants to act as.
+    /// User that a master user wants to log in as.
     acts_as: Option<Box<str>>,
     /// True once the client has sent a plaintext password that is not in the cache.
     has_plaintext: bool,
-    /// Start of the lookup of the login name in the directory.
+    /// Time at which the directory lookup of the login name started.
     looked_up_at: Option<tokio::time::Instant>,
-    /// Attributes of the attempt that the throttle uses; `None` on a unix socket.
+    /// Attributes of the login attempt, for the throttle; `None` on a unix socket.
     attempt: Option<LoginAttemptFacts>,
     /// Start of the throttling delay.
     waiting_since: Option<Instant>,
-    /// True once the throttle has counted this failure.
+    /// True once the throttle has counted this login as failed.
     is_counted: bool,
     /// True once the failure has been logged.
     is_logged: bool,
@@ -226,8 +226,8 @@ impl LoginDriver {
         LoginDriver::start_as(protocol, mechanism, initial, place).await
     }
 
-    /// Starts a SASL exchange for a protocol that shares another's scope, as ManageSieve shares
-    /// IMAP's. Failures are logged under the name `protocol`.
+    /// Starts a SASL exchange for a protocol that shares another protocol's credential scope, as
+    /// ManageSieve shares IMAP's. Failures are logged under the name `protocol`.
     pub async fn start_as(
         protocol: &'static str,
         mechanism: &str,
@@ -430,7 +430,7 @@ impl LoginDriver {
             && self.ldap_credential().is_none()
     }
 
-    /// Ends the exchange, and leaves the verdict to the back end.
+    /// Ends the SASL exchange, and leaves the password for the external back end to verify.
     async fn forward_password(
         &mut self,
         check: PasswordCheck,
@@ -472,7 +472,7 @@ impl LoginDriver {
         }
     }
 
-    /// Returns the name to authenticate. For a master login, that is the master's.
+    /// Returns the login name to authenticate: for a master login, the master user's name.
     fn find_master(&mut self, name: String, logins: &LoginServices) -> String {
         if master_login::is_master(&name, self.scope, logins) {
             self.acts_as = self.exchange.take_authzid().map(Box::from);
@@ -511,7 +511,7 @@ impl LoginDriver {
         verdict.or_else(|| self.check_ldap_cache(check, logins))
     }
 
-    /// Checks a password that is in no cache.
+    /// Checks a password that was not found in any cache.
     async fn check_password(
         &mut self,
         check: PasswordCheck,
@@ -587,8 +587,9 @@ impl LoginDriver {
         self.attempt = self.attempt.map(more);
     }
 
-    /// Delays the login because of earlier failures, before any lookup, issuer request or hashing.
-    /// Each call uses the information available so far; the delays overlap rather than add up.
+    /// Delays the login because of earlier failed logins, before any lookup, issuer request or
+    /// hashing. Each call uses the information available so far; the delays overlap rather than add
+    /// up.
     async fn wait_for_throttle(&mut self, logins: &LoginServices) {
         if let Some(attempt) = self.attempt {
             let since = *self.waiting_since.get_or_insert_with(Instant::now);

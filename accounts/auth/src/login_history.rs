@@ -1,10 +1,11 @@
 //! Each account's last login per protocol and its recent failed logins, in the table [`LOGIN_HISTORY`].
 //!
-//! A login only changes memory; a background task writes it. Names that match no account are not
-//! recorded: they are unbounded, and some are passwords that were typed into the wrong field.
+//! A login is first recorded in memory; a background task writes it to the table. Names that match
+//! no account are not recorded: they are unbounded, and some are passwords that were typed into the
+//! wrong field.
 //!
-//! The key is the account id followed by a protocol's name, for the last login, or by nothing, for
-//! the failures. All nodes add to the latter with compare-and-set.
+//! The key of a last login is the account id followed by the protocol's name. The key of an
+//! account's failed logins is the account id alone; all nodes add to that row with compare-and-set.
 
 use std::{
     cmp::Reverse,
@@ -37,21 +38,21 @@ const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesiev
 /// Minimum interval between two recorded logins of one account, protocol and client. A JMAP client
 /// logs in with every request.
 const RECORD_INTERVAL: Duration = Duration::from_secs(15 * 60);
-/// Minimum interval between two writes.
+/// Minimum interval between two writes of pending logins to the table.
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for the last write at shutdown.
+/// Timeout for the final write of pending logins at shutdown.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retention of a last login. More than a year, to cover devices that send mail once a year.
 const LOGINS_KEPT_FOR: Duration = Duration::from_secs(400 * 86_400);
 /// Retention of a failed login.
 const FAILURES_KEPT_FOR: Duration = Duration::from_secs(30 * 86_400);
-/// Maximum number of distinct failures per account.
+/// Maximum number of distinct failed logins stored per account.
 const FAILURES_MAX: usize = 10;
-/// Capacity of each map in memory, at some hundred bytes per entry.
+/// Capacity of each in-memory map of logins; an entry takes a few hundred bytes.
 const ENTRIES_MAX: usize = 65_536;
-/// Maximum number of rows in one request, which then fits in a Raft log entry.
+/// Maximum number of rows in one write request, so that the request fits in a Raft log entry.
 const BATCH_MAX: usize = 100;
-/// Number of compare-and-set rounds. The first assumes that there is no row.
+/// Maximum number of compare-and-set attempts. The first assumes that the row does not exist.
 const ATTEMPTS_MAX: usize = 5;
 
 static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
@@ -76,7 +77,7 @@ pub struct LoginRecord {
 pub struct AccountLogins {
     /// Last successful login of each protocol.
     pub last: Vec<LoginRecord>,
-    /// Recent failures.
+    /// Recent failed logins.
     pub failed: Vec<LoginRecord>,
 }
 
@@ -89,7 +90,7 @@ pub struct LoginHistory {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Logins that need not be recorded again for a while.
+    /// Recently recorded logins, which are not recorded again within `RECORD_INTERVAL`.
     recorded: HashMap<(AccountId, &'static str), (Option<IpAddr>, Instant)>,
     logins: HashMap<(AccountId, &'static str), LoginRecord>,
     failures: HashMap<AccountId, Vec<LoginRecord>>,
@@ -229,7 +230,7 @@ pub async fn account_logins(
     Ok(AccountLogins { last, failed })
 }
 
-/// Merges failures into the accounts' rows.
+/// Merges new failed logins into each account's stored row.
 async fn write_failures(
     tables: &dyn SharedTables,
     batch: &[(AccountId, Vec<LoginRecord>)],

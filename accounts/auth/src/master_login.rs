@@ -20,17 +20,17 @@ use crate::{
 
 const SEPARATOR: char = '*';
 
-/// Account that logged in for another user.
+/// Master account that logged in on behalf of another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MasterGrant {
     /// Account of the master.
     pub account: AccountId,
-    /// Credentials version of that account at the login. Any change ends the session.
+    /// Credentials version of the master's account at login time. Any change ends the session.
     pub credentials_version: u64,
 }
 
 impl MasterGrant {
-    /// True if the master's record no longer allows the session.
+    /// True if the master's account record no longer allows the session.
     pub(crate) fn is_revoked(self, master: Option<&AccountRecord>) -> bool {
         master.is_none_or(|master| master.credentials_version > self.credentials_version)
     }
@@ -47,7 +47,7 @@ pub(crate) fn is_master(name: &str, scope: CredentialScope, logins: &LoginServic
         && Address::parse(name).is_ok_and(is_listed)
 }
 
-/// Splits `user*master` into two complete names; `None` unless the second is a master's.
+/// Splits `user*master` into two complete names; `None` unless the second names a master user.
 pub(crate) fn split_name(
     name: &str,
     scope: CredentialScope,

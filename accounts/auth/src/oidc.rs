@@ -40,8 +40,8 @@ use crate::{
     throttle_delay::wait_for_throttle,
 };
 
-/// Time that a user has for signing in at the provider. It exceeds the lifetime of a code, which is
-/// ten minutes at most (RFC 6749 §4.1.2).
+/// Time that a user has for signing in at the provider. It exceeds the lifetime of an authorization
+/// code, which is ten minutes at most (RFC 6749 §4.1.2).
 pub const SIGN_ON_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// Minimum feature level at which all nodes can read single sign-on sessions.
@@ -54,7 +54,7 @@ const SCOPE: CredentialScope = CredentialScope::Browser;
 /// Rate limiter for logging refused logout tokens, which anybody can send.
 static REFUSED_LOGOUT_LOG: LogSampler = LogSampler::new();
 
-/// Sign-ins through an OpenID provider.
+/// Single sign-on service, which signs users in through an OpenID provider.
 pub struct SingleSignOn {
     browsers: Arc<BrowserLogins>,
     client: Arc<OidcClient>,
@@ -66,7 +66,7 @@ pub struct SingleSignOn {
 pub struct SignOnReturn<'a> {
     /// Secret that the browser has kept since [`SingleSignOn::start`].
     pub flow: &'a FlowSecret,
-    /// Response of the provider.
+    /// Authorization response from the OpenID provider.
     pub response: &'a AuthorizationResponse,
     /// Session that the browser had when the sign-in started. It is terminated if it belongs to the
     /// same account.
@@ -94,7 +94,7 @@ pub enum SignOnFailure {
     Denied,
     /// The provider reported another error, or its response is not valid.
     Invalid,
-    /// The provider has not verified the user's address.
+    /// The provider has not verified the user's email address.
     Unverified,
     /// The user has no enabled account.
     NoAccount,
@@ -169,7 +169,7 @@ impl SingleSignOn {
         })
     }
 
-    /// Returns the URL that ends the user's session at the provider, if there is one to visit.
+    /// Returns the URL that ends the user's session at the provider, if one is available.
     pub async fn logout_url(&self, id_token: Option<&str>) -> Option<String> {
         self.client.logout_url(id_token).await
     }
@@ -178,7 +178,7 @@ impl SingleSignOn {
     /// returns their number.
     ///
     /// # Errors
-    /// Fails if the token is not valid, or the sessions may not all have ended.
+    /// Fails if the token is not valid, or if some of the sessions may still be active.
     pub async fn end_sessions(&self, logout_token: &str) -> Result<usize, SignOnFailure> {
         let named = match self.client.verify_logout_token(logout_token).await {
             Ok(named) => named,

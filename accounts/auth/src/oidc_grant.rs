@@ -1,9 +1,10 @@
 //! Validity of browser sessions that were started by single sign-on.
 //!
-//! A password session ends when its password gets a new version. This kind has no password, and the
-//! account may have none either, so it is tied to [`AccountRecord::credentials_version`]. It must
-//! end when the account is disabled or its sessions are killed, but not when the user adds or
-//! removes an app password. The directory's counting tells the two apart:
+//! A password session ends when its password gets a new version. A single sign-on session has no
+//! password, and the account may have none either, so it is tied to
+//! [`AccountRecord::credentials_version`]. It must end when the account is disabled or its sessions
+//! are killed, but not when the user adds or removes an app password. The two cases differ in how
+//! the directory increments the version numbers:
 //!
 //! | change | the account's version | the passwords' versions |
 //! |---|---|---|
@@ -17,10 +18,10 @@ use serde::{Deserialize, Serialize};
 /// Hash of a provider's `sub` or `sid`.
 pub(crate) type ClaimHash = [u8; 32];
 
-/// Stored part of a session that began at the identity provider.
+/// Data stored for a browser session that began at the identity provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProviderGrant {
-    /// State of the account when the session was last checked.
+    /// Summary of the account's credentials when the session was last checked.
     pub(crate) seen: SeenCredentials,
     /// Time at which the user last entered credentials at the provider.
     pub(crate) authenticated_at: Timestamp,
@@ -60,8 +61,7 @@ impl ProviderGrant {
         Timestamp::now() < self.ends_at && self.seen.is_unrevoked(record)
     }
 
-    /// Updates a valid grant to the record's current credentials. Returns true if the grant
-    /// changed.
+    /// Updates a valid grant to the account's current credentials. Returns true if it changed.
     pub(crate) fn catch_up(&mut self, record: &AccountRecord) -> bool {
         let is_behind = self.seen.version < record.credentials_version;
         if is_behind {

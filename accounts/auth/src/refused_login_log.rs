@@ -23,7 +23,8 @@ pub fn log_refused_login(
     log_refused_login_as(protocol(scope), client, user, reason);
 }
 
-/// Logs a failed login under a protocol's name, for a protocol that has no scope of its own.
+/// Logs a failed login under the given protocol name, for a protocol that has no credential scope
+/// of its own.
 pub fn log_refused_login_as(
     protocol: &'static str,
     client: Option<IpAddr>,
@@ -45,7 +46,7 @@ pub fn log_refused_login_as(
     tracing::info!(%client, protocol, reason, user, "login failed");
 }
 
-/// Name of a scope's protocol in the log.
+/// Returns the protocol name that is logged for a credential scope.
 pub(crate) fn protocol(scope: CredentialScope) -> &'static str {
     match scope {
         CredentialScope::Imap => "imap",

@@ -57,8 +57,8 @@ pub struct RevocationWatcher {
     streams: Mutex<HashMap<AccountId, watch::Sender<()>>>,
 }
 
-/// Credentials that a password or token login used, kept to detect their revocation. Stored, as
-/// part of a [`StoredLogin`](crate::StoredLogin).
+/// Credentials that a password or token login used, kept to detect their revocation. This type is
+/// persisted as part of a [`StoredLogin`](crate::StoredLogin).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginGrant {
     credentials_version: u64,
@@ -72,7 +72,7 @@ struct Progress {
     has_log: bool,
     /// Position of the last revocation log entry read.
     position: Option<u64>,
-    /// Accounts to check: those named in the log, and those whose check failed.
+    /// Accounts to check: those named in the revocation log, and those whose last check failed.
     due: BTreeSet<AccountId>,
     /// Accounts that the current full sweep has not checked yet.
     sweep: BTreeSet<AccountId>,

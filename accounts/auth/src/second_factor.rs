@@ -27,7 +27,7 @@ use crate::{AccountChangeError, directory_reads::feature_level, totp};
 /// succeeds with a probability of 1 in 1,400. Recovery codes are still accepted.
 const WRONG_CODES_MAX: i64 = 10;
 const WRONG_CODES_KEPT: Duration = Duration::from_secs(3600);
-/// Retention time of a used code; longer than its validity.
+/// Retention time of a used TOTP code; longer than the code is valid.
 const USED_CODE_KEPT: Duration = Duration::from_secs(600);
 /// Number of recovery codes per account: enough for several lost phones, and few enough to write
 /// down.
@@ -35,7 +35,7 @@ const RECOVERY_CODES: usize = 8;
 /// Length of a recovery code without its hyphen: 50 bits, infeasible to guess at one attempt per
 /// second.
 const RECOVERY_CODE_CHARS: usize = 10;
-/// Letters and digits, excluding easily confused ones.
+/// Characters of a recovery code: letters and digits, excluding easily confused ones.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
 /// New TOTP key. It takes effect once the user confirms it with a valid code.
@@ -47,7 +47,7 @@ pub struct NewTotpKey {
     pub uri: String,
 }
 
-/// Result of checking a code.
+/// Result of checking a TOTP code or recovery code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CodeVerdict {
     /// The code is correct and has now been consumed.
@@ -58,7 +58,7 @@ pub(crate) enum CodeVerdict {
     Wait(Duration),
 }
 
-/// Returns an account's second factor; `None` if it is disabled.
+/// Returns an account's second factor; `None` if the second factor is not enabled.
 ///
 /// # Errors
 /// Fails if the directory is unavailable.
@@ -98,8 +98,8 @@ pub async fn turn_off_second_factor(
     set(directory, address, None).await
 }
 
-/// Enables a second factor on behalf of a user, replacing any other. Returns its key and recovery
-/// codes.
+/// Enables a second factor on behalf of a user, replacing any existing one. Returns its key and
+/// recovery codes.
 ///
 /// # Errors
 /// Fails if the account does not exist or the directory is unavailable.
@@ -163,7 +163,7 @@ pub(crate) async fn turn_on(
     Ok(codes)
 }
 
-/// Verifies a code and consumes it.
+/// Verifies a TOTP code or recovery code, and marks it as used.
 pub(crate) async fn check_code(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,

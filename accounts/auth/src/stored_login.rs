@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::{BrowserLogins, BrowserSessionId, LoginGrant, RequestUser, browser_sessions};
 
 /// Reference to the browser session, password or token of a request. It holds no secret. Its
-/// encoding is stored.
+/// serialized form is persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredLogin {
     session: Option<BrowserSessionId>,
@@ -30,7 +30,8 @@ impl StoredLogin {
         self.session == other.session && self.password() == other.password()
     }
 
-    /// True for a bearer token, whose expiry and revocation at the issuer go unnoticed.
+    /// True if the login used a bearer token. Its expiry or revocation at the issuer is not
+    /// detected.
     pub fn is_token(&self) -> bool {
         self.session.is_none() && self.password().is_none()
     }

@@ -24,14 +24,15 @@ use tokio::time::sleep;
 
 use crate::log_sampler::LogSampler;
 
-/// Sync interval. Including the reader's own interval, a failure counts on all front ends within
-/// two seconds.
+/// Interval between throttle syncs. After one interval to write and one to read, a failed login
+/// counts on all front ends within two seconds.
 pub const THROTTLE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of syncs that follow a login attempt, since an attacker is likely to keep guessing.
+/// Number of throttle syncs that follow a login attempt, since an attacker is likely to keep
+/// guessing.
 const SYNCS_AFTER_LOGIN: u32 = 10;
 
-/// Lifetime of a row; equal to the time for which the throttle counts failures.
+/// Lifetime of a row of failed logins; equal to the time for which the throttle counts them.
 const ROW_LIFETIME: Duration = Duration::from_secs(600);
 
 /// A user's known login network expires after this long without a login from it.

@@ -15,7 +15,7 @@ const DIGITS: usize = 6;
 /// typing time (RFC 6238 §5.2).
 const STEPS_AROUND: u64 = 1;
 
-/// New random key.
+/// Generates a random TOTP key.
 pub(crate) fn random_key() -> Result<TotpKey, getrandom::Error> {
     let mut key = [0; KEY_LEN];
     getrandom::fill(&mut key)?;

@@ -8,13 +8,13 @@ use zeroize::Zeroizing;
 
 use crate::{des_crypt::des_crypt, md5_crypt::md5_crypt};
 
-/// Longest password that libxcrypt hashes. The time of MD5-crypt and SHA-crypt grows with the
-/// length, which the client chooses.
+/// Longest password that libxcrypt hashes. The running time of MD5-crypt and SHA-crypt grows with
+/// the password length, which the client controls.
 const CRYPT_PASSWORD_BYTES_MAX: usize = 511;
 /// Maximum password length that bcrypt uses; it ignores any further bytes.
 const BCRYPT_PASSWORD_BYTES: usize = 72;
 
-/// Algorithm with all its inputs except the password.
+/// Password hash algorithm with all its inputs except the password.
 #[derive(Clone)]
 pub(crate) enum Algorithm {
     /// Digest of the concatenation of prefix, password and suffix.
@@ -185,7 +185,7 @@ impl DigestKind {
 
 /// MD5 states after the outer and the inner key block of HMAC (RFC 2104 §4).
 fn hmac_md5_states(password: &[u8]) -> Vec<u8> {
-    /// RFC 1321 §3.3.
+    /// Initial state of MD5 (RFC 1321 §3.3).
     const INITIAL_STATE: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
     let mut key = Zeroizing::new([0u8; 64]);
     if password.len() > key.len() {

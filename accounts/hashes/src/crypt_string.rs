@@ -195,7 +195,7 @@ fn salt_and_digest(text: &str, salt_len_max: usize, order: &[u8]) -> Option<(Vec
     (salt.len() <= salt_len_max).then(|| (salt.as_bytes().to_vec(), digest))
 }
 
-/// Decodes the Base64 of crypt(3), which begins with the least significant bits.
+/// Decodes the Base64 variant of crypt(3), which encodes the least significant bits first.
 fn decode(text: &str) -> Option<Vec<u8>> {
     let (mut bytes, mut bits, mut count) = (Vec::new(), 0u32, 0);
     for character in text.bytes() {

@@ -27,7 +27,7 @@ use crate::algorithm::Algorithm;
 pub enum ImportedPassword {
     /// The password itself, which the caller must hash before storing it.
     Plaintext(Zeroizing<String>),
-    /// A hash.
+    /// A password hash made by another program.
     Hash(ForeignHash),
 }
 
@@ -38,7 +38,7 @@ pub struct ForeignHash {
     decoded: DecodedHash,
 }
 
-/// Algorithm with its salt and costs, and the output for the correct password.
+/// Hash algorithm with its salt and costs, and the expected output for the correct password.
 #[derive(Clone)]
 struct DecodedHash {
     /// Dovecot's name of the scheme.
@@ -50,7 +50,7 @@ struct DecodedHash {
 /// Reason why a password field cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ForeignHashError {
-    /// The field names no scheme, and there is no default.
+    /// The password field has no `{SCHEME}` prefix, and no default scheme is set.
     #[error("the password has no {{SCHEME}} prefix and is not a crypt(3) hash")]
     NoScheme,
     /// The scheme is not supported. Its name is omitted unless it is a known one, because it may be
@@ -60,12 +60,12 @@ pub enum ForeignHashError {
     /// The value does not have the scheme's syntax or length.
     #[error("malformed or truncated {0} password")]
     Malformed(&'static str),
-    /// Each login attempt would take too much time or memory.
+    /// Verifying the hash would take too much time or memory at each login attempt.
     #[error("the cost of the {scheme} hash exceeds the limit of {limit}")]
     TooCostly {
         /// Name of the scheme.
         scheme: &'static str,
-        /// The limit, with its unit.
+        /// Cost limit that the hash exceeds, with its unit.
         limit: &'static str,
     },
 }
@@ -103,7 +103,7 @@ impl ForeignHash {
         }
     }
 
-    /// Self-contained text form, for storage.
+    /// Returns the hash in a self-contained text form, for storage.
     pub fn reveal(&self) -> &str {
         &self.text
     }

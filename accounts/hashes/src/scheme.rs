@@ -72,7 +72,7 @@ const UNSUPPORTED: [&str; 6] = ["LANMAN", "NTLM", "OTP", "PLAIN-TRUNC", "RPA", "
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Syntax {
     Plaintext,
-    /// A string of crypt(5).
+    /// A hash string in a crypt(5) format.
     Crypt,
     /// Digest of the password.
     Digest(DigestKind),
@@ -159,7 +159,7 @@ impl Scheme {
         }
     }
 
-    /// Removes the encoding of a scheme whose values are text.
+    /// Decodes the hex or Base64 encoding, if any, of a scheme whose values are text.
     fn decode_text(self, value: &str) -> Result<Zeroizing<String>, ForeignHashError> {
         let is_text = matches!(
             self.syntax,

@@ -16,7 +16,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Time that a login waits for the health checks that it starts when all servers are down.
 const RECHECK_WAIT: Duration = Duration::from_secs(1);
 
-/// Client of the servers in `[ldap]`. It connects on demand.
+/// Client for the LDAP servers configured in `[ldap]`. It connects on demand.
 ///
 /// Logins skip a server that has failed, until a check in the background finds it working. A server
 /// that hangs therefore delays only the logins that were sent to it before the first timeout.
@@ -57,8 +57,8 @@ impl LdapClient {
         self.servers.iter().any(|server| server.is_up())
     }
 
-    /// Starts the due health checks of failed servers. If all servers are down, checks them all and
-    /// waits briefly, so that the first login after an outage can succeed.
+    /// Starts a health check of each failed server that is due for one. If all servers are down,
+    /// checks them all and waits briefly, so that the first login after an outage can succeed.
     async fn recheck(&self) {
         let after = match self.has_working_server() {
             true => RECHECK_INTERVAL,

@@ -63,14 +63,14 @@ pub(crate) struct Connection {
     preset: LdapPreset,
 }
 
-/// Number and size of the entries that a search may still return.
+/// Remaining limits on the number and total size of the entries that a search may return.
 struct Budget {
     entries: usize,
     bytes: usize,
 }
 
 impl Budget {
-    /// Budget of a search for all users or all groups.
+    /// Returns the result limits of a search for all users or all groups.
     fn for_listing() -> Budget {
         Budget {
             entries: SEARCH_ENTRIES_MAX,

@@ -1,7 +1,7 @@
 //! Opens connections: TCP, TLS, and the service account's bind.
 //!
 //! StartTLS is negotiated here and not by `ldap3`, whose parser limits neither size nor nesting.
-//! It therefore sees only bytes from a verified server, or from this host.
+//! That parser therefore sees only bytes from a verified server, or from this host.
 
 use std::{io, sync::Arc};
 
@@ -36,7 +36,7 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// Reads the password and the CAs.
+    /// Reads the service account's password and the CA certificates.
     pub fn new(config: &LdapConfig) -> Result<Connector, String> {
         let mut connector = Connector {
             tls: None,
@@ -71,7 +71,7 @@ impl Connector {
         Ok(connection)
     }
 
-    /// Starts TLS where it is required, and verifies the server.
+    /// Starts TLS if it is required, and verifies the server's certificate.
     pub async fn secure(&self, url: &LdapUrl, mut tcp: TcpStream) -> Result<Connection, Failure> {
         let mut settings = LdapConnSettings::new();
         let implicit_tls = self.uses_tls(url);

@@ -16,7 +16,7 @@ pub(crate) struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attribute {
-    /// Name with options, such as `member;range=0-1499`.
+    /// Attribute name with its options, such as `member;range=0-1499`.
     pub description: String,
     pub values: Vec<Vec<u8>>,
 }
@@ -87,7 +87,7 @@ impl Attribute {
         (end != "*").then_some(end)
     }
 
-    /// True if the description has the range option.
+    /// True if the attribute description has the `range` option.
     pub fn is_range(&self) -> bool {
         self.split_range().is_some()
     }
@@ -99,7 +99,7 @@ impl Attribute {
     }
 }
 
-/// Shortens a server's text, and replaces control characters with spaces.
+/// Truncates server-supplied text, and replaces control characters with spaces.
 pub(crate) fn printable(text: &str) -> String {
     let chars = text.chars().take(TEXT_CHARS_MAX);
     let text: String = chars

@@ -20,10 +20,10 @@ use crate::{
 /// Threshold above which a slow search by ID suggests a missing index.
 const SLOW_SEARCH: Duration = Duration::from_millis(500);
 
-/// Maximum number of DNs or aliases listed in a step.
+/// Maximum number of DNs or aliases listed in one diagnostic step.
 const LISTED_MAX: usize = 10;
 
-/// Explains a login on the first server that the service account can bind to.
+/// Diagnoses a login on the first server that the service account can bind to.
 pub(crate) async fn explain(
     servers: &[Arc<Server>],
     login: &str,
@@ -43,7 +43,7 @@ pub(crate) async fn explain(
     explanation
 }
 
-/// Recorder of the steps on one server. Its methods return `None` once a step has failed.
+/// Records the diagnostic steps on one server. Its methods return `None` once a step has failed.
 struct Explainer<'a> {
     server: &'a Server,
     explanation: &'a mut Explanation,
@@ -147,7 +147,8 @@ impl Explainer<'_> {
         entries.pop()
     }
 
-    /// Reads the user. Values that are skipped count as failed steps, but do not stop a login.
+    /// Reads the user's attributes. Skipped values are reported as failed steps, but do not stop a
+    /// login.
     fn read_attributes(&mut self, entry: &Entry) -> Option<User> {
         let server = self.server;
         let (schema, action) = (&server.schema, "read the attributes");

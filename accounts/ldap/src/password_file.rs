@@ -9,7 +9,7 @@ use std::{
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-/// Maximum size of the file; guards against a wrong path.
+/// Maximum size of the password file; guards against a path that names the wrong file.
 const FILE_BYTES_MAX: usize = 4_096;
 
 /// File with a password, which may be replaced while the server runs.

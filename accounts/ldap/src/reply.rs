@@ -1,4 +1,4 @@
-//! Meaning of result codes: the verdict on a password, or a failure with its remedy.
+//! Interprets LDAP result codes as a verdict on a password, or as a failure with its remedy.
 
 use ldap3::{
     LdapResult,
@@ -41,7 +41,7 @@ const MUST_CHANGE: BindVerdict = BindVerdict::Refused("the password must be chan
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub kind: FailureKind,
-    /// Cause and remedy, without secrets.
+    /// Description of the cause and its remedy. It contains no secrets.
     pub text: String,
 }
 

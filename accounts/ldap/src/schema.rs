@@ -13,7 +13,7 @@ use crate::{
     entry::{Entry, printable},
 };
 
-/// Maximum length of an ID; a UUID has 36 characters.
+/// Maximum length of an LDAP entry's ID; a UUID has 36 characters.
 const ID_BYTES_MAX: usize = 128;
 
 /// Maximum length of a login name; the same as for an address.
@@ -30,7 +30,7 @@ const WINDOWS_EPOCH_OFFSET_SECS: i64 = 11_644_473_600;
 
 const DAY_SECS: i64 = 86_400;
 
-/// Filters and attributes of one configuration.
+/// LDAP search filters and attribute names from the configuration.
 pub(crate) struct Schema {
     pub config: LdapConfig,
     user_base: String,
@@ -40,7 +40,7 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    /// Checks the syntax of the filters.
+    /// Builds the schema from the configuration, and checks the syntax of the filters.
     pub fn new(config: &LdapConfig) -> Result<Schema, String> {
         for (key, filter) in [
             ("user_filter", &config.user_filter),
@@ -108,7 +108,7 @@ impl Schema {
         })
     }
 
-    /// Search for the users that also match `filter`, which may be empty.
+    /// Builds the search for users that match both `user_filter` and `filter`, which may be empty.
     pub fn users(&self, filter: &str) -> Search<'_> {
         self.entries(match filter {
             "" => self.config.user_filter.clone(),
@@ -192,7 +192,7 @@ impl Schema {
         }))
     }
 
-    /// Reads a user, and adds the values that it skips to `problems`.
+    /// Reads a user from an LDAP entry, and reports each skipped value in `problems`.
     pub fn user(&self, id: EntryId, entry: &Entry, problems: &mut Vec<String>) -> User {
         let config = &self.config;
         let (address, aliases) = self.addresses(entry, &config.address_attribute, problems);
@@ -223,7 +223,7 @@ impl Schema {
         }
     }
 
-    /// Reads a group without its members, and adds the values that it skips to `problems`.
+    /// Reads a group without its members, and reports each skipped value in `problems`.
     pub fn group(&self, id: EntryId, entry: &Entry, problems: &mut Vec<String>) -> Group {
         // Groups lack attributes such as userPrincipalName.
         let primary = match entry.texts(&self.config.address_attribute).next() {

@@ -1,4 +1,4 @@
-//! One server: its health, and its connections for logins.
+//! One LDAP server: its health state, and its connections for logins.
 //!
 //! Connections come in pairs. One stays bound as the service account and only searches; the other
 //! only carries users' binds. No search therefore ever runs with a user's rights.
@@ -32,7 +32,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// database to fill a page.
 const PAGE_TIMEOUT_FACTOR: u32 = 12;
 
-/// Server with its connections.
+/// One LDAP server with its health state and connections.
 pub(crate) struct Server {
     pub url: LdapUrl,
     pub schema: Arc<Schema>,
@@ -43,11 +43,11 @@ pub(crate) struct Server {
 
 #[derive(Default)]
 struct State {
-    /// Idle pairs, the most recently used last.
+    /// Idle connection pairs, the most recently used last.
     idle: Vec<Pair>,
     /// Time and cause of the last failure; `None` while the server works.
     down: Option<(Instant, String)>,
-    /// True while a background check runs.
+    /// True while a background health check of the server is running.
     is_rechecking: bool,
 }
 
@@ -68,7 +68,7 @@ impl Server {
         }
     }
 
-    /// False from a failure until the next success.
+    /// True unless the server has failed and no request has succeeded since.
     pub fn is_up(&self) -> bool {
         self.state.lock().down.is_none()
     }

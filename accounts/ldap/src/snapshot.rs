@@ -79,14 +79,14 @@ async fn mark_disabled(
 struct Builder<'a> {
     schema: &'a Schema,
     snapshot: Snapshot,
-    /// Entries by the comparison key of their DN.
+    /// Entry IDs, keyed by the normalized form of their DN.
     by_dn: HashMap<String, EntryId>,
-    /// Users by login name; `None` if several have the name.
+    /// User entry IDs by login name; `None` if several users share the name.
     by_login: HashMap<String, Option<EntryId>>,
     /// Users by the SID of their primary group, which does not list them as members.
     by_primary_group: HashMap<Vec<u8>, Vec<EntryId>>,
     ids: HashSet<EntryId>,
-    /// Entries of `snapshot.groups`, in the same order.
+    /// LDAP entries of the groups in `snapshot.groups`, in the same order.
     group_entries: Vec<Entry>,
 }
 

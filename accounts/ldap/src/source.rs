@@ -17,7 +17,8 @@ pub trait UserSource: Send + Sync + 'static {
         password: &'a str,
     ) -> BoxFuture<'a, Result<BindVerdict, SourceError>>;
 
-    /// Looks up a login name or address step by step, and binds if a password is given.
+    /// Diagnoses a login: looks up the name or address step by step, and binds if a password is
+    /// given.
     fn explain<'a>(
         &'a self,
         login: &'a str,
@@ -48,7 +49,7 @@ pub struct Snapshot {
 /// User entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// Stable ID.
+    /// Stable ID of the LDAP entry, which survives renames.
     pub id: EntryId,
     /// Distinguished name.
     pub dn: String,
@@ -69,7 +70,7 @@ pub struct User {
 /// Group entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Stable ID.
+    /// Stable ID of the LDAP entry, which survives renames.
     pub id: EntryId,
     /// Distinguished name.
     pub dn: String,
@@ -83,7 +84,7 @@ pub struct Group {
     pub members: Vec<EntryId>,
 }
 
-/// Entry or value that was skipped.
+/// LDAP entry or attribute value that was skipped because it is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryProblem {
     /// Distinguished name of the entry.
@@ -99,7 +100,7 @@ pub enum BindVerdict {
     Accepted,
     /// The password is wrong.
     WrongPassword,
-    /// The user may not log in, for this reason: disabled, locked, expired, or no longer listed.
+    /// The user may not log in. Holds the reason: disabled, locked, expired, or no longer listed.
     Refused(&'static str),
 }
 
@@ -113,7 +114,7 @@ pub struct SourceError(pub String);
 pub struct Explanation {
     /// Steps in the order taken.
     pub steps: Vec<ExplanationStep>,
-    /// The user, if exactly one entry matched.
+    /// The user, if exactly one LDAP entry matched the login name or address.
     pub user: Option<User>,
 }
 

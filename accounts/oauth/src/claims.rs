@@ -39,10 +39,10 @@ pub enum TokenRefusal {
     /// The issuer reports the token as inactive.
     #[error("the issuer reports the token as inactive")]
     Inactive,
-    /// Another issuer's token.
+    /// The token was issued by a different issuer.
     #[error("token issuer does not match the configured issuer")]
     Issuer,
-    /// Token for another audience.
+    /// The token is intended for a different audience.
     #[error("token audience does not match any configured audience")]
     Audience,
     /// `exp` has passed, or is missing.
@@ -83,7 +83,7 @@ pub enum TokenRefusal {
     ResponseIssuer,
 }
 
-/// Source of the claims, which decides which of them are required.
+/// Source of a token's claims, which determines the claims that are required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClaimsSource {
     /// A JWT, which must contain all required claims.
@@ -136,7 +136,7 @@ pub(crate) fn check_claims(
     })
 }
 
-/// Checks issuer, audience and time. Returns the time of expiry, if there is one.
+/// Checks a token's issuer, audience and validity period. Returns its expiry time, if any.
 pub(crate) fn check_validity(
     claims: &Map<String, Value>,
     settings: &TokenVerifierSettings,

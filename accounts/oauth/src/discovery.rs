@@ -12,8 +12,9 @@ use crate::{
     json_error::{describe_json_error, excerpt},
 };
 
-/// Time for which the result of a fetch is reused. Short, so that a browser is not sent to a
-/// provider that is down; long enough that unauthenticated requests cannot flood the provider.
+/// Time for which fetched provider metadata, or a fetch error, is reused. Short, so that a browser
+/// is not sent to a provider that is down; long enough that unauthenticated requests cannot flood
+/// the provider.
 const RESULT_KEPT_FOR: Duration = Duration::from_secs(5);
 
 /// Validated metadata of a provider.
@@ -32,12 +33,12 @@ pub struct ProviderMetadata {
     pub(crate) wants_secret_in_form: bool,
 }
 
-/// Source of one issuer's metadata.
+/// Fetches and caches one issuer's metadata.
 pub struct ProviderDiscovery {
     issuer: HttpUrl,
     pub(crate) fetcher: HttpFetcher,
     last_fetch: Mutex<Option<(Instant, FetchResult)>>,
-    /// Held during a fetch.
+    /// Lock held while the metadata is being fetched.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
@@ -56,7 +57,7 @@ struct Document {
 }
 
 impl ProviderDiscovery {
-    /// Prepares the discovery without contacting the issuer.
+    /// Creates the metadata fetcher without contacting the issuer.
     pub fn new(
         issuer: &HttpUrl,
         ca_file: Option<&Path>,

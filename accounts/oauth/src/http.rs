@@ -33,7 +33,7 @@ pub(crate) enum FetchError {
     Status(StatusCode),
 }
 
-/// HTTP client for URLs of one scheme.
+/// HTTP client for URLs of a single scheme, `http` or `https`.
 pub(crate) struct HttpFetcher {
     tls: Option<TlsConnector>,
     timeout: Duration,

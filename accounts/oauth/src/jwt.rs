@@ -1,5 +1,5 @@
-//! Parses JWTs (RFC 7519, in the compact form of RFC 7515) into signed part, key and signature.
-//! Claims must not be trusted until the signature is verified.
+//! Parses JWTs (RFC 7519, in the compact form of RFC 7515) into the signed part, key ID and
+//! signature. Claims must not be trusted until the signature is verified.
 
 use std::str;
 

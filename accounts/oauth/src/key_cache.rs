@@ -21,7 +21,7 @@ use crate::{
     verifier::IssuerUnreachable,
 };
 
-/// Keys of one issuer.
+/// Cache of one issuer's public keys.
 pub(crate) struct KeyCache {
     location: KeyLocation,
     times: KeyCacheTimes,
@@ -96,7 +96,7 @@ impl KeyCache {
         })
     }
 
-    /// Verifies a token's signature, with newer keys if the current ones lack its key.
+    /// Verifies a token's signature, and fetches newer keys if the token's key is not cached.
     pub(crate) async fn verify(
         self: &Arc<Self>,
         jwt: &UnverifiedJwt<'_>,

@@ -48,7 +48,7 @@ enum KeyMaterial {
 /// Reason why a document is not a usable key set.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum JwtKeySetError {
-    /// More than [`KEYS_BYTES_MAX`].
+    /// The document is larger than [`KEYS_BYTES_MAX`].
     #[error("the key set exceeds {KEYS_BYTES_MAX} bytes")]
     TooLarge,
     /// Not JSON, or `keys` is missing.

@@ -15,7 +15,7 @@ pub struct TokenVerifierSettings {
     pub audiences: Vec<String>,
     /// With introspection, accepts a token regardless of its audience and scope.
     pub any_audience: bool,
-    /// Claim that holds an account's address.
+    /// Name of the claim that holds the account's email address.
     pub account_claim: String,
     /// Accepts the `email` claim even if the issuer has not marked the address as verified.
     pub trust_email: bool,
@@ -35,7 +35,7 @@ pub struct TokenVerifierSettings {
 /// Token verification method.
 #[derive(Clone, Debug)]
 pub enum TokenVerificationMethod {
-    /// JWTs, signed by one of the issuer's keys.
+    /// Tokens are JWTs, verified against the issuer's public keys.
     Keys {
         /// JWK set with the keys (RFC 7517 §5).
         from: JwksSource,
@@ -73,6 +73,6 @@ pub enum JwksSource {
     File(PathBuf),
     /// URL at which the issuer publishes its keys (`jwks_uri`).
     Url(HttpUrl),
-    /// Issuer whose discovery document names that URL.
+    /// URL of an issuer whose discovery document gives the location of its keys (`jwks_uri`).
     Discovery(HttpUrl),
 }

@@ -53,25 +53,25 @@ pub enum TokenVerifierSetupError {
     /// `client_secret_file` is missing, or holds no secret.
     #[error("oauth.client_secret_file cannot be used: {path}: {error}")]
     SecretFile {
-        /// File that was read.
+        /// Path of the client secret file.
         path: PathBuf,
-        /// Reason.
+        /// Reason why the file could not be used.
         error: String,
     },
     /// The webmail's `client_secret_file` is missing, or holds no secret.
     #[error("oauth.webmail.client_secret_file cannot be used: {path}: {error}")]
     WebmailSecretFile {
-        /// File that was read.
+        /// Path of the webmail's client secret file.
         path: PathBuf,
-        /// Reason.
+        /// Reason why the file could not be used.
         error: String,
     },
     /// `ca_file` is missing, or holds no certificates.
     #[error("oauth.ca_file cannot be used: {path}: {error}")]
     CaFile {
-        /// File that was read.
+        /// Path of the CA file.
         path: PathBuf,
-        /// Reason.
+        /// Reason why the file could not be used.
         error: String,
     },
     /// The system has no trusted CA certificates.

@@ -15,9 +15,10 @@ use crate::{
     verifier::{ScramVerifier, StoredHash, hmac_sha256},
 };
 
-/// Letters and digits, excluding easily confused ones.
+/// Characters of an app password: letters and digits, excluding easily confused ones.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// Length without hyphens: 100 bits, shown in groups of five characters for readability.
+/// Length of an app password without hyphens: 100 bits of entropy. It is shown in groups of five
+/// characters for readability.
 const CHARS: usize = 20;
 const GROUP: usize = 5;
 

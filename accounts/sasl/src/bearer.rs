@@ -11,7 +11,7 @@ use std::str;
 
 use crate::{SaslFailure, exchange::SaslIdentities, scram, token::BearerToken};
 
-/// Separator of the RFC's grammar, `kvsep`.
+/// Separator between key-value pairs: `kvsep` in RFC 7628 §3.1.
 const SEPARATOR: char = '\x01';
 
 /// The client's single message in an exchange.
@@ -59,7 +59,7 @@ pub(crate) fn parse_xoauth2(message: &[u8]) -> Result<BearerMessage, SaslFailure
     })
 }
 
-/// Applies the same limits to the name as the other mechanisms do.
+/// Validates a user name against the same limits as the other SASL mechanisms.
 fn validate_name(name: Option<String>) -> Result<Option<String>, SaslFailure> {
     let name = name.filter(|name| !name.is_empty());
     let checked = name.map(|name| SaslIdentities::new(name.as_bytes(), None));

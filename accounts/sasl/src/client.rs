@@ -14,7 +14,7 @@ use crate::{
 /// is treated as a denial of service.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4_096..=1_000_000;
 
-/// Client in an authentication exchange.
+/// Client side of one SASL exchange.
 pub struct SaslClient {
     mechanism: Mechanism,
     user: String,
@@ -34,7 +34,7 @@ enum State {
     ServerFinal {
         signature: String,
     },
-    /// Token sent. A further challenge can only be the server's error message.
+    /// The token has been sent. A further challenge can only be the server's error message.
     TokenError,
     Finished,
     /// The server violated the mechanism; nothing that it sends afterwards is trusted.

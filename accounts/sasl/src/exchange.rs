@@ -22,7 +22,7 @@ const NAME_LEN_MAX: usize = 512;
 /// Connection properties and settings for an exchange.
 #[derive(Clone, Debug)]
 pub struct SaslContext {
-    /// Channel bindings of the connection; the same that [`Mechanism::offered`] was called with.
+    /// Channel bindings of the connection; must equal those passed to [`Mechanism::offered`].
     pub bindings: ChannelBindings,
     /// Key for deriving fake salts, which prevent user enumeration.
     pub fake_salts: FakeSaltKey,
@@ -68,7 +68,7 @@ pub struct SaslSuccess {
     pub user: String,
     /// Index of the matching password in [`AccountPasswords::verifiers`]; `None` for a token login.
     pub credential: Option<usize>,
-    /// Mechanism; `None` for a password without SASL.
+    /// SASL mechanism that was used; `None` for a password login without SASL.
     pub mechanism: Option<Mechanism>,
 }
 
@@ -108,7 +108,7 @@ enum State {
     ScramClientFirst {
         plus: bool,
     },
-    /// The mechanism is kept for the result; `None` for a password without SASL.
+    /// Awaits the user's stored passwords. The mechanism is `None` for a login without SASL.
     PasswordCredentials(Option<Mechanism>, SaslIdentities, Password),
     PasswordVerdict(Option<Mechanism>, SaslIdentities),
     ScramCredentials(ClientFirst),
@@ -359,8 +359,8 @@ impl SaslExchange {
         )
     }
 
-    /// Takes the name of another user that the client wants to act as. Call this in response to
-    /// [`SaslStep::Lookup`]. The exchange then no longer fails with
+    /// Removes and returns the authorization identity, if the client wants to act as another user.
+    /// Call this in response to [`SaslStep::Lookup`]. The exchange then no longer fails with
     /// [`SaslFailure::AuthzidRefused`]: authorization is left to the driver.
     pub fn take_authzid(&mut self) -> Option<String> {
         let names = match &mut self.state {

@@ -5,15 +5,15 @@ use std::{fmt, str::FromStr};
 /// Mechanism that Mailrook offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mechanism {
-    /// RFC 7677 with channel binding (RFC 5802 §6).
+    /// SCRAM-SHA-256-PLUS: RFC 7677 with channel binding (RFC 5802 §6).
     ScramSha256Plus,
-    /// RFC 7677.
+    /// SCRAM-SHA-256 (RFC 7677).
     ScramSha256,
-    /// RFC 4616.
+    /// PLAIN (RFC 4616).
     Plain,
     /// draft-murchison-sasl-login-00: obsolete, but the only mechanism that some clients support.
     Login,
-    /// RFC 7628.
+    /// OAUTHBEARER (RFC 7628).
     OAuthBearer,
     /// Google's and Microsoft's predecessor of OAUTHBEARER, which most clients support.
     XOAuth2,
@@ -49,7 +49,7 @@ impl Mechanism {
         Mechanism::Login,
     ];
 
-    /// Registered name.
+    /// Returns the mechanism's IANA-registered name.
     pub const fn name(self) -> &'static str {
         match self {
             Mechanism::ScramSha256Plus => "SCRAM-SHA-256-PLUS",

@@ -16,7 +16,7 @@ use crate::{
 /// than any typed password; in practice PLAIN carries no more.
 const PASSWORD_LEN_MAX: usize = 1_024;
 
-/// Prepared password. Zeroized on drop.
+/// Plaintext password, prepared with SASLprep. Zeroized on drop.
 #[derive(Clone)]
 pub struct Password {
     prepared: Zeroizing<Vec<u8>>,
@@ -29,13 +29,14 @@ pub enum PasswordError {
     /// Not UTF-8.
     #[error("a password must be UTF-8")]
     NotUtf8,
-    /// Empty.
+    /// The password is empty.
     #[error("a password must not be empty")]
     Empty,
-    /// More than 1,024 bytes.
+    /// The password is longer than 1,024 bytes.
     #[error("a password must not exceed 1,024 bytes")]
     TooLong,
-    /// A line break or another control character, which no protocol carries reliably.
+    /// The password contains a line break or another control character, which no protocol carries
+    /// reliably.
     #[error("a password must not contain control characters")]
     ControlCharacter,
 }
@@ -98,7 +99,7 @@ impl Password {
         Argon2Hash::fake(salt).compute(&self.sent)
     }
 
-    /// Wraps ASCII letters and digits, which need no preparation.
+    /// Wraps a password of ASCII letters and digits, which needs no SASLprep.
     pub(crate) fn from_ascii(text: &str) -> Password {
         let sent = Zeroizing::new(text.as_bytes().to_vec());
         Password {
@@ -113,7 +114,8 @@ impl Password {
 }
 
 impl PasswordCheck {
-    /// Prepares a check against `credentials`. Without any, the password is hashed with `fake_salt`.
+    /// Prepares a check against `credentials`. If there are none, the password is hashed with
+    /// `fake_salt`.
     pub fn new(
         password: Password,
         credentials: Option<AccountPasswords>,

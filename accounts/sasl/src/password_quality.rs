@@ -15,7 +15,7 @@ const COMMON_WORDS: &str = "admin administrator azerty baseball basketball chang
     pass passwd password passwort princess qwerty qwertz root secret shadow starwars summer sunshine superman test \
     trustno user welcome whatever winter";
 
-/// Alphabets, and the rows and columns of keyboards.
+/// Character sequences that make a password weak: alphabets, and keyboard rows and columns.
 const SEQUENCES: [&str; 8] = [
     "01234567890123456789",
     "abcdefghijklmnopqrstuvwxyz",

@@ -23,7 +23,7 @@ const SERVER_NONCE_LEN: usize = 18;
 pub(crate) struct ClientFirst {
     pub(crate) names: SaslIdentities,
     mechanism: Mechanism,
-    /// Message without the GS2 header, as it is signed.
+    /// The client's first message without the GS2 header, as covered by the signature.
     bare: String,
     nonce: String,
     /// Expected value of the client's `c=` attribute: the GS2 header and the channel binding data.
@@ -32,7 +32,7 @@ pub(crate) struct ClientFirst {
 
 /// The server's first message, and the state needed to verify the client's response.
 pub(crate) struct ServerFirst {
-    /// Message on the wire.
+    /// Text of the message as sent to the client.
     pub(crate) message: String,
     client: ClientFirst,
     nonce: String,
@@ -239,7 +239,7 @@ impl ClientFinal<'_> {
         })
     }
 
-    /// Checks the proof against all candidates (RFC 5802 §3).
+    /// Checks the client's proof against all candidate verifiers (RFC 5802 §3).
     pub(crate) fn verify(self, server_first: ServerFirst) -> Result<VerifiedProof, SaslFailure> {
         let ServerFirst {
             message,

@@ -13,7 +13,7 @@
 //! string format. All passwords of an account share one [`PasswordSalt`], so a single argon2 hash
 //! can be compared with all of them, and a single SCRAM exchange can verify any of them.
 //!
-//! Versions 3 to 6 are taken: the directory uses them for passwords from other servers.
+//! Versions 3 to 6 are reserved: the directory uses them for passwords from other servers.
 
 use std::{fmt, str::FromStr};
 
@@ -45,7 +45,7 @@ const ARGON2_LANES: u32 = 1;
 const ARGON2_MEMORY_KIB_MAX: u32 = 262_144;
 const ARGON2_PASSES_MAX: u32 = 16;
 
-/// Salt of an account's passwords. 16 bytes: RFC 9106 §3.1.
+/// Salt shared by an account's passwords; 16 bytes, as RFC 9106 §3.1 recommends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PasswordSalt([u8; 16]);
 

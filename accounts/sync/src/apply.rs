@@ -23,13 +23,13 @@ const RENAME_COST: usize = 2 << 10;
 /// Number of accounts whose password hashes are deleted concurrently.
 const CONCURRENCY: usize = 16;
 
-/// Executor of steps.
+/// Applies the steps of a sync plan to the directory.
 pub(crate) struct Applier<'a> {
     pub(crate) directory: &'a dyn AccountDirectory,
     pub(crate) tables: &'a dyn SharedTables,
     pub(crate) progress: &'a Progress,
     pub(crate) report: &'a mut SyncReport,
-    /// Expected directory epoch. A different one means that another run has written meanwhile.
+    /// Expected sync epoch of the directory. A mismatch means that another sync has written since.
     pub(crate) epoch: u64,
     /// Accounts by LDAP entry ID, including those that this run has created.
     pub(crate) account_ids: HashMap<String, AccountId>,

@@ -1,10 +1,11 @@
 //! Synchronizes accounts and groups from LDAP into the directory.
 //!
 //! A run of [`reconcile()`] reads the source and the directory, computes a plan as a pure function
-//! of the two, and applies it in transactions. [`service`] decides when, and on which node.
+//! of the two, and applies it in transactions. [`service`] decides when a sync runs, and on which
+//! node.
 //!
-//! *Architecture Invariant:* this crate knows no LDAP protocol and no mail. It sees entries through
-//! `UserSource`, and it never removes an account.
+//! *Architecture Invariant:* this crate knows nothing of the LDAP protocol or of mail. It sees
+//! entries through `UserSource`, and it never removes an account.
 
 mod apply;
 mod link;

@@ -15,7 +15,7 @@ const ATTEMPTS_MAX: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Link {
-    /// Stable ID of the entry.
+    /// Stable ID of the LDAP entry.
     pub id: String,
     /// Display name of the user, or name of the group.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,10 +23,10 @@ pub struct Link {
     /// Login names of the user, for display. Authentication uses a separate index.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<String>,
-    /// True if the account's storage quota comes from the entry.
+    /// True if the account's storage quota comes from the LDAP entry.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_quota: bool,
-    /// True if the sync disabled the account, and may therefore enable it.
+    /// True if the sync disabled the account, and may therefore re-enable it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
     /// True for the alias that lists a group's members; false for an entry's secondary addresses.
@@ -39,7 +39,7 @@ impl Policy for Link {
 }
 
 impl Link {
-    /// Returns the key of the link of an account or an alias.
+    /// Returns the policy record key under which an account's or alias's link is stored.
     pub fn key(owner: PolicySubject) -> PolicyKey {
         PolicyKey::of(Link::KIND, owner)
     }

@@ -29,7 +29,7 @@ impl Default for SyncOptions {
     }
 }
 
-/// Set of accounts and aliases.
+/// Selection of accounts and aliases: none, all, or those with given addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Selection {
     /// No accounts or aliases.

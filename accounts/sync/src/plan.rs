@@ -1,7 +1,7 @@
-//! Computes the steps that make the directory match a snapshot. This is a pure function.
+//! Computes the steps that make the directory match an LDAP snapshot. This is a pure function.
 //!
-//! Each step is one transaction for one entry, and leaves a directory from which any later plan
-//! converges. A step that needs an address takes it from its current holder in the same
+//! Each step is one transaction for one entry, and leaves the directory in a state from which any
+//! later sync converges. A step that needs an address takes it from its current holder in the same
 //! transaction, so a refused step frees nothing.
 
 mod accounts;
@@ -33,7 +33,7 @@ use crate::{
 /// Number of accounts that a sync may disable regardless of the percentage limit, so that a small
 /// site can remove a user. Also applies to emptied groups and removed aliases.
 const LOSSES_ALLOWED: u64 = 5;
-/// Length at which names are truncated, in characters.
+/// Maximum length of a name from LDAP, in characters; longer names are truncated.
 const NAME_CHARS_MAX: usize = 256;
 
 /// Changes that one sync will make.
@@ -50,20 +50,21 @@ pub(crate) struct Plan {
     pub(crate) skipped: u64,
     /// Existing accounts of the users that LDAP lists, by entry ID.
     pub(crate) account_ids: HashMap<String, AccountId>,
-    /// Reason why the plan needs `force`.
+    /// Reason why the plan is applied only with the `force` option; `None` if it is safe.
     pub(crate) objection: Option<String>,
 }
 
-/// Transaction for one entry, and its description.
+/// Directory transaction for one LDAP entry, with a description of its changes.
 #[derive(Default)]
 pub(crate) struct Step {
-    /// ID of the entry.
+    /// Stable ID of the LDAP entry.
     pub(crate) entry: String,
     /// Name under which problems with the entry are reported.
     pub(crate) subject: String,
     pub(crate) edits: Vec<DirectoryEdit>,
     pub(crate) changes: Vec<Change>,
-    /// Entry IDs of members whose accounts this run creates. They join the targets of the last edit.
+    /// Entry IDs of group members whose accounts this run creates. These accounts are added to the
+    /// alias targets in the step's last edit.
     pub(crate) new_members: Vec<String>,
     /// Account whose stored password hashes this step invalidates.
     pub(crate) locks_out: Option<AccountId>,
@@ -117,7 +118,7 @@ struct Planner<'a> {
     /// Normalized addresses that are assigned to LDAP entries.
     granted: HashSet<Address>,
     holders: HashMap<Address, Holder<'a>>,
-    /// Main address of each entry.
+    /// Main address of each LDAP entry after the steps planned so far.
     mains: Vec<Option<Address>>,
     /// Stored form of the account links that the plan changes.
     new_links: HashMap<AccountId, Vec<u8>>,
@@ -148,7 +149,7 @@ impl Losses {
     }
 }
 
-/// Computes the plan.
+/// Computes the steps that make the directory match the LDAP snapshot.
 pub(crate) fn plan(state: &DirectoryState, snapshot: &Snapshot, options: &SyncOptions) -> Plan {
     let Entries {
         all: mut entries,

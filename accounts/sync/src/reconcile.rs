@@ -98,7 +98,7 @@ pub async fn preview_entry(
     report.ended(objection.map_or(Ok(()), |reason| Err(Outcome::Stopped(reason))))
 }
 
-/// Reads the epoch, the source and the directory, and computes the plan.
+/// Reads the directory's sync epoch, the LDAP source and the directory, and computes the plan.
 async fn prepare(
     directory: &dyn AccountDirectory,
     renames: &RenameServices,

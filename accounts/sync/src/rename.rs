@@ -39,7 +39,8 @@ impl RenameServices {
         (self.migrating)().await
     }
 
-    /// Revokes the shares with `anyone`, which the users of another domain would otherwise inherit.
+    /// Revokes mailbox shares granted to `anyone`, which would otherwise pass to the users of the
+    /// account's new domain.
     pub(crate) async fn revoke_domain_shares(
         &self,
         accounts: &[AccountId],

@@ -1,4 +1,4 @@
-//! Results and progress of a run.
+//! Results and progress of an LDAP sync.
 
 use std::{
     collections::BTreeMap,
@@ -8,12 +8,12 @@ use std::{
 use mailrook_store_api::StoreError;
 use mailrook_types::Address;
 
-/// Maximum number of changes that a report lists. All are counted.
+/// Maximum number of changes listed in a report. The totals also count those that are not listed.
 pub const CHANGES_LISTED_MAX: usize = 1000;
-/// Maximum number of problems that a report lists. All are counted.
+/// Maximum number of problems listed in a report. The total also counts those that are not listed.
 pub const PROBLEMS_LISTED_MAX: usize = 1000;
 
-/// Result of a run.
+/// Result of one LDAP sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncReport {
     /// Outcome of the sync.
@@ -43,7 +43,7 @@ pub enum Outcome {
     /// All changes were made, except those reported as problems.
     #[default]
     Completed,
-    /// The sync stopped for this reason without changing anything. The report lists the changes
+    /// The sync stopped without changing anything; holds the reason. The report lists the changes
     /// that `force` would make.
     Stopped(String),
     /// The source or the store failed. The changes that were in progress may have been made too.
@@ -52,14 +52,14 @@ pub enum Outcome {
     Superseded,
 }
 
-/// Change of an account or an alias.
+/// Change to an account or an alias.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// Type of the change.
     pub kind: ChangeKind,
     /// Address of the account or alias.
     pub subject: Address,
-    /// Details; may be empty.
+    /// Human-readable details of the change; may be empty.
     pub detail: String,
 }
 
@@ -68,9 +68,9 @@ pub struct Change {
 pub enum ChangeKind {
     /// An account was created.
     AccountAdded,
-    /// A local account was linked to an entry.
+    /// A local account was linked to an LDAP entry.
     AccountAdopted,
-    /// An account got its entry's new address.
+    /// An account was renamed to its LDAP entry's new address.
     AccountRenamed,
     /// An account whose entry is no longer in LDAP was renamed, because another entry now has its
     /// address.
@@ -83,9 +83,9 @@ pub enum ChangeKind {
     AccountUpdated,
     /// A secondary address was added.
     AliasAdded,
-    /// A local alias was linked to an entry.
+    /// A local alias was linked to an LDAP entry.
     AliasAdopted,
-    /// A secondary address was pointed back at its entry.
+    /// A secondary address was pointed back at the account or group of its LDAP entry.
     AliasUpdated,
     /// A secondary address was removed.
     AliasRemoved,
@@ -93,7 +93,7 @@ pub enum ChangeKind {
     GroupAdded,
     /// A local alias became the alias of a group.
     GroupAdopted,
-    /// A group got its entry's new address.
+    /// A group's alias was renamed to its LDAP entry's new address.
     GroupRenamed,
     /// A group's members or name changed.
     GroupUpdated,
@@ -106,7 +106,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// Returns the name for JSON and logs.
+    /// Returns the name of the change type, as used in JSON and logs.
     pub fn name(self) -> &'static str {
         match self {
             ChangeKind::AccountAdded => "account_added",
@@ -134,7 +134,7 @@ impl ChangeKind {
 /// Conflict, unusable entry or failed change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Distinguished name or address, unescaped.
+    /// Distinguished name or address that the problem concerns, unescaped.
     pub subject: String,
     /// Cause, and the remedy if there is one.
     pub text: String,

@@ -46,7 +46,7 @@ const TICKETS_MAX: usize = 4 * WAITING_MAX;
 /// Time for which a request waits for the result before it reports progress.
 const REPLY_AFTER: Duration = Duration::from_secs(5);
 
-/// Runs the syncs of one node that has `[ldap]`.
+/// Runs the LDAP syncs on a node that has `[ldap]` configured.
 pub struct SyncService {
     node: String,
     settings: SyncSettings,
@@ -60,7 +60,7 @@ pub struct SyncService {
     receiver: Mutex<Option<mpsc::Receiver<Job>>>,
     /// The latest requested syncs, oldest first.
     tickets: Mutex<VecDeque<Ticket>>,
-    /// Last result for each server's URL.
+    /// Result of the last health probe of each LDAP server, by URL.
     probes: Mutex<Vec<(String, Result<(), SourceError>)>>,
     probe_now: Notify,
 }
@@ -76,7 +76,7 @@ pub enum SyncServiceError {
     Interrupted,
 }
 
-/// Requested sync, as the runner sees it.
+/// Requested sync, queued for the task that runs syncs.
 struct Job {
     id: String,
     options: AccountSyncOptions,
@@ -84,7 +84,7 @@ struct Job {
     result: watch::Sender<Option<AccountSyncRun>>,
 }
 
-/// Requested sync, as its client sees it.
+/// Handle through which a client polls a requested sync.
 #[derive(Clone)]
 struct Ticket {
     id: String,

@@ -1,4 +1,4 @@
-//! The directory's domains, accounts and aliases, as a run reads them.
+//! The directory's domains, accounts and aliases, as read at the start of a sync.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -22,7 +22,7 @@ const GRANT_KINDS: [PolicyKind; 3] = [
     PolicyKind::ACCOUNT_SHARE,
 ];
 
-/// Contents of the directory. Addresses that are keys are in lower case.
+/// Contents of the directory. Addresses used as map keys are in lower case.
 #[derive(Default)]
 pub(crate) struct DirectoryState {
     pub(crate) domains: HashMap<Domain, DomainRecord>,
@@ -65,7 +65,8 @@ impl Account {
     }
 }
 
-/// Reads the epoch that fences a run. It must be read before everything that the plan depends on.
+/// Reads the directory's sync epoch, which detects writes by a concurrent sync. It must be read
+/// before everything that the plan depends on.
 pub(crate) async fn read_epoch(directory: &dyn AccountDirectory) -> Result<u64, Outcome> {
     match directory.query(MetaQuery::ClusterSettings).await? {
         MetaAnswer::ClusterSettings(now) if now.feature_level >= LEVEL_TRANSACTIONS => {

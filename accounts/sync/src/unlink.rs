@@ -16,8 +16,8 @@ use crate::{
     state::{Account, Alias, DirectoryState, read_epoch},
 };
 
-/// Makes accounts and groups local, together with their secondary addresses. An account is left
-/// without a main password, and stays enabled or disabled.
+/// Unlinks accounts and groups from LDAP, together with their secondary addresses. An account is
+/// left without a main password, and stays enabled or disabled.
 pub async fn unlink(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,

@@ -22,7 +22,7 @@ pub struct ArchivedEntry {
     pub term: u64,
     /// Timestamp of this entry in the Raft log, in Unix milliseconds.
     pub time_ms: i64,
-    /// The command; empty for an entry without one.
+    /// Encoded state machine command; empty if the entry has none.
     pub command: Bytes,
 }
 
@@ -30,7 +30,7 @@ pub struct ArchivedEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogFile {
     pub(crate) first: u64,
-    /// Position of the last entry.
+    /// Raft log position of the file's last entry.
     pub(crate) last: GroupPosition,
 }
 
@@ -92,9 +92,9 @@ pub(crate) const LOG_END_FILE: &str = "log-end";
 /// record, a group that was not archived, or whose newest files are lost, would look idle.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogEnd {
-    /// Unix time in milliseconds.
+    /// Time up to which all Raft groups are archived, in Unix milliseconds.
     pub(crate) time_ms: i64,
-    /// Last archived entry of each group; empty in version 1.
+    /// Index of each group's last archived entry; empty in version 1 of this record.
     pub(crate) last_entries: BTreeMap<u32, u64>,
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct LogPart {
 }
 
 impl LogPart {
-    /// Log position at the end of the part.
+    /// Raft log position at the end of this part of the file.
     pub(crate) fn end(&self) -> GroupPosition {
         GroupPosition {
             index: self.last,
@@ -249,7 +249,7 @@ impl GroupLog {
         parts
     }
 
-    /// The last position that can be reached without a gap.
+    /// Returns the last log position that replay can reach without crossing a gap.
     pub(crate) fn end(&self, mut position: GroupPosition) -> GroupPosition {
         while let Some(part) = self.next_part(position) {
             position = part.end();

@@ -37,7 +37,8 @@ impl BackupCatalog {
         Ok(self.repository.snapshots(&HashMap::new())?.0)
     }
 
-    /// Records a successful verification, for the status of the server that writes the repository.
+    /// Records a successful verification in the repository, so that the server that writes the
+    /// backups can show it in its status.
     pub fn record_verification(&self, time_ms: i64) -> Result<(), BackupError> {
         verification_mark::replace(&self.repository, time_ms)
     }

@@ -18,7 +18,7 @@ const PREFIX: &str = "damaged.";
 /// Record of one damaged or missing file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DamageMark {
-    /// Name of the damaged file. A pack's name also covers its index.
+    /// Name of the damaged file. A mark for a pack also applies to the pack's index.
     pub(crate) file: String,
     /// Time of the newest snapshot when the damage was found. Later snapshots do not depend on the
     /// damaged file.

@@ -96,7 +96,7 @@ pub enum BackupError {
     Unreachable {
         /// Repository location.
         target: String,
-        /// The last failure.
+        /// Error of the last attempt to reach the backup storage.
         reason: String,
     },
     /// An expected file or object is missing.
@@ -145,7 +145,8 @@ pub enum BackupError {
         /// Nearest points in time that can be restored instead.
         nearest: NearestRecoveryPoints,
     },
-    /// Entries written before the requested time carry later timestamps.
+    /// Raft log entries written before the requested time carry later timestamps, because a clock
+    /// ran ahead.
     #[error(
         "changes to shard {group} before that time have wrong timestamps because a clock was \
          wrong: restore without --at, to a time before the clock was wrong, or to a time after \
@@ -180,7 +181,7 @@ fn place_advice(target: &str) -> &'static str {
 }
 
 impl BackupError {
-    /// Adapts the error for a reader by dropping the advice to create a new repository.
+    /// Adapts the error for a read-only command by dropping the advice to create a new repository.
     pub(crate) fn for_reader(self) -> BackupError {
         match self {
             BackupError::NoRepository { target } => BackupError::Target(format!(

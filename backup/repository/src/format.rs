@@ -56,7 +56,7 @@ struct ReaderSecrets {
 mailrook_kv::wire_format!(ReaderSecrets, "reader's secrets");
 
 impl Format {
-    /// Creates the format of a new repository.
+    /// Creates the contents of the format file for a new repository.
     pub(crate) fn new(secrets: &RepositorySecrets) -> Result<Format, BackupError> {
         Ok(Format {
             repository: RepositoryId(age::random()?),

@@ -18,8 +18,8 @@ use crate::{
     writer::WriterState,
 };
 
-/// Writes the state of one group. If it is dropped unfinished, the next backup reuses the packs
-/// already stored.
+/// Writes the state of one Raft group. If the writer is dropped unfinished, the next backup reuses
+/// the packs already stored.
 pub struct GroupWriter {
     objects: ObjectSink,
     position: GroupPosition,
@@ -188,7 +188,8 @@ struct ObjectSink {
     run_copies: usize,
     /// Objects in packs that have not been uploaded yet.
     unstored: HashSet<ObjectId>,
-    /// Packs created by this sink. All their objects are in use, and are counted after the upload.
+    /// Packs created by this sink. The snapshot references all their objects, which are counted in
+    /// `uses` after the upload.
     own: HashSet<PackId>,
     /// Number of objects in each uploaded pack of this sink.
     uses: HashMap<PackId, u32>,

@@ -13,8 +13,8 @@ use crate::{
 pub struct BackupHealth {
     /// Readable snapshots, oldest first.
     pub snapshots: Vec<SnapshotId>,
-    /// Missing files, and damage that a verification has recorded. The next snapshot repairs all of
-    /// them.
+    /// Descriptions of missing files, and of damage that a verification has recorded. The next
+    /// snapshot repairs all of them.
     pub problems: Vec<String>,
 }
 

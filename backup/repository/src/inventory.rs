@@ -143,8 +143,9 @@ impl WriterState {
         Ok(())
     }
 
-    /// Adds a newly written file to the inventory. Only the first call writes, so it rarely
-    /// overwrites a concurrent commit's list; if it does, the next commit corrects the list.
+    /// Adds a newly written file to the inventory. Only the first call for a file rewrites the
+    /// inventory, so it rarely overwrites a concurrent commit's list; if it does, the next commit
+    /// corrects the list.
     pub(crate) fn add_to_inventory(&self, name: &str) -> Result<(), BackupError> {
         if let Some(mut inventory) = unless_damaged(self.repository.inventory())?
             && inventory.files.insert(name.to_owned())

@@ -11,8 +11,9 @@ use crate::{
 /// Minimum number of recently added objects before they are merged into the sorted list. They must
 /// also exceed an eighth of that list.
 const RECENT_MIN: usize = 100_000;
-/// A pack counts as small below the full pack size divided by this value. Small packs are merged
-/// once their total size would fill a pack. Each backup leaves one partial pack per group.
+/// A pack counts as small if its size is below the full pack size divided by this value. Small
+/// packs are merged once their total size would fill a pack. Each backup leaves one partial pack
+/// per group.
 const SMALL_PART: u64 = 4;
 
 /// Maps object ids to the packs that contain them.
@@ -22,7 +23,7 @@ pub(crate) struct KnownObjects {
     numbers: HashMap<PackId, u32>,
     sorted: Vec<(ObjectId, Location)>,
     recent: HashMap<ObjectId, Location>,
-    /// Additional copies of recent objects, sorted.
+    /// Locations of additional copies of recently added objects, sorted.
     recent_copies: Vec<(ObjectId, Location)>,
 }
 
@@ -38,7 +39,7 @@ struct Location {
 #[derive(Clone, Copy)]
 pub(crate) struct KnownPack {
     pub(crate) id: PackId,
-    /// Number of objects.
+    /// Number of objects in the pack.
     pub(crate) objects: u32,
     /// Total length of the pack's objects.
     pub(crate) bytes: u64,
@@ -131,7 +132,7 @@ impl KnownObjects {
         self.packs = kept;
     }
 
-    /// Sets which packs are damaged.
+    /// Replaces the set of packs that count as damaged.
     pub(crate) fn set_damaged(&mut self, is_damaged: impl Fn(&KnownPack) -> bool) {
         for pack in &mut self.packs {
             pack.is_damaged = is_damaged(pack);

@@ -66,7 +66,8 @@ impl Repository {
         Ok(entries)
     }
 
-    /// Lists a group's log, which is expected to reach the index from [`Repository::last_entries`].
+    /// Lists a group's archived log files. The log is expected to reach the index from
+    /// [`Repository::last_entries`].
     pub(crate) fn expected_log(
         &self,
         group: u32,

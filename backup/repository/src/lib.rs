@@ -8,8 +8,8 @@
 //! All calls block, and must come from threads that may block, such as one that holds a view of the
 //! tables.
 //!
-//! *Architecture Invariant:* this crate knows no mail, no Raft and no RocksDB. A group is a number
-//! with records, large values and log entries.
+//! *Architecture Invariant:* this crate knows nothing of mail, Raft or RocksDB. It treats a Raft
+//! group as a number with records, large values and log entries.
 
 // This alias lets unit tests share the support code of the integration tests.
 #[cfg(test)]

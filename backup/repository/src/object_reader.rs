@@ -17,7 +17,7 @@ use crate::{
 
 /// Objects separated by at most this many bytes are read in one request.
 const GAP_BYTES_MAX: u64 = 256 * 1024;
-/// Number of concurrent requests.
+/// Number of concurrent read requests to the backup storage.
 const REQUESTS: usize = 8;
 /// Maximum number of packs whose keys and indexes are cached, about 50 MB.
 const OPEN_PACKS_MAX: usize = 256;
@@ -66,7 +66,7 @@ impl ObjectReader {
         })
     }
 
-    /// Returns the first of `ids` that is stored.
+    /// Returns the first of `ids` that exists in the repository.
     pub(crate) fn find_one(&self, ids: impl Iterator<Item = ObjectId>) -> Option<ObjectId> {
         let known = self.known.read();
         ids.into_iter().find(|id| known.find(*id).next().is_some())

@@ -61,11 +61,11 @@ impl fmt::Display for PackId {
 /// Index of a pack.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct PackIndex {
-    /// Header of the pack, from which its key is read.
+    /// The pack's age header, which holds its encrypted file key.
     pub(crate) header: ByteBuf,
     /// Total length of the pack's objects.
     pub(crate) plain_len: u64,
-    /// BLAKE3 of the whole file.
+    /// BLAKE3 digest of the whole pack file.
     pub(crate) digest: [u8; 32],
     /// Ids and lengths of the objects, in pack order.
     objects: ByteBuf,

@@ -26,9 +26,9 @@ const UNUSED_FOR_MS: i64 = 7 * 24 * 3600 * 1000;
 /// Result of pruning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pruned {
-    /// Snapshots that were removed.
+    /// Number of snapshots that were removed.
     pub snapshots: u64,
-    /// Snapshots that are left.
+    /// Number of snapshots that remain.
     pub kept: u64,
     /// Bytes freed.
     pub bytes: u64,
@@ -305,7 +305,7 @@ impl Pruning<'_> {
 
     /// Removes log entries before the snapshot `from`, where point-in-time recovery starts. Each
     /// older snapshot keeps the entries up to its own time: its groups were read one after another,
-    /// and those entries bring them to a common point in time.
+    /// and those entries bring the groups to a common point in time.
     fn prune_logs(
         &mut self,
         kept: &[SnapshotSummary],
@@ -365,8 +365,8 @@ fn is_recent(log: &GroupLog, from: &SnapshotSummary) -> bool {
     last_ms.is_some_and(|last_ms| last_ms >= from.time_ms.saturating_sub(REMOVAL_AFTER_MS))
 }
 
-/// Returns for each file whether a snapshot needs it. A snapshot needs the files after its
-/// position, up to the first one that ends outside its time range.
+/// Returns for each archived log file whether a snapshot needs it. A snapshot needs the files after
+/// its position, up to the first one that ends outside its time range.
 fn needed_files(
     log: &GroupLog,
     positions: &[(GroupPosition, i64, RangeInclusive<i64>)],

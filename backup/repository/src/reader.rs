@@ -28,7 +28,7 @@ use crate::{
 
 /// Number of record runs read in one batch.
 const RUNS_AT_A_TIME: usize = 64;
-/// Size of the run cache for single-record lookups.
+/// Size in bytes of the cache of record runs, which serves single-record lookups.
 const KEPT_RUN_BYTES: usize = 64 * 1024 * 1024;
 /// Number of log files read in one batch, to hide S3 request latency.
 const LOG_FILES_AT_A_TIME: usize = 64;
@@ -99,7 +99,7 @@ impl BackupReader {
         Ok(snapshots)
     }
 
-    /// Returns the newest snapshot in which no Raft group is later than `time_ms`.
+    /// Returns the newest snapshot in which no Raft group's state is later than `time_ms`.
     pub fn snapshot_before(&self, time_ms: i64) -> Result<SnapshotSummary, BackupError> {
         let snapshots = self.snapshots()?;
         let oldest_ms = snapshots.first().map(SnapshotSummary::recovery_point_ms);
@@ -133,7 +133,7 @@ impl BackupReader {
         Ok(archived_ms.max(newest.unwrap_or(i64::MIN)))
     }
 
-    /// Decrypts the snapshot's private metadata.
+    /// Decrypts the snapshot metadata that only the holder of the secret key may read.
     pub fn private_facts(&self, snapshot: &SnapshotSummary) -> Result<Vec<u8>, BackupError> {
         age::decrypt(&self.objects.identity, &snapshot.private).map_err(|error| {
             let file = snapshot.id.file();
@@ -142,7 +142,7 @@ impl BackupReader {
         })
     }
 
-    /// Opens one group of a snapshot.
+    /// Opens a reader for one Raft group of a snapshot.
     pub fn group(&self, snapshot: &SnapshotId, group: u32) -> Result<GroupReader, BackupError> {
         let summary = self.objects.repository.snapshot(snapshot)?;
         let found = summary
@@ -334,7 +334,7 @@ fn log_file(group: u32, part: &LogPart) -> String {
     format!("{}/{}", archive::folder(group), part.file.name())
 }
 
-/// Number of leading parts to read in one batch: at most `files`, and at most
+/// Number of log file parts to read in the next batch: at most `files`, and at most
 /// [`LOG_BYTES_AT_A_TIME`] unless a single part is larger.
 fn count_at_once(parts: &[LogPart], files: usize) -> usize {
     let mut bytes = 0;
@@ -386,7 +386,7 @@ impl KeptRuns {
 }
 
 impl GroupReader {
-    /// Position of the last log entry applied to this state.
+    /// Position of the last log entry applied to the group's state in the snapshot.
     pub fn position(&self) -> GroupPosition {
         self.summary.position
     }

@@ -90,7 +90,7 @@ impl RecordTree {
         Ok(())
     }
 
-    /// Stores the current run of a level and references it from the level above.
+    /// Stores the current record run of one tree level, and references it from the level above.
     fn end_run(&mut self, level: usize, store: &mut impl RunStore) -> Result<(), BackupError> {
         let mut run = std::mem::take(&mut self.levels[level]);
         let id = store.store_run(&run.content)?;

@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat};
 
 use crate::{BackupError, GroupPosition, SnapshotSummary, archive::GroupLog};
 
-/// A gap in the archived log after a reachable position.
+/// Gap in a group's archived Raft log, following a position that can still be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MissingEntries {
     pub(crate) first: u64,
@@ -19,9 +19,9 @@ pub(crate) struct MissingEntries {
 /// Nearest recovery points before and after a time that cannot be restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NearestRecoveryPoints {
-    /// Unix time in milliseconds.
+    /// Latest recovery point before the requested time, in Unix milliseconds.
     pub before_ms: Option<i64>,
-    /// Unix time in milliseconds.
+    /// Earliest recovery point after the requested time, in Unix milliseconds.
     pub after_ms: Option<i64>,
 }
 

@@ -17,8 +17,8 @@ use crate::{
 
 /// Grace period between marking a pack and removing it.
 pub(crate) const REMOVAL_AFTER_MS: i64 = 24 * 3600 * 1000;
-/// File that is written to read the storage's clock. Older releases use another name, which is how
-/// [`crate::inventory`] detects them.
+/// File whose modification time after a write gives the storage's current time. Older releases use
+/// another name, which is how [`crate::inventory`] detects them.
 const CLOCK: &str = "removed/now";
 
 /// Marks on the packs that are due for removal, and the storage's current time.

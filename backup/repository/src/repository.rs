@@ -41,7 +41,7 @@ pub(crate) struct Repository {
 }
 
 impl Repository {
-    /// Opens the repository in `storage`, which belongs to `target`.
+    /// Opens the repository in `storage`, the storage backend for `target`.
     pub(crate) fn open(
         storage: Arc<dyn Storage>,
         target: &BackupTarget,

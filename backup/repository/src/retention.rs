@@ -13,11 +13,11 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 pub struct Retention {
     /// Days for which all snapshots and the log are kept, for point-in-time recovery.
     pub all_days: u32,
-    /// Number of daily snapshots to keep: the last of each day that has one.
+    /// Number of daily snapshots to keep: the last snapshot of each day that has any.
     pub daily: u32,
-    /// Number of weekly snapshots to keep: the last of each week that has one.
+    /// Number of weekly snapshots to keep: the last snapshot of each week that has any.
     pub weekly: u32,
-    /// Number of monthly snapshots to keep: the last of each month that has one.
+    /// Number of monthly snapshots to keep: the last snapshot of each month that has any.
     pub monthly: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Secrets that servers use to write backups. They cannot decrypt a backup.
+//! Secrets that servers use to write backups. These secrets cannot decrypt a backup.
 
 use std::fmt;
 

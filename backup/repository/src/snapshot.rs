@@ -18,7 +18,7 @@ pub struct GroupPosition {
     pub index: u64,
     /// Raft term.
     pub term: u64,
-    /// Log timestamp of that entry, in Unix milliseconds.
+    /// Timestamp of the last applied log entry, in Unix milliseconds.
     pub time_ms: i64,
 }
 
@@ -35,7 +35,7 @@ pub struct GroupManifest {
 mailrook_kv::wire_format!(GroupManifest, "group's part of a snapshot");
 
 impl GroupManifest {
-    /// Group number and statistics.
+    /// Returns the Raft group's number and statistics.
     pub fn summary(&self) -> &GroupSummary {
         &self.summary
     }
@@ -46,7 +46,7 @@ impl GroupManifest {
 pub struct GroupSummary {
     /// Raft group number.
     pub group: u32,
-    /// Position of the last log entry applied to this state.
+    /// Position of the last log entry applied to the group's state in the snapshot.
     pub position: GroupPosition,
     /// Number of records.
     pub records: u64,
@@ -65,7 +65,7 @@ pub struct GroupSummary {
 pub struct SnapshotFacts {
     /// Time in the snapshot's name, in Unix milliseconds.
     pub time_ms: i64,
-    /// Mailrook version.
+    /// Version of Mailrook that creates the snapshot.
     pub program: String,
     /// Metadata that only the holder of the secret key may read.
     pub private: Vec<u8>,
@@ -135,7 +135,7 @@ pub struct SnapshotSummary {
     pub time_ms: i64,
     /// Mailrook version that created the snapshot.
     pub program: String,
-    /// The previous snapshot.
+    /// Name of the previous snapshot, if there is one.
     pub previous: Option<SnapshotId>,
     /// Raft groups in the snapshot.
     pub groups: Vec<GroupSummary>,
@@ -169,7 +169,7 @@ pub(crate) struct SnapshotFile {
 mailrook_kv::wire_format!(SnapshotFile, "snapshot");
 
 impl SnapshotFile {
-    /// Name and contents of the file.
+    /// Returns the name and contents of the snapshot's file.
     pub(crate) fn to_file(&self) -> (SnapshotId, Vec<u8>) {
         let file = self.encode();
         (SnapshotId::new(self.time_ms, &file), file)

@@ -29,7 +29,7 @@ pub struct BucketTarget {
     pub prefix: String,
     /// Endpoint URL. Defaults to Amazon's endpoint for the region.
     pub endpoint: Option<String>,
-    /// Region. Most stores other than Amazon's accept any value.
+    /// S3 region. Most stores other than Amazon's accept any value.
     pub region: Option<String>,
     /// Access key and secret key. Default to AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     pub credentials: Option<(String, Zeroizing<String>)>,

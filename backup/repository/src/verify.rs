@@ -45,11 +45,11 @@ pub enum VerifyDepth {
 /// Result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// Snapshots that were checked.
+    /// Number of snapshots that were checked.
     pub snapshots: u64,
-    /// Packs that snapshots need.
+    /// Number of packs that the snapshots reference.
     pub packs: u64,
-    /// Bytes that were read and compared.
+    /// Number of bytes that were read and verified.
     pub bytes: u64,
     /// Descriptions of damage that no backup has repaired yet.
     pub problems: Vec<String>,
@@ -250,7 +250,7 @@ impl Verification<'_> {
         Ok(begin_ms)
     }
 
-    /// Lists the logs, and finds gaps in them.
+    /// Lists the archived Raft logs, and finds gaps in them.
     fn list_logs(
         &mut self,
         begin_ms: i64,

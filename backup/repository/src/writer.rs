@@ -79,7 +79,7 @@ impl BackupWriter {
         BackupWriter::create_in(storage::open(target)?, target, recipients, secrets)
     }
 
-    /// Creates or opens a repository in `storage`, which belongs to `target`.
+    /// Creates or opens a repository in `storage`, the storage backend for `target`.
     pub(crate) fn create_in(
         storage: Arc<dyn Storage>,
         target: &BackupTarget,
@@ -248,8 +248,8 @@ impl BackupWriter {
         Ok(self.shared.repository.log(group)?.end(position).index)
     }
 
-    /// Commits a snapshot of `groups`, which may have been written by any nodes. The snapshot is
-    /// visible only after this.
+    /// Commits a snapshot of `groups`, which may have been written by any nodes. The snapshot
+    /// becomes visible only once it is committed.
     pub fn commit(
         &self,
         groups: Vec<GroupManifest>,
@@ -369,7 +369,7 @@ impl WriterState {
         )
     }
 
-    /// Records that log files exist. Returns the end position of the group's newest file.
+    /// Remembers a group's archived log files. Returns the end position of the group's newest file.
     fn note_archived(
         &self,
         group: u32,

@@ -49,7 +49,7 @@ pub struct AccountArguments {
     dry_run: bool,
 }
 
-/// Restores an account.
+/// Runs `mailrook restore account`.
 pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Result<(), CliError> {
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let result = DirectoryState::salvage(&source, |directory| {
@@ -118,7 +118,7 @@ pub(super) struct AccountRestore<'a> {
     pub(super) into_folder: Option<&'a MailboxName>,
     pub(super) dry_run: bool,
     pub(super) context: &'a Context,
-    /// Set if the restore runs inside a server.
+    /// Receiver of progress reports; set only if the restore runs inside a server.
     pub(super) monitor: Option<&'a RestoreMonitor>,
 }
 
@@ -253,8 +253,8 @@ impl AccountRestore<'_> {
         })
     }
 
-    /// Adds the aliases and catch-alls that were removed with an account. For an existing account they are only
-    /// listed: they may have been removed on purpose.
+    /// Adds the aliases and catch-alls that were removed with an account. If the account still
+    /// exists, they are only listed, because they may have been removed on purpose.
     pub(super) fn restore_routes(
         &self,
         routes: &[Route],

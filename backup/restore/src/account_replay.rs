@@ -1,4 +1,4 @@
-//! Replay of one account's commands on its records in a snapshot.
+//! Replays one account's Raft log commands on top of its records from a snapshot.
 
 use std::ops::ControlFlow;
 
@@ -86,7 +86,7 @@ struct Replay<'a> {
     selection: AccountReplay,
     deleted_since: Option<Timestamp>,
     position: ImportPosition,
-    /// Last log index that the first pass read. The archive may have grown since.
+    /// Last Raft log index that the first pass over the log read. The archive may have grown since.
     last_index: u64,
     /// True once a command is missing from the archived log. From then on, only commands that add
     /// data are replayed.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{losses::Losses, repository::RepositorySource};
 
-/// Result for one mailbox.
+/// Result of restoring one mailbox.
 #[derive(Default, Serialize)]
 pub(super) struct MailboxResult {
     #[serde(rename = "mailbox")]
@@ -15,22 +15,23 @@ pub(super) struct MailboxResult {
     pub(super) had: usize,
     pub(super) moved: usize,
     pub(super) missing: usize,
-    /// Missing messages whose body is damaged in the backup.
+    /// Number of missing messages that cannot be restored because their body is damaged.
     pub(super) lost: usize,
-    /// Restored messages that were assigned a new UID.
+    /// Number of restored messages that were assigned a new UID.
     #[serde(rename = "new_uids")]
     pub(super) renumbered: usize,
 }
 
-/// Result for one account.
+/// Result of restoring one account.
 pub(super) struct AccountReport {
     /// Current address of the account that receives the mail.
     pub(super) address: Address,
     pub(super) dry_run: bool,
     pub(super) mailboxes: Vec<MailboxResult>,
-    /// Messages in the backup that match the selection, present or not.
+    /// Number of backed-up messages that match the selection, including those the account still
+    /// has.
     pub(super) selected: usize,
-    /// True if the account, or one of its mailboxes, contacts or Sieve scripts, is added.
+    /// True if the restore creates the account, or any of its mailboxes, contacts or Sieve scripts.
     pub(super) creates: bool,
     pub(super) first_deletion: Option<Timestamp>,
     /// Notes about addresses, aliases, contacts and Sieve, one sentence each.

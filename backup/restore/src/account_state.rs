@@ -72,7 +72,8 @@ impl<'a> DirectoryState<'a> {
         }
     }
 
-    /// Builds the directory, and passes it to `read`. Fails on any damage.
+    /// Rebuilds the account directory from the backup, and passes it to `read`. Fails on any
+    /// damage.
     pub(super) fn with<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
@@ -84,7 +85,8 @@ impl<'a> DirectoryState<'a> {
         })
     }
 
-    /// Builds the intact part of the directory. [`DirectoryState::report`] reports the lost parts.
+    /// Rebuilds the intact part of the account directory. [`DirectoryState::report`] reports the
+    /// lost parts.
     pub(super) fn salvage<T>(
         source: &dyn GroupSource,
         read: impl FnOnce(&DirectoryState<'_>) -> Result<T, CliError>,
@@ -170,7 +172,7 @@ impl<'a> DirectoryState<'a> {
         ))
     }
 
-    /// All accounts.
+    /// Returns all accounts in the backed-up directory.
     pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, CliError> {
         let mut accounts: Vec<AccountRecord> = Vec::new();
         loop {
@@ -238,7 +240,7 @@ impl PastMessage {
         }
     }
 
-    /// Size of the body alone.
+    /// Size of the shared message body, without the per-delivery header fields.
     fn body_bytes(&self) -> u64 {
         self.detail.body_size.into()
     }
@@ -253,7 +255,7 @@ impl PastMessage {
         (from.unwrap_or_default(), subject.unwrap_or_default())
     }
 
-    /// Line for the report on a message whose body is lost.
+    /// Formats the report line for a message whose body is lost.
     pub(super) fn loss_text(&self, mailbox: &MailboxInfo) -> String {
         let (from, subject) = self.sender_and_subject();
         format!(
@@ -401,7 +403,8 @@ impl<'a> AccountState<'a> {
         }
     }
 
-    /// Sieve scripts with their texts, vacation and forwarding.
+    /// Returns the account's Sieve scripts with their texts, and its vacation and forwarding
+    /// settings.
     pub(super) fn sieve(&self) -> Result<SieveSnapshot, CliError> {
         let (account, texts) = (self.account, ScriptSelection::All);
         match self.ask(&ShardQuery::Sieve { account, texts })? {
@@ -525,13 +528,14 @@ impl<'a> AccountState<'a> {
         }
     }
 
-    /// Prefetches the leading `messages`, a few megabytes at a time, and returns how many were
-    /// read.
+    /// Prefetches the bodies of the first `messages`, a few megabytes at a time, and returns how
+    /// many were read.
     pub(super) fn read_ahead(&self, messages: &[&PastMessage]) -> Result<usize, CliError> {
         self.read_ahead_up_to(messages, READ_AHEAD_BYTES)
     }
 
-    /// Like [`AccountState::read_ahead`], for `bytes_max` of bodies or one larger body.
+    /// Like [`AccountState::read_ahead`], but reads up to `bytes_max` of bodies, or one larger
+    /// body.
     fn read_ahead_up_to(
         &self,
         messages: &[&PastMessage],

@@ -166,7 +166,7 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
     mailrook_backup_service::target(&to, &s3).map_err(CliError::Usage)
 }
 
-/// S3 settings for a repository given on the command line. For any but the configured repository,
+/// S3 settings for a repository given on the command line. Unless it is the configured repository,
 /// `AWS_REGION` overrides the default region, as in `backup create --to`.
 fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, String> {
     let mut access = configured_access(config)?;

@@ -19,16 +19,16 @@ pub(super) const BATCH_MESSAGES: usize = 2_000;
 /// Number of queued batches; enough to keep the server busy while the next bodies are read.
 pub(super) const BATCHES_AHEAD: usize = 10;
 
-/// Queue of batches. A `None` is padding that accounts for an oversized preceding batch.
+/// Queue of message batches. `None` entries fill the extra slots that an oversized batch occupies.
 pub(super) type BatchQueue = mpsc::SyncSender<Option<EncodedBatch>>;
 
-/// Queues a batch, and blocks while the queue is full. Returns false if it is closed.
+/// Queues a batch, and blocks while the queue is full. Returns false if the queue is closed.
 pub(super) fn enqueue(queue: &BatchQueue, batch: EncodedBatch) -> bool {
     let padding = batch.excess_batches().min(BATCHES_AHEAD);
     queue.send(Some(batch)).is_ok() && (0..padding).all(|_| queue.send(None).is_ok())
 }
 
-/// Messages for one request.
+/// Batch of messages to send to the server in one request.
 pub(super) struct MessageBatch {
     head: RestoreBatch,
     messages: Vec<NewMessage>,

@@ -19,7 +19,7 @@ use super::{
     source::GroupSource,
 };
 
-/// Maximum number of held messages shown; `mailrook queue list` shows all.
+/// Maximum number of held queue messages shown after a restore; `mailrook queue list` shows all.
 const HELD_SHOWN: usize = 50;
 
 /// Marker file in the import directory, written when the import encounters damage. It contains a
@@ -170,7 +170,7 @@ fn restore(config: &Config, source: &RepositorySource, context: &Context) -> Res
     losses.check(restored, false)
 }
 
-/// Messages in all mailboxes of the restored cluster.
+/// Counts the messages in all mailboxes of the restored cluster.
 fn count_messages(import: &DataDirImport) -> Result<usize, CliError> {
     let Some(meta) = import.group(ShardId::META) else {
         return Ok(0);

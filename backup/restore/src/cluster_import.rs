@@ -7,8 +7,8 @@
 //! directory, drop from the source shard. The shards are therefore replayed first, and the
 //! directory stops before the first command that assumes a step which a shard has not reached
 //! ([`ShardsReached`]). The controller can repair a directory that lags behind its shards, by
-//! scanning the shards for moves that the directory lacks. The opposite cannot be repaired: the
-//! directory would point to a shard that never received the account.
+//! scanning the shards for moves that the directory lacks. A directory that is ahead of its shards
+//! cannot be repaired: the directory would point to a shard that never received the account.
 //!
 //! Damage in the backup affects only the data that depends on it. Damaged records are recovered
 //! from an older snapshot and the log after it; failing that, the shard is rebuilt
@@ -530,8 +530,8 @@ fn ask_directory(meta: &GroupImport, query: &MetaQuery) -> Result<MetaAnswer, Kv
     meta.read(|view| answer_query(view, 0, query))?
 }
 
-/// Prepares a restored shard for startup, so that UIDs and other IDs assigned after the target time
-/// are not reused and no mail is sent twice.
+/// Prepares a restored shard for startup, so that UIDs and other IDs assigned after the restore's
+/// target time are not reused and no mail is sent twice.
 fn seal_shard(
     group: &GroupImport,
     repair: impl FnOnce(&mut StateView<'_>, i64) -> Result<(), CliError>,
@@ -611,7 +611,7 @@ pub(super) fn held_jobs(
     Ok((held, count))
 }
 
-/// Prepares the directory for a single-node cluster.
+/// Prepares the restored account directory for startup as a single-node cluster.
 fn seal_directory(meta: &GroupImport) -> Result<(), CliError> {
     if meta.stage() == ImportStage::Sealed {
         return Ok(());

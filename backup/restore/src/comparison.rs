@@ -23,13 +23,13 @@ pub(super) struct MessageMark {
 /// Messages in the live account.
 #[derive(Default)]
 pub(super) struct PresentMessages {
-    /// Mailbox names, each mapped to true if it is the trash.
+    /// Names of the live mailboxes, each mapped to true if that mailbox is the trash.
     mailboxes: HashMap<String, bool>,
-    /// Number of copies by mailbox, id and digest.
+    /// Number of copies of each live message, by mailbox, message id and digest.
     by_mark: HashMap<(String, MessageMark), usize>,
-    /// Number of copies by mailbox and digest.
+    /// Number of copies of each live message, by mailbox and digest.
     by_digest: HashMap<(String, String), usize>,
-    /// Number of copies outside the trash, by digest.
+    /// Number of copies of each live message outside the trash, by digest.
     filed: HashMap<String, usize>,
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Presence {
 }
 
 impl PresentMessages {
-    /// Adds a mailbox of the account.
+    /// Adds a mailbox of the live account, with its messages.
     pub(super) fn add(&mut self, mailbox: &str, is_trash: bool, marks: Vec<MessageMark>) {
         self.mailboxes.insert(mailbox.to_owned(), is_trash);
         for mark in marks {
@@ -58,7 +58,7 @@ impl PresentMessages {
         }
     }
 
-    /// True if no message was added, so that every backed-up one is missing.
+    /// True if no live message was added, so that every backed-up message is missing.
     pub(super) fn is_empty(&self) -> bool {
         self.by_digest.is_empty()
     }
@@ -105,7 +105,7 @@ impl PresentMessages {
         found
     }
 
-    /// Consumes an unmatched copy in a mailbox, if there is one.
+    /// Marks one unmatched live copy of a message in a mailbox as matched, if there is one.
     fn take_from(&mut self, mailbox: &str, mark: &MessageMark) -> bool {
         let is_here = take(
             &mut self.by_digest,

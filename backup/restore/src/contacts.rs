@@ -15,8 +15,8 @@ use super::{
     account_state::AccountState,
 };
 
-/// Reads the cards of an account in a backup, as batches of creations. If the backup is damaged,
-/// returns the cards before the damage, and a description of the loss.
+/// Reads an account's contact cards from a backup, as batches of create operations. If the backup
+/// is damaged, returns the cards before the damage, and a description of the loss.
 pub(super) fn past_cards(state: &AccountState<'_>) -> (Vec<Vec<CardWrite>>, Option<String>) {
     let (mut writes, mut next, mut loss) = (Vec::new(), Some(0), None);
     while let Some(since) = next.take() {
@@ -40,8 +40,8 @@ pub(super) fn past_cards(state: &AccountState<'_>) -> (Vec<Vec<CardWrite>>, Opti
     (batch_card_writes(writes), loss)
 }
 
-/// Adds the cards that the account `user` lacks. `is_new` is true if the account is recreated, or
-/// would be without `--dry-run`.
+/// Adds the contact cards that the account `user` lacks. `is_new` is true if the account is
+/// recreated, or would be without `--dry-run`.
 pub(super) fn restore_contacts(
     restore: &AccountRestore<'_>,
     state: &AccountState<'_>,

@@ -23,9 +23,9 @@ use super::{
 pub(super) struct Deletions {
     /// Last mailbox that each message was removed from, preferring mailboxes other than the trash.
     messages: HashMap<MessageId, (MailboxId, PastMessage)>,
-    /// State of each of those mailboxes at its last removal.
+    /// State of each mailbox in `messages` when a message was last removed from it.
     mailboxes: HashMap<MailboxId, MailboxInfo>,
-    /// Time of the first removal.
+    /// Time at which the first message was removed.
     pub(super) first: Option<Timestamp>,
 }
 

@@ -263,8 +263,8 @@ fn restore_account(
     Ok(report)
 }
 
-/// Restores aliases and catch-alls in rounds until no more progress is made, because an alias must
-/// be added after the alias that it points to.
+/// Restores aliases and catch-alls in repeated passes until none can be added, because an alias
+/// must be added after the alias that it points to.
 fn restore_routes(
     restore: &AccountRestore<'_>,
     mut routes: Vec<Route>,

@@ -25,14 +25,14 @@ use super::{
     selection::Selection,
 };
 
-/// Reader of a server's configured backup repository.
+/// Restores folders from a server's configured backup repository.
 pub struct FolderRestorer {
     repository: String,
     config: Config,
 }
 
 impl FolderRestorer {
-    /// Returns `None` if no repository is configured.
+    /// Creates the restorer; returns `None` if no backup repository is configured.
     pub fn new(config: &Config) -> Option<FolderRestorer> {
         Some(FolderRestorer {
             repository: config.backup.to.clone()?,

@@ -31,7 +31,7 @@ pub(super) struct LiveAccount<'c> {
     /// The account's address, or a staging address while a removed account is being restored.
     pub(super) address: Address,
     pub(super) mailboxes: BTreeSet<String>,
-    /// Set if the restore runs inside a server.
+    /// Receiver of progress reports; set only if the restore runs inside a server.
     pub(super) monitor: Option<&'c RestoreMonitor>,
 }
 

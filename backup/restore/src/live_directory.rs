@@ -15,7 +15,7 @@ use super::account::unexpected;
 #[derive(Default)]
 pub(super) struct LiveDirectory {
     accounts: HashMap<Address, AccountInfo>,
-    /// Keys of `accounts` by account id.
+    /// Address of each account by account id, for lookups in `accounts`.
     addresses: HashMap<String, Address>,
     /// Ids of the synced accounts, by the ID of their LDAP entry.
     synced: HashMap<String, String>,
@@ -81,7 +81,7 @@ impl LiveDirectory {
         self.primaries.get(domain).unwrap_or(domain)
     }
 
-    /// Adds a page of a list, and returns the request for the next page.
+    /// Adds one page of a listing from the server, and returns the request for the next page.
     fn add_page(&mut self, page: AdminReply) -> Result<Option<AdminRequest>, CliError> {
         let mut next = None;
         match page {

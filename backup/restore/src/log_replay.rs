@@ -32,7 +32,7 @@ pub(super) struct LogGap {
 }
 
 impl LogGap {
-    /// True if the gap is at the start of the log, so that no earlier state is available either.
+    /// True if the gap is at the start of the log, so that no state before the gap is available.
     pub(super) fn is_at_start(&self) -> bool {
         self.position.index == 0
     }
@@ -127,7 +127,7 @@ pub(super) fn decode(entry: &ImportedEntry) -> Result<Option<ShardCommand>, CliE
         .map_err(|error| CliError::Refused(error.to_string()))
 }
 
-/// True for commands that store mail or prepare to, and do not modify messages by UID.
+/// True for commands that store mail or prepare for storing it, and modify no messages by UID.
 pub(super) fn is_addition(command: &ShardCommand) -> bool {
     match command {
         ShardCommand::Deliver(_)

@@ -156,7 +156,7 @@ impl LostChunks {
     }
 }
 
-/// Purges everything expunged or expired. A single command only does part of that work.
+/// Purges all expunged or expired data. One cleanup command purges only a part, so it is repeated.
 fn finish_cleanup(view: &mut StateView<'_>, time_ms: i64) -> Result<(), CliError> {
     while let (_, true) = apply(view, time_ms, &ShardCommand::Tick)? {}
     Ok(())

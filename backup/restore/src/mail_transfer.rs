@@ -202,8 +202,8 @@ impl MailTransfer<'_, '_> {
         })
     }
 
-    /// Sends a mailbox's messages to `to` while reading ahead. Returns the number of new UIDs, and
-    /// a report line for each lost message.
+    /// Sends a mailbox's messages to `to` while reading ahead. Returns the number of messages that
+    /// got a new UID, and a report line for each lost message.
     fn send(
         &self,
         info: &MailboxInfo,

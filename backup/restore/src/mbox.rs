@@ -47,7 +47,7 @@ pub struct MboxArguments {
 /// Name of an account in the export, and its location in the backup.
 type ExportedAccount = (String, (ShardId, AccountId));
 
-/// Exports one account or all.
+/// Exports one account or all accounts.
 pub(super) fn run(arguments: &MboxArguments, context: &Context) -> Result<(), CliError> {
     let (source, selection) = arguments.selection.open(&arguments.source, context)?;
     let mut export = MboxExport::new(&source, &selection, &arguments.to);
@@ -110,7 +110,7 @@ impl<'a> MboxExport<'a> {
         }
     }
 
-    /// Exports one account or all. `target_time` is used in error messages.
+    /// Exports one account or all accounts. `target_time` is used in error messages.
     pub(super) fn run(
         &mut self,
         address: Option<&Address>,

@@ -32,11 +32,11 @@ pub(super) struct PolicyReport {
 /// Policy subject from the backup, resolved in the running cluster.
 #[derive(Clone)]
 struct Located {
-    /// Name in the backup.
+    /// Name of the policy subject in the backup.
     name: String,
     /// Current subject; `None` if it does not exist in the running cluster.
     now: Option<RestoredSubject>,
-    /// True if it was absent when the restore began.
+    /// True if the subject did not exist in the running cluster when the restore began.
     was_absent: bool,
 }
 
@@ -51,8 +51,8 @@ struct PolicyTransfer<'a> {
     report: PolicyReport,
 }
 
-/// Restores the wanted records that refer to `subjects`. Call it after the subjects have been
-/// restored. `user` only names the restore in the audit log.
+/// Restores the selected policy records that refer to `subjects`. Call it after the subjects have
+/// been restored. `user` only names the restore in the audit log.
 pub(super) fn restore_policies(
     restore: &AccountRestore<'_>,
     user: &Address,
@@ -242,7 +242,7 @@ impl PolicyTransfer<'_> {
     }
 }
 
-/// Describes a record, such as `send-as grant of info@example.org for ann@example.org`.
+/// Describes a policy record, such as `send-as grant of info@example.org for ann@example.org`.
 fn describe(kind: PolicyKind, name: &str, subjects: &[&str]) -> String {
     let kind = match kind {
         PolicyKind::RULE => "rule",

@@ -29,13 +29,13 @@ impl<'m> Progress<'m> {
         }
     }
 
-    /// Sends the progress to `monitor` instead, if there is one.
+    /// Sends the progress to `monitor`, if there is one, instead of standard error.
     pub(super) fn or_monitor(mut self, monitor: Option<&'m RestoreMonitor>) -> Progress<'m> {
         self.monitor = monitor;
         self
     }
 
-    /// Replaces the line.
+    /// Overwrites the progress line with new text.
     pub(super) fn show(&self, text: &str) {
         if let Some(monitor) = self.monitor {
             return monitor.report(text);

@@ -1,4 +1,4 @@
-//! [`GroupSource`] of a backup repository.
+//! Implementation of [`GroupSource`] for a backup repository.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,7 +27,7 @@ const ROUND_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of damaged files listed in warnings; `mailrook backup verify` lists all.
 const DAMAGE_SHOWN: usize = 20;
 
-/// A backup, read up to a target time.
+/// Reader of a backup's Raft groups, up to the restore's target time.
 pub(super) struct RepositorySource {
     reader: Rc<BackupReader>,
     /// Errors of the damaged files encountered so far, including those in older snapshots.
@@ -160,7 +160,8 @@ impl RepositorySource {
         Ok(())
     }
 
-    /// Returns a source for the same groups and target time, based on another snapshot or on none.
+    /// Returns a source for the same groups and target time, based on another snapshot or on the
+    /// logs alone.
     fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> Result<RepositorySource, CliError> {
         let mut source = RepositorySource {
             reader: Rc::clone(&self.reader),

@@ -100,7 +100,7 @@ pub(super) fn by_account(routes: &[Route]) -> HashMap<Address, Vec<Route>> {
     found
 }
 
-/// Aliases of `routes` that the running cluster lacks.
+/// Returns the aliases in `routes` that do not exist in the running cluster.
 pub(super) fn removed_aliases<'a>(
     routes: impl IntoIterator<Item = &'a Route>,
     live: &LiveDirectory,

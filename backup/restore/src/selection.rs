@@ -26,7 +26,7 @@ pub struct SelectionArguments {
 }
 
 impl SelectionArguments {
-    /// Opens the backup so that it covers the selection.
+    /// Opens the backup at a snapshot early enough to cover `--deleted-since`, if given.
     pub(super) fn open(
         &self,
         arguments: &SourceArguments,

@@ -31,7 +31,7 @@ use super::{
 
 /// Maximum number of messages in one command.
 const COMMAND_MESSAGES: usize = 500;
-/// Message bytes after which a command is full.
+/// Total message size in bytes at which a command takes no more messages.
 const COMMAND_BYTES: u64 = 8 << 20;
 /// ID of a new account's INBOX, which is created first.
 const NEW_INBOX: MailboxId = MailboxId(1);
@@ -73,7 +73,7 @@ pub(super) fn rebuild_shard(
     group.finish_records(position).map_err(write_error)
 }
 
-/// Writer of one account.
+/// Writes one account's salvaged data to the rebuilt shard.
 struct AccountWriter<'a> {
     group: &'a GroupImport,
     time_ms: i64,

@@ -15,7 +15,7 @@ use super::source::{GroupSource, ReadError, RecordVisitor};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Records of a group whose keys start with one prefix.
+/// In-memory copy of a Raft group's records whose keys start with a given prefix.
 pub(super) struct LoadedRecords {
     shard: ShardId,
     prefix: Vec<u8>,

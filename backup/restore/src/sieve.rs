@@ -165,7 +165,7 @@ impl SieveTransfer<'_> {
     }
 }
 
-/// Adds the scripts that a domain lacks. One that has changed is reported and left alone.
+/// Adds the Sieve scripts that a domain lacks. A script that has changed is only reported.
 pub(super) fn restore_domain_scripts(
     restore: &AccountRestore<'_>,
     domain: &Domain,
@@ -207,8 +207,8 @@ pub(super) fn restore_domain_scripts(
     Ok(())
 }
 
-/// Returns the name under which a script from the backup is added, or `None` if the account has
-/// it. The suffix depends only on the text, so a repeated restore adds nothing.
+/// Returns the name under which a script from the backup is added, or `None` if the account already
+/// has the script. The suffix depends only on the text, so a repeated restore adds nothing.
 fn restored_name(
     name: &str,
     digest: &str,

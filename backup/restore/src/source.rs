@@ -92,8 +92,8 @@ pub(super) trait GroupSource {
     }
 }
 
-/// Calls `load` with successively older snapshots until it encounters no damage. Returns its
-/// result, and the source if that is not `newest`.
+/// Calls `load` with successively older snapshots until it encounters no damage. Returns the result
+/// of `load`, and the source that was used unless it is `newest`.
 pub(super) fn newest_readable<T>(
     newest: &dyn GroupSource,
     mut load: impl FnMut(&dyn GroupSource) -> Result<T, ReadError>,

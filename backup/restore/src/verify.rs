@@ -36,7 +36,7 @@ pub struct VerifyArguments {
     max_age: Option<TimeSpan>,
 }
 
-/// Verifies all files, or restores a sample.
+/// Verifies all files in the repository, or test-restores a sample of accounts.
 pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliError> {
     let source = &arguments.source;
     if source.at.is_some() && arguments.restore.is_none() {
@@ -109,7 +109,7 @@ pub fn run(arguments: &VerifyArguments, context: &Context) -> Result<(), CliErro
 }
 
 impl VerifyArguments {
-    /// Backup interval, if this is the configured repository.
+    /// Returns the backup interval, if the repository being verified is the configured one.
     fn schedule(&self, context: &Context) -> Option<TimeSpan> {
         let config = context.config().ok()?.backup;
         let from = self.source.from.as_deref();

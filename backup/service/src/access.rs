@@ -1,4 +1,4 @@
-//! Dispatch of backup work to nodes: by direct call locally, by request to remote nodes.
+//! Dispatches backup work: by direct call on this node, and by network request to other nodes.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use super::{
 const AT_ONCE: usize = 8;
 
 /// Interval at which the Raft log archive is recorded as up to date while there are no new entries.
-/// A versioned bucket keeps every such record.
+/// It is long because a versioned S3 bucket keeps every such record.
 const IDLE_RECORD_EVERY: Duration = Duration::from_secs(15 * 60);
 
 /// Duration after which an archiving round counts as stalled. A request to a hung bucket takes
@@ -46,7 +46,7 @@ pub fn stall(running_for: Duration) -> Option<String> {
 pub struct ArchiveState {
     /// Repository that this state refers to.
     repository: Option<RepositoryId>,
-    /// Last archived entry of each group.
+    /// Index of the last archived log entry of each Raft group.
     archived: BTreeMap<ShardId, u64>,
     /// The archived indexes as last recorded in the repository, and the time of that record.
     recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
@@ -55,7 +55,7 @@ pub struct ArchiveState {
     /// Raft groups whose archived log has a gap, each with the first and last missing index. The
     /// next snapshot closes the gap.
     pub gaps: BTreeMap<ShardId, (u64, u64)>,
-    /// Reason why the last round failed.
+    /// Reason why the last archiving round failed.
     pub problem: Option<String>,
 }
 
@@ -173,7 +173,7 @@ impl ArchiveState {
     }
 }
 
-/// Archives a group's log on one node, falling back to another on failure.
+/// Archives a group's log from one node, and falls back to another node on failure.
 async fn archive_group(
     workers: &BackupWorkers,
     job: &BackupJob,

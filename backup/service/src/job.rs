@@ -107,8 +107,8 @@ impl BackupJob {
         target(&self.to, &self.s3)
     }
 
-    /// Returns the only node that can be assumed to reach the repository: `own` for a directory,
-    /// `None` for a bucket, which all nodes share.
+    /// Returns the only node that can be assumed to reach the repository: this node (`own`) for a
+    /// directory, `None` for a bucket, which all nodes share.
     pub fn only_seen_by(&self, own: NodeId) -> Option<NodeId> {
         (!self.to.starts_with("s3://")).then_some(own)
     }

@@ -5,8 +5,8 @@
 //! If it fails, the next leader takes over, and objects that are already stored are not written
 //! again. Between snapshots, the Raft logs are archived.
 //!
-//! *Architecture Invariant:* this crate never has the secret key, and so cannot read a backup. It does not know how the
-//! server is started or put together.
+//! *Architecture Invariant:* this crate never has the secret key, and so cannot read a backup. It
+//! does not know how the server is started or assembled.
 
 mod access;
 mod archive;

@@ -47,7 +47,7 @@ pub enum BackupRequest {
     /// Starts a snapshot in the configured repository.
     #[serde(rename = "backup-start")]
     Start {
-        /// True to create a new repository if the previous one is missing.
+        /// True to create a new repository if the previously used one is missing.
         #[serde(default)]
         init: bool,
     },
@@ -76,7 +76,7 @@ pub enum BackupResponse {
 }
 
 impl BackupRequest {
-    /// Request to back up a group.
+    /// Builds the request to back up a Raft group.
     pub fn group(job: &BackupJob, run: &str, shard: ShardId) -> BackupRequest {
         BackupRequest::Group {
             job: Box::new(job.clone()),

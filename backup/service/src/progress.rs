@@ -21,7 +21,7 @@ const CHECK_EVERY_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct ReadProgress {
     bytes: AtomicU64,
-    /// Byte count at which to check next for cancellation.
+    /// Byte count at which the reader next checks for cancellation.
     next_check: AtomicU64,
     is_cancelled: AtomicBool,
     last_polled: Mutex<Instant>,

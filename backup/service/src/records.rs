@@ -31,7 +31,7 @@ struct SecretsRecord {
 pub struct RepositoryRecord {
     /// Repository id. A different id at the same location means that a disk is not mounted.
     pub repository: String,
-    /// Public keys of the last backup, used if the next backup specifies none.
+    /// Public keys that the last backup was encrypted for; used if the next backup specifies none.
     pub recipients: Vec<Recipient>,
 }
 
@@ -79,7 +79,7 @@ impl BackupRecords {
         self.verified_ms.max(self.manually_verified_ms)
     }
 
-    /// Records a snapshot in the configured repository, and discards results for any other
+    /// Records the latest snapshot of the configured repository, and discards results for any other
     /// repository.
     pub fn set_last(&mut self, made: SnapshotRecord) {
         let is_elsewhere = |last: &SnapshotRecord| {
@@ -120,7 +120,7 @@ pub struct SharedRecords<'a> {
     pub directory: &'a dyn AccountDirectory,
     /// Id of this cluster.
     pub cluster: u128,
-    /// Held during an update: a snapshot, a prune and a verification may end at the same time.
+    /// Lock held during an update: a snapshot, a prune and a verification may end at the same time.
     pub updating: &'a tokio::sync::Mutex<()>,
 }
 

@@ -15,7 +15,7 @@ use crate::error::ServiceError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackedUpGroup {
     pub shard: ShardId,
-    /// Last entry that the leader has committed.
+    /// Index of the last log entry that the group's leader has committed.
     pub committed_index: u64,
     /// Nodes with a running replica. Followers come first, because leaders are busier.
     pub nodes: Vec<NodeId>,

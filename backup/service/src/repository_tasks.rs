@@ -67,7 +67,7 @@ pub fn verify(job: &BackupJob) -> Result<(), String> {
     summary(job, &problems).map_or(Ok(()), Err)
 }
 
-/// Result of a periodic check.
+/// Result of a periodic health check of the backup repository.
 pub struct RepositoryCheck {
     /// Damage that a new snapshot would repair.
     pub damage: Option<String>,

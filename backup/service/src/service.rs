@@ -66,13 +66,13 @@ pub struct BackupService {
     config: RwLock<BackupConfig>,
     /// Snapshot runs started on this node, oldest first.
     runs: Mutex<Vec<Arc<RunState>>>,
-    /// State of the archive, while this node is the coordinator.
+    /// State of Raft log archiving, while this node is the backup coordinator.
     archive: Mutex<Option<ArchiveState>>,
-    /// Start of the scheduler's current attempt to open the repository and archive.
+    /// Start time of the scheduler's current attempt to open the repository and archive the logs.
     archiving_since: Mutex<Option<Instant>>,
-    /// Held during an archiving round.
+    /// Lock held during a round of Raft log archiving.
     archiving: tokio::sync::Mutex<()>,
-    /// Held while the repository is probed.
+    /// Lock held while the repository is probed.
     probing: Arc<tokio::sync::Mutex<()>>,
     /// Cached copy of the shared records.
     records: Mutex<BackupRecords>,
@@ -93,7 +93,7 @@ struct SnapshotFailure {
 }
 
 impl BackupService {
-    /// Service for this node's replicas.
+    /// Creates the backup service for this node's replicas.
     pub fn new(replicas: Replicas, config: &Config) -> Arc<BackupService> {
         let cache = cache_dir(config);
         let (name, config) = (config.cluster.name.clone(), config.backup.clone());

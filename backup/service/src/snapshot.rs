@@ -47,15 +47,15 @@ const ARCHIVE_AT_ONCE: usize = 8;
 /// archiving. A small server's backup finishes sooner.
 const FOLLOW_EVERY: Duration = Duration::from_secs(3);
 
-/// Number of unanswered polls before another node takes over the group. The node may merely be
-/// busy.
+/// Number of unanswered polls before another node takes over a group's backup. Several are allowed
+/// because the polled node may merely be busy.
 const UNANSWERED_MAX: u32 = 3;
 
 /// Maximum number of rounds of attempts to back up the Raft groups. A failed group is retried on
 /// another node if possible.
 const ROUNDS_MAX: u32 = 5;
 
-/// Delay before the next round, long enough to elect a new leader.
+/// Delay before failed group backups are retried; long enough to elect a new leader.
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
 
 /// Observable state of a snapshot run.
@@ -326,7 +326,7 @@ impl SnapshotMaker<'_> {
         }
     }
 
-    /// Archives a group's log up to its commit index, and returns the last entry.
+    /// Archives a group's log up to its commit index, and returns the last archived index.
     async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, String> {
         let mut cause = format!("no node has a running replica of shard {}", group.shard);
         for node in own_first(&group.nodes, self.job.only_seen_by(self.workers.own_id)) {

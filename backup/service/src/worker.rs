@@ -54,7 +54,7 @@ pub enum GroupProgress {
 /// Archived part of a group's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedLog {
-    /// Last entry in the archive.
+    /// Index of the last log entry in the archive.
     pub index: u64,
     /// First and last index of the entries that were purged before they were archived.
     #[serde(default)]
@@ -324,7 +324,7 @@ impl BackupWorker {
         damage.map_err(|error| error.to_string())
     }
 
-    /// Index after which archiving resumes for a group.
+    /// Returns the log index after which archiving resumes for a group.
     fn archive_end(
         &self,
         writer: &BackupWriter,

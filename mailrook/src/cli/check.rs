@@ -45,8 +45,8 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
     Ok(())
 }
 
-/// Warns about routes for local domains, which are never used. Needs a running server, which knows
-/// the domains. `doctor` checks this too.
+/// Warns about routes configured for local domains, because such routes are never used. Needs a
+/// running server, which knows the domains. `doctor` checks this too.
 fn warn_of_unused_routes(file: &Path, config: &Config, context: &Context) {
     let routes = config.outgoing.route.iter();
     let routed: Vec<&str> = routes

@@ -153,8 +153,8 @@ pub struct ServeArgs {
     end_with_stdin: bool,
 }
 
-/// True for `mailrook sendmail` with a remote server. It must reach [`run`], which refuses it,
-/// although Sendmail's arguments otherwise bypass the parser.
+/// True if `mailrook sendmail` was given a remote server. Such a call must reach [`run`], which
+/// refuses it, although Sendmail's arguments otherwise bypass the parser.
 pub fn is_remote_sendmail() -> bool {
     let mut arguments = std::env::args_os().skip(1);
     arguments.next().is_some_and(|word| word == "sendmail")
@@ -218,8 +218,8 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, CliError> {
     all_printed(&output).map(|()| ExitCode::SUCCESS)
 }
 
-/// Fails if the output could not be written, because it may contain the only copy of a generated
-/// password.
+/// Fails if the output could not be written, because the output may contain the only copy of a
+/// generated password.
 fn all_printed(output: &Output) -> Result<(), CliError> {
     output.loss().map_or(Ok(()), |error| {
         Err(CliError::Refused(format!(

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{CliError, Context, cluster::prepare};
 
-/// Confirmation to type before anything is changed.
+/// Sentence that the operator must type to confirm the recovery before anything is changed.
 const SENTENCE: &str = "yes, this may lose mail";
 
 /// Number of account and client IDs that a recovered meta group skips: more than could have been
@@ -35,7 +35,7 @@ pub struct RecoverArguments {
         conflicts_with = "all"
     )]
     shards: Vec<u32>,
-    /// Recover all shards that have replicas both on this machine and on others
+    /// Recover all shards that have replicas both on this machine and on other nodes
     #[arg(long)]
     all: bool,
     /// Skip the confirmation and accept that mail may be lost

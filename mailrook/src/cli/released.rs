@@ -13,7 +13,7 @@ use super::Cli;
 const COMMANDS: &str = include_str!("../../tests/released/commands.txt");
 const CONFIGURATION: &str = include_str!("../../tests/released/configuration.toml");
 
-/// The subcommand of that name, or with that alias.
+/// Finds a subcommand by its name or alias.
 fn below<'c>(command: &'c Command, name: &str) -> Option<&'c Command> {
     let mut all = command.get_subcommands();
     all.find(|one| one.get_name() == name || one.get_all_aliases().any(|alias| alias == name))

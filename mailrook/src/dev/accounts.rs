@@ -16,10 +16,10 @@ use crate::server::Server;
 /// batches the other accounts' writes.
 const AT_ONCE: usize = 16;
 
-/// Login of an account.
+/// Login name and password of a test account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
-    /// `user1@example.test`
+    /// Login name, such as `user1@example.test`.
     pub user: String,
     /// Plaintext password.
     pub password: String,
@@ -27,9 +27,9 @@ pub struct Account {
 
 /// Ways to send admin requests.
 pub enum RequestSender<'a> {
-    /// Handled in this process.
+    /// Requests are handled by the server in this process.
     Server(&'a Server),
-    /// Sent to another process.
+    /// Requests are sent to a server in another process.
     Client(AdminClient),
 }
 

@@ -26,8 +26,8 @@ pub struct Administrator {
     pub token_file: PathBuf,
 }
 
-/// Returns the token of an earlier run, or a new one. A failure is only logged, because data of an
-/// older feature level cannot hold tokens.
+/// Returns the API token from an earlier run, or creates a new one. A failure is only logged,
+/// because data of an older feature level cannot hold tokens.
 pub async fn obtain(sender: &RequestSender<'_>, folder: &Path) -> Option<Administrator> {
     let token_file = folder.join("console.token");
     match stored_or_new_token(sender, &token_file).await {

@@ -34,8 +34,8 @@ use super::{
 };
 use crate::{process, server::member};
 
-/// Maximum number of nodes. Three tolerate the loss of any one; more than nine overload one
-/// machine.
+/// Maximum number of nodes. Three nodes suffice to survive a node failure; more than nine overload
+/// the machine.
 const NODES_MAX: u32 = 9;
 /// Timeout for a node to start and for its replicas to be created.
 const START_MAX: Duration = Duration::from_secs(120);
@@ -47,13 +47,13 @@ const START_AGAIN_AFTER: Duration = Duration::from_secs(20);
 const STOP_MAX: Duration = Duration::from_secs(60);
 /// Name of the configuration file in a node's directory.
 const CONFIG: &str = "mailrook.toml";
-/// Number of ports per node: those of a server, plus the port for traffic between nodes.
+/// Number of ports per node: those of a standalone server, plus the cluster port.
 const NODE_PORTS: usize = SERVER_PORTS + 1;
 /// Number of consecutive ports per node with `--base-port`. The HTTPS ports come after the ranges
 /// of all nodes, so that the other ports stay where scripts expect them. ManageSieve and the
 /// console use free ports outside the range.
 const CONSECUTIVE_PORTS: usize = NODE_PORTS - 3;
-/// Lifetime of the join token in seconds, which covers the start of the next node.
+/// Lifetime of the join token in seconds; long enough for the next node to start.
 const TOKEN_SECONDS: u64 = 600;
 
 /// A node of the cluster.
@@ -470,7 +470,7 @@ fn ended(member: &ClusterProcess, status: ExitStatus) -> String {
     )
 }
 
-/// Restarts a node that exited, unless something else already has.
+/// Restarts a node that exited, unless another program has already restarted it.
 async fn start_again(member: &mut ClusterProcess, output: &Output) {
     if process_of(member).await.is_some() {
         return;

@@ -40,7 +40,7 @@ const ACCOUNTS_MAX: u32 = 10_000;
 /// Timeout for the server to become ready. Elections take a second or two; the rest is margin for a
 /// busy machine.
 const READY_MAX: Duration = Duration::from_secs(60);
-/// Attempts to find free ports, as another program may take one first.
+/// Maximum number of attempts to find free ports, because another program may bind one first.
 const PORT_ATTEMPTS: u32 = 5;
 /// Environment variable that names a fault to inject, used to verify that tests can fail.
 const PLANT_VARIABLE: &str = "MAILROOK_PLANT";
@@ -64,15 +64,15 @@ pub struct DevArgs {
     /// Number of additional front-end nodes, which serve clients but hold no replicas
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub fronts: u32,
-    /// First port of the range to use: ten ports, or eleven per cluster node (default: any free
-    /// ports; a restarted cluster reuses its previous ports). ManageSieve and the admin console get
-    /// free ports outside the range, and keep them with --data
+    /// First port of the range to use, which spans ten ports, or eleven per cluster node (default:
+    /// any free ports; a restarted cluster reuses its previous ports). ManageSieve and the admin
+    /// console get free ports outside the range, and keep them across restarts if --data is given
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1..=65_526))]
     pub base_port: Option<u16>,
     /// Data directory (default: a temporary directory, removed on exit)
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Number of accounts, user1 to userK
+    /// Number of test accounts to create, named user1 to userK
     #[arg(long, default_value_t = 3, value_name = "K", value_parser = clap::value_parser!(u32).range(0..=i64::from(ACCOUNTS_MAX)))]
     pub accounts: u32,
     /// Accept passwords without TLS from this machine

@@ -38,7 +38,7 @@ const HTTP: &str = "http";
 const HTTPS: &str = "https";
 /// Name of the `[listen]` service for ACME challenges.
 const ACME: &str = "acme";
-/// Maximum concurrent probe connections; they come from only a few monitors.
+/// Maximum concurrent connections for health probes, which come from only a few monitors.
 const HTTP_CONNECTIONS_MAX: usize = 256;
 /// Maximum concurrent console connections; a browser opens up to six.
 const CONSOLE_CONNECTIONS_MAX: usize = 2_048;
@@ -57,7 +57,7 @@ pub struct SessionAcceptors {
     pub door: MailAccessServer,
     /// Context of the IMAP and POP3 sessions.
     pub mail_access: Arc<MailAccessContext>,
-    /// Proxy for users who live at external back ends.
+    /// Proxy for users who are hosted on external back ends.
     pub backends: Arc<ExternalBackends>,
     tls: Option<TlsAcceptor>,
     plaintext: bool,
@@ -153,17 +153,17 @@ pub struct MailPort {
     /// Service name, such as `imaps`.
     pub service: &'static str,
     listener: Listener,
-    /// Counts the connections; the ports of a service share it.
+    /// Connection limiter, shared by all ports of the service.
     pub limiter: Arc<ConnectionLimiter>,
 }
 
 /// Open ports for mail and for health probes.
 pub struct OpenPorts {
-    /// Ports that are served once the store is open.
+    /// Mail ports, which are served once the store is open.
     pub mail: Vec<MailPort>,
-    /// Ports that are served from the start.
+    /// Health probe ports, which are served from startup, before the store is open.
     pub http: Vec<MailPort>,
-    /// Ports of the admin console, also served from the start.
+    /// Ports of the admin console, which are served from startup, before the store is open.
     pub console: Vec<MailPort>,
 }
 
@@ -284,9 +284,9 @@ pub fn serve_console(
 
 /// Routers of the public HTTP ports.
 pub struct HttpRouters {
-    /// Public site.
+    /// Router of the public HTTPS site.
     pub https: Router,
-    /// Plain HTTP port for ACME challenges.
+    /// Router of the plain HTTP port for ACME challenges.
     pub acme: Router,
 }
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::running_server::RunningServer;
 
-/// Interval between checks.
+/// Interval between checks for certificates that were not renewed.
 const EVERY: Duration = Duration::from_secs(86_400);
 
 /// Checks the certificates daily until the server stops; a reload checks them as well.

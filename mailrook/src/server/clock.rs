@@ -22,8 +22,8 @@ const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between comparisons of the Raft logs' time with the clock.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Time for which a Raft log's timestamps must stay ahead of the clock before they are rewound. NTP
-/// corrects a machine that booted with a past date sooner than this.
+/// Time for which a Raft log's timestamps must stay ahead of the clock before they are rewound.
+/// This gives NTP time to correct a machine that booted with a date in the past.
 const REWIND_AFTER: Duration = Duration::from_secs(300);
 
 /// Idle time after which a node writes a Raft log entry, so that the next start can check the clock
@@ -40,7 +40,7 @@ pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSigna
     }
 }
 
-/// Publishes the node's time to [`Timestamp`].
+/// Passes the node's clock state to [`Timestamp`], which provides the process's current time.
 pub(super) fn publish(store: &StoreServices) -> ClockStatus {
     let clock = store.node.clock_status();
     Timestamp::set_unconfirmed_jump(clock.unconfirmed_jump);
@@ -51,7 +51,8 @@ pub(super) fn publish(store: &StoreServices) -> ClockStatus {
     clock
 }
 
-/// Rewinds the time of the Raft logs to the clock, and returns the number of logs that were ahead.
+/// Resets the log time of Raft logs that are ahead of the clock, and returns the number of logs
+/// that were ahead.
 pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
     let stopping = || AdminError::Unavailable("the server is stopping".to_owned());
     let store = open_store(running).ok_or_else(stopping)?;

@@ -21,19 +21,19 @@ use tracing::info;
 
 /// Connections to other nodes, set up before this node's Raft groups are open.
 pub struct ClusterLinks {
-    /// Network with TLS.
+    /// TLS transport to the other nodes.
     pub tls: Arc<TlsNetwork>,
     /// Cluster listeners, bound but not yet served.
     pub listeners: Vec<TcpListener>,
-    /// Known nodes.
+    /// List of the cluster's known member nodes.
     pub book: Arc<MemberList>,
-    /// Known nodes, with the state of the connections.
+    /// The other known nodes, with the state of the connection to each.
     pub neighbours: Arc<ClusterPeers>,
     /// Discovery of nodes whose address has changed; not started yet.
     pub discovery: AddressDiscovery,
     /// Credentials of this node.
     pub keeper: Arc<NodeCredentialStore>,
-    /// Admission of nodes by the identity that they present.
+    /// Decides whether to admit a connecting node, based on the identity that it presents.
     pub introductions: Arc<PeerAdmission>,
     /// Handles control requests from other nodes.
     pub desk: Arc<ControlService>,

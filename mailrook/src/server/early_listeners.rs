@@ -18,7 +18,7 @@ pub struct EarlyListener {
     pub address: String,
     /// Bound address; `None` for a unix socket.
     pub bound: Option<SocketAddr>,
-    /// Counts the connections; the ports of a service share it.
+    /// Connection limiter, shared by all ports of the service.
     pub limiter: Arc<ConnectionLimiter>,
 }
 

@@ -20,7 +20,7 @@ pub async fn exchange(
     }
 }
 
-/// Adds the number of failed logins, and of the delays that they cause.
+/// Adds metrics for the number of failed logins and of the delays that they cause.
 pub fn add_figures(page: &mut MetricsPage, throttle: &LoginThrottle) {
     let figures = throttle.stats();
     page.one(

@@ -33,7 +33,7 @@ const RULE_EXPIRY_TICK: Duration = Duration::from_secs(10 * 60);
 /// Time after which a task that keeps failing is logged as an error, which `status` reports.
 const FAILING_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// Consecutive failures of one task.
+/// Consecutive failures of one background task.
 #[derive(Default)]
 struct Failures {
     since: Option<Instant>,
@@ -145,8 +145,8 @@ async fn complete_undos(running: &RunningServer, client: &StoreClient) -> Infall
     }
 }
 
-/// Removes expired data from shards that receive no commands; if disk space is short, also data
-/// that would expire within the hour.
+/// Removes expired data from shards that receive no commands; if disk space is low, also removes
+/// data that would expire within the hour.
 async fn sweep(running: &RunningServer, client: &StoreClient) -> Infallible {
     let (mut bodies, mut expiry) = (Failures::default(), Failures::default());
     loop {

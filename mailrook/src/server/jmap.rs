@@ -160,7 +160,7 @@ fn contacts_capability(methods: ContactMethods) -> JmapCapability {
     }
 }
 
-/// Capability that only adds properties to mailboxes.
+/// Builds the JMAP mail sharing capability, which only adds properties to mailboxes.
 fn mail_share_capability(methods: Arc<MailMethods>) -> JmapCapability {
     JmapCapability {
         uri: MAIL_SHARE_CAPABILITY,

@@ -40,7 +40,7 @@ impl Ldap {
         LdapLogins::new(source, Arc::new(store.clone()), settings)
     }
 
-    /// Starts the sync and the probes in the background.
+    /// Starts the LDAP sync and the health probes of the LDAP servers in the background.
     pub fn start_sync(
         &self,
         node: &str,

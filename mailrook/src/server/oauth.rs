@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::{running_server::RunningServer, settings, web::mail_host};
 
-/// Interval at which the provider is probed.
+/// Interval between health probes of the OpenID provider.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Key cache intervals for ID tokens if `[oauth]` uses introspection and therefore configures none:

@@ -15,10 +15,10 @@ use mailrook_web::{HealthSource, Readiness};
 
 use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
 
-/// Not-ready reason of a server that is shutting down.
+/// Reason reported by the readiness probe while the server is shutting down.
 const STOPPING: &str = "stopping";
 
-/// Not-ready reason of a witness, which never accepts clients.
+/// Reason reported by the readiness probe on a witness, which never accepts clients.
 const WITNESS: &str = "a witness serves no clients";
 
 /// Time without a response from the directory after which a node that reaches too few peers counts
@@ -37,7 +37,7 @@ impl RunningServer {
         }
     }
 
-    /// Health for tools that move a virtual IP address between nodes.
+    /// Returns the node's health, for failover tools that move a virtual IP address between nodes.
     pub fn health(&self) -> ServerHealth {
         let readiness = self.readiness();
         let stops = readiness == Readiness::Leaving(STOPPING) || self.config.read().cluster.witness;

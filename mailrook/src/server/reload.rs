@@ -122,7 +122,7 @@ impl RunningServer {
 }
 
 /// Effective configuration after a reload: new values for [`LIVE`] settings, and old values for the
-/// others until a restart. The next reload reports those again.
+/// others until a restart. The next reload again reports those settings as needing a restart.
 fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     let mut merged = old.clone();
     if certificates {
@@ -160,7 +160,7 @@ fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     merged
 }
 
-/// Names of changed settings: those that can change at run time, and the others.
+/// Names of the changed settings, split into those that can be reloaded and those that cannot.
 fn differences(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
     // Only other nodes use the name.
     let alone = old.cluster.listen.is_empty() && new.cluster.listen.is_empty();

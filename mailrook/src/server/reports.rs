@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 
 use super::settings;
 
-/// Starts to send reports, if a sender is configured. Returns the counter for DMARC reports, if
-/// they are enabled.
+/// Starts sending DMARC and TLS reports, if a sender address is configured. Returns the counter for
+/// DMARC reports, if they are enabled.
 ///
 /// # Errors
 /// Fails if the configuration is invalid.

@@ -98,7 +98,7 @@ pub struct RunningServer {
     pub(super) account_sync: Option<Arc<SyncService>>,
     /// Verification of passwords that are held by LDAP or an external back end.
     pub(super) foreign_passwords: Arc<mailrook_auth::ForeignPasswords>,
-    /// Scrub of this node's replicas.
+    /// Service that scrubs this node's replicas to detect corruption.
     pub(super) scrub: Arc<ScrubService>,
     pub(super) stopping: AtomicBool,
     /// Set while clients are being drained from this node.
@@ -109,11 +109,12 @@ pub struct RunningServer {
     pub(super) spool_health: Arc<RwLock<SpoolHealth>>,
     /// Metrics of the problems that `status` lists.
     pub(super) health_metrics: HealthMetrics,
-    /// Cached status for consoles.
+    /// Cached status overview for the admin console.
     pub(super) overview: OverviewCache,
     /// Leaderless Raft groups, with the time at which each lost its leader.
     pub(super) leaderless: LeaderlessGroups,
-    /// Reason why a shard does not respond while a running node is unreachable.
+    /// Error from probing a shard that does not respond while a running node is unreachable;
+    /// reported by the readiness probe.
     pub(super) unreached_shard: Arc<RwLock<Option<String>>>,
     /// Trigger that closes the listening ports.
     pub(super) close: ShutdownTrigger,
@@ -276,7 +277,7 @@ impl RunningServer {
         );
     }
 
-    /// Adds the account moves that this node's controller carried out.
+    /// Adds metrics for the account moves that this node's controller carried out.
     fn add_moves(page: &mut MetricsPage, moves: &AccountMoveMetrics) {
         let outcomes = [
             ("moved", moves.completed_moves()),
@@ -385,7 +386,7 @@ impl RunningServer {
     }
 }
 
-/// Requests of this node's sessions and deliveries, by shard.
+/// Per-shard request load from this node's sessions and deliveries.
 fn shard_loads(client: &StoreClient) -> Vec<(Vec<(&'static str, String)>, u64)> {
     let mut sums: BTreeMap<ShardId, u64> = BTreeMap::new();
     for load in client.account_loads() {

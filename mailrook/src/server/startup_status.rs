@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::{early_listeners::EarlyListeners, running_server::RunningServer};
 
-/// Not-ready reason during the first phase of startup.
+/// Reason reported by the readiness probe during the first phase of startup.
 pub const OPENING: &str = "opening the store";
 
 /// Status of a starting server.
@@ -47,7 +47,7 @@ impl StartupStatus {
         self.known.lock().waits_for = what.into();
     }
 
-    /// Adds the state of the other nodes, which may be reachable from now on.
+    /// Includes the other nodes' state in the status, once connections to them are possible.
     pub fn wired(&self, neighbours: Arc<ClusterPeers>) {
         self.known.lock().neighbours = Some(neighbours);
     }
@@ -98,7 +98,7 @@ impl ProbeTarget {
         })
     }
 
-    /// Switches to the running server.
+    /// Directs health probes to the running server from now on.
     pub fn runs(&self, running: &Arc<RunningServer>) {
         // Called once, so it cannot fail.
         let _ = self.running.set(Arc::clone(running));

@@ -59,8 +59,8 @@ const REACH_EVERY: Duration = Duration::from_millis(200);
 const STAND_BY_TOLD_EVERY: Duration = Duration::from_secs(20);
 /// Interval between log lines while startup waits for the account directory.
 const WAIT_TOLD_EVERY: Duration = Duration::from_secs(10);
-/// Directory timeout for status requests: longer than it takes to detect a silent node, but short
-/// enough for interactive use.
+/// Timeout for directory reads in status requests: longer than it takes to detect a silent node,
+/// but short enough for interactive use.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 
 /// Parts of the store.
@@ -86,7 +86,7 @@ pub struct ClusterServices {
     pub neighbours: Arc<ClusterPeers>,
     /// Directory wrapper that tracks reachability.
     pub reached: Arc<ObservedDirectory>,
-    /// Admission of nodes by the identity that they present.
+    /// Decides whether to admit a connecting node, based on the identity that it presents.
     pub introductions: Arc<PeerAdmission>,
     /// Handles requests from other nodes.
     pub desk: Arc<ControlService>,
@@ -122,8 +122,8 @@ impl StoreServices {
         }
     }
 
-    /// Opens the store, and returns once the directory responds. Reports what it is waiting for to
-    /// `starting`.
+    /// Opens the store, and returns once the directory responds. While it waits, it reports the
+    /// reason to `starting`.
     ///
     /// # Errors
     /// Returns a description of the problem, with a remedy.
@@ -241,7 +241,7 @@ impl StoreServices {
         }
     }
 
-    /// Raises the feature level of a single node; in a cluster, the controller does it.
+    /// Raises the feature level of a standalone node; in a cluster, the controller raises it.
     async fn raise_level(&self, levels: FeatureLevels) -> Result<(), String> {
         let settings = self.client.query(MetaQuery::ClusterSettings).await;
         let level = match settings.map_err(|error| error.to_string())? {
@@ -278,8 +278,8 @@ impl StoreServices {
         }
     }
 
-    /// Warns if the configured number of shards differs: the setting has no effect on an existing
-    /// store.
+    /// Warns if the configured number of shards differs from the store's, because the setting has
+    /// no effect on an existing store.
     fn say_shards(&self, configured: u64) {
         let groups = self.node.groups();
         let present = groups
@@ -394,7 +394,7 @@ fn check_copies(config: &Config, node: &Node) -> Result<(), String> {
     ))
 }
 
-/// Location and options of the back end.
+/// Data directory and options for opening this node's storage back end.
 struct NodeOpenOptions<'a> {
     config: &'a Config,
     dir: &'a Path,
@@ -467,7 +467,7 @@ impl NodeOpenOptions<'_> {
 }
 
 /// Waits until the other nodes have replaced this node's replicas, whose Raft log is damaged, then
-/// quarantines them.
+/// quarantines the damaged replicas.
 async fn stand_by(wires: ClusterLinks, damaged: DamagedNode) -> Result<(), String> {
     let damaged = Arc::new(damaged);
     wires.introductions.set_damaged_node(&damaged);

@@ -90,8 +90,8 @@ pub(super) fn outbound_router(
     ))
 }
 
-/// Dependencies of JMAP push subscriptions. The site is sent to push services as the operator's
-/// contact.
+/// Dependencies of JMAP push subscriptions. The site's URL is sent to push services as the
+/// operator's contact.
 pub(super) fn web_push(
     running: &RunningServer,
     client: GuardedClient,

@@ -1,8 +1,9 @@
 //! Maps LDAP login names, such as `uid`, to synced accounts in the table [`LDAP_LOGIN_NAMES`].
 //!
 //! A row names both the account and its LDAP entry, and is ignored unless the two are still linked.
-//! The password is always checked against the account's own entry, so an outdated row cannot open
-//! an account to another user. Rows do not expire: each sync removes those that are outdated.
+//! The password is always checked against the account's own entry, so an outdated row cannot give
+//! one user access to another's account. Rows do not expire: each sync removes those that are
+//! outdated.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 const PARTS: u8 = 16;
 /// Maximum number of updates in one request to the cluster-wide tables.
 const BATCH_MAX: usize = 500;
-/// Maximum length of a name, as for logins.
+/// Maximum length of an LDAP login name; the same limit as for any other login name.
 const NAME_BYTES_MAX: usize = 512;
 /// Time for which a node caches a login name.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
@@ -50,7 +51,7 @@ struct CachedName {
     read_at: Instant,
 }
 
-/// Makes the stored login names equal to those of `users`, and returns the number of names that
+/// Updates the stored login names to match those of `users`, and returns the number of names that
 /// were written or removed. `users` must include users without an account, because a name that two
 /// entries claim matches nobody.
 ///

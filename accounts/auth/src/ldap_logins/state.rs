@@ -1,8 +1,8 @@
 //! Replicated state of an account's LDAP password, and the rules for sending a bind.
 //!
-//! The count of failures follows that of Active Directory, which a successful bind resets, and so
-//! does a period without failures. Binds stop at a limit, so LDAP's own count never exceeds the
-//! limit plus one: the last good password is always sent, and is forgotten when it fails.
+//! The failure count mirrors Active Directory's, which is reset by a successful bind or by a period
+//! without failures. Binds stop at a limit, so LDAP's own count never exceeds the limit plus one:
+//! the last good password is always sent, and is forgotten when it fails.
 
 use std::time::Duration;
 
@@ -20,19 +20,19 @@ const RETRY_FIRST_AFTER: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: u32 = 5;
 /// Retention time of a rejected password; equal to the longest configurable failure window.
 const REFUSAL_KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of refusals per account; the oldest is dropped.
+/// Maximum number of rejected passwords remembered per account; the oldest is dropped.
 const REFUSALS_MAX: usize = 8;
 
 /// Argon2id hash of a password as the client sent it.
 pub(super) type SlowHash = [u8; 32];
 
-/// State of one account.
+/// Replicated state of one account's LDAP password checks.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct PasswordState {
     /// Version of the credential. State stored for any other version is ignored.
     version: u64,
     last_good: Option<Bind>,
-    /// Bind whose answer is outstanding.
+    /// LDAP bind that is still awaiting a response.
     pending: Option<Bind>,
     /// Refused passwords, the oldest first.
     refusals: Vec<Refusal>,
@@ -50,7 +50,7 @@ struct Bind {
 #[derive(Clone, Serialize, Deserialize)]
 struct Refusal {
     bind: Bind,
-    /// Number of earlier binds in which the password was wrong.
+    /// Number of earlier binds in which LDAP rejected the same password as wrong.
     repeats: u32,
     /// Reason for refusing the user; `None` if the password was wrong.
     reason: Option<String>,
@@ -66,18 +66,18 @@ enum StateRow {
 pub(super) enum Plan {
     /// Accept the password, and cache it for this duration.
     Accept(Duration),
-    /// Reject the password as LDAP did earlier. Without a reason, the password was wrong.
+    /// Reject the password as LDAP did earlier. Holds LDAP's reason; `None` for a wrong password.
     Refuse(Option<String>),
     /// Reject the password without a bind, because another failure might lock the account.
     Limit,
-    /// Wait for the answer to another bind.
+    /// Wait for the result of another pending bind for the same account.
     Wait,
     /// Send a bind to LDAP.
     Bind,
 }
 
 impl PasswordState {
-    /// Decodes a row, without the parts that have expired.
+    /// Decodes a stored password state, and drops the parts that have expired.
     pub(super) fn read(
         row: Option<&[u8]>,
         version: u64,
@@ -168,7 +168,7 @@ impl PasswordState {
         self.pending = Some(Bind { hash, at });
     }
 
-    /// Records the answer to the pending bind; `None` if LDAP gave none.
+    /// Records the result of the pending bind; `None` if LDAP did not respond.
     pub(super) fn end_bind(&mut self, verdict: Option<BindVerdict>, at: Timestamp) {
         let (Some(Bind { hash, .. }), Some(verdict)) = (self.pending.take(), verdict) else {
             return;

@@ -20,9 +20,9 @@ pub(crate) enum LdapVerdict {
     Accepted,
     /// Accepted from the cache of recent successful binds.
     Cached,
-    /// LDAP is unavailable, and the password is the last one that it accepted.
+    /// Accepted during an LDAP outage, because it is the last password that LDAP accepted.
     Outage,
-    /// LDAP has refused the user for this reason; without one, the password is wrong.
+    /// LDAP rejected the login. Holds the reason; `None` for a wrong password.
     Refused(Option<String>),
     /// Rejected without a bind, because LDAP rejected the same password recently.
     Remembered(Option<String>),

@@ -35,7 +35,8 @@ use crate::{
     verifier::unix_now,
 };
 
-/// Time for which a rejection of the client's credentials is reported, unless a sign-in succeeds.
+/// Time for which the provider's rejection of the client credentials is reported as a problem,
+/// unless a sign-in succeeds sooner.
 const REJECTION_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// Settings of an [`OidcClient`].
@@ -54,7 +55,7 @@ pub struct OidcClientSettings {
     /// URL to which the provider sends the browser after a logout; `None` disables RP-initiated
     /// logout.
     pub post_logout_redirect_uri: Option<String>,
-    /// Claim that holds an account's address.
+    /// Name of the claim that holds the account's email address.
     pub account_claim: String,
     /// Accepts the `email` claim even if the issuer has not marked the address as verified.
     pub trust_email: bool,
@@ -77,9 +78,9 @@ pub struct OidcClient {
     discovery: ProviderDiscovery,
     keys: Arc<KeyCache>,
     request_slots: RequestSlots,
-    /// Failure to reach the provider, until a probe succeeds.
+    /// Last error in reaching the provider; cleared when a probe succeeds.
     outage: Mutex<Option<String>>,
-    /// Last rejection of the client's credentials.
+    /// The provider's most recent rejection of this client's credentials.
     rejection: Mutex<Option<(Instant, String)>>,
 }
 
@@ -88,7 +89,7 @@ pub struct OidcClient {
 pub struct AuthorizationResponse {
     /// Authorization code.
     pub code: Option<String>,
-    /// `state` of the request.
+    /// Value of `state` from the authorization request, echoed by the provider.
     pub state: Option<String>,
     /// Issuer that sent the response.
     pub iss: Option<String>,
@@ -100,7 +101,7 @@ pub struct AuthorizationResponse {
 
 /// User whom the provider has authenticated.
 pub struct OidcIdentity {
-    /// Value of the account claim.
+    /// Value of the claim that identifies the account (`account_claim`).
     pub account: String,
     /// The user's session at the provider.
     pub session: ProviderSession,
@@ -131,13 +132,13 @@ pub enum OidcError {
     /// The provider answered the authorization request with another error.
     #[error("the identity provider reported an error: {0:?}")]
     Provider(String),
-    /// The code is unknown, has expired or has been used.
+    /// The authorization code is unknown, has expired or has already been used.
     #[error("the identity provider refused the authorization code: {0:?}")]
     CodeRefused(String),
     /// A token or the response is not valid for this client.
     #[error("{0}")]
     Refused(#[from] TokenRefusal),
-    /// The provider has not marked this address as verified.
+    /// The provider has not marked the user's email address as verified.
     #[error("the identity provider has not verified the address; see oauth.trust_email")]
     Unverified(String),
     /// The provider does not respond, or rejects this client.
@@ -318,7 +319,8 @@ impl OidcClient {
         code.ok_or_else(|| OidcError::Provider("the response has no code".to_owned()))
     }
 
-    /// Exchanges the code for an ID token and an access token (OpenID Connect Core §3.1.3.1).
+    /// Exchanges the authorization code for an ID token and an access token (OpenID Connect Core
+    /// §3.1.3.1).
     async fn redeem(
         &self,
         code: &str,

@@ -11,7 +11,8 @@ pub(super) type Claims = Map<String, Value>;
 /// Member of `events` that marks a logout token.
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
-/// Maximum age in seconds of a token on arrival. Both kinds are sent as soon as they are issued.
+/// Maximum age in seconds of an ID token or logout token on arrival. Both are sent as soon as they
+/// are issued.
 const AGE_SECONDS_MAX: f64 = 600.0;
 
 /// Checks an ID token's claims.
@@ -85,7 +86,7 @@ pub(super) fn provider_session(claims: &Claims) -> ProviderSession {
     }
 }
 
-/// Returns a claim that is a non-empty string.
+/// Returns a claim's value if it is a non-empty string.
 pub(super) fn text<'c>(claims: &'c Claims, name: &str) -> Option<&'c str> {
     claims.get(name)?.as_str().filter(|text| !text.is_empty())
 }

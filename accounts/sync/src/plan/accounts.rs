@@ -14,7 +14,7 @@ use mailrook_types::Address;
 use super::{Planner, Step, clean_name, entries::Entry};
 use crate::{ChangeKind, Link, Problem, state::Account};
 
-/// Maximum number of login names in a link.
+/// Maximum number of login names stored in an account's LDAP link.
 const LOGINS_MAX: usize = 16;
 
 impl<'a> Planner<'a> {
@@ -98,7 +98,7 @@ impl<'a> Planner<'a> {
         step.finish(&mut self.plan.accounts);
     }
 
-    /// Plans the rename of a listed user's account, and its aliases.
+    /// Plans the address change and the alias updates for the account of a user listed in LDAP.
     pub(super) fn readdress_account(&mut self, at: usize, account: &Account) {
         let entries = self.entries;
         let (entry, record) = (&entries[at], &account.record);

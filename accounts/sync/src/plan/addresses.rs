@@ -6,14 +6,14 @@ use mailrook_types::{Address, LocalPart};
 use super::{Planner, Step, claims::Holder, entries::same};
 use crate::{ChangeKind, Link, state::Alias};
 
-/// Maximum length of the old local part in a spare address, which leaves room for the suffix.
+/// Maximum length of the old local part in a placeholder address, leaving room for the suffix.
 const SPARE_PREFIX_BYTES_MAX: usize = 32;
 /// Maximum number of local aliases listed in a change's description.
 const REFERRERS_NAMED_MAX: usize = 10;
 
 impl Planner<'_> {
-    /// Frees an address that the entry `taker` was granted. Everything that refers to the address
-    /// stays with its former holder.
+    /// Frees an address so that it can be assigned to the entry `taker`. Everything that refers to
+    /// the address stays with its former holder.
     pub(super) fn make_room(&mut self, address: &Address, taker: usize, step: &mut Step) {
         match self.holders.get(&address.to_lowercase()).copied() {
             Some(Holder::Further(at, alias)) => self.remove_further(at, alias, step),
@@ -55,7 +55,7 @@ impl Planner<'_> {
         self.set_main(at, Some(to));
     }
 
-    /// Finds a free address like `ann.former-17@`, with `number` or the next one that is unused.
+    /// Finds an unused address like `ann.former-17@`, counting up from `number`.
     fn spare_address(&self, old: &Address, mut number: u64) -> Address {
         let local = old.local.as_str();
         let prefix = &local[..local.floor_char_boundary(SPARE_PREFIX_BYTES_MAX)];

@@ -23,12 +23,13 @@ impl Adoption {
         Adoption { all, named }
     }
 
-    /// True if the administrator named this address explicitly.
+    /// True if the administrator listed this address explicitly in `--adopt`.
     pub(super) fn names(&self, address: &Address) -> bool {
         !self.named.is_empty() && self.named.contains(&address.to_lowercase())
     }
 
-    /// Attaches the selected objects to their entries, and reports addresses that no entry has.
+    /// Pairs the selected accounts and aliases with their LDAP entries, and reports addresses that
+    /// match no entry.
     pub(super) fn attach<'a>(
         &self,
         state: &'a DirectoryState,

@@ -1,4 +1,4 @@
-//! Decides which entry gets each address.
+//! Decides which LDAP entry gets each address.
 //!
 //! The result depends only on the entries and on who holds an address now, and the winner of an
 //! address holds it afterwards. A second run therefore gives the same result. The first matching
@@ -23,11 +23,11 @@ use crate::{
 /// Current holder of an address, with the index of its entry.
 #[derive(Clone, Copy)]
 pub(super) enum Holder<'a> {
-    /// Account or alias that the sync does not move.
+    /// Locally managed account or alias, whose address the sync never reassigns.
     Local,
-    /// Account of a user, or alias of a group.
+    /// Main address of an LDAP entry: a user's account, or a group's alias.
     Main(usize),
-    /// Secondary address.
+    /// Secondary address of an LDAP entry.
     Further(usize, &'a Alias),
 }
 
@@ -65,7 +65,7 @@ pub(super) fn defer_renames(state: &DirectoryState, entries: &mut [Entry<'_>]) -
     problems
 }
 
-/// Lists the holders of all addresses, by key.
+/// Returns the current holder of each address, keyed by the normalized address.
 pub(super) fn holders<'a>(
     state: &DirectoryState,
     entries: &[Entry<'a>],
@@ -130,7 +130,7 @@ struct Claims<'c, 'h, 'e> {
     state: &'c DirectoryState,
     holders: &'c HashMap<Address, Holder<'h>>,
     entries: &'c [Entry<'e>],
-    /// Entries that want each main address.
+    /// Indexes of the LDAP entries that claim each address as their main address.
     main: HashMap<Address, Vec<usize>>,
     /// Entries that are denied their main address, with the cause.
     denied_main: HashMap<usize, String>,
@@ -199,7 +199,7 @@ impl Claims<'_, '_, '_> {
         denied
     }
 
-    /// Decides a claim if the address's current holder keeps the address; otherwise returns `None`.
+    /// Decides an entry's claim to an address that its current holder keeps; otherwise `None`.
     fn by_holder(&self, claimant: usize, key: &Address) -> Option<Result<(), String>> {
         let (at, is_main) = match self.holders.get(key)? {
             Holder::Local => return Some(Err(self.is_local(key))),
@@ -231,7 +231,7 @@ impl Claims<'_, '_, '_> {
         )))
     }
 
-    /// Grants a claim unless another entry has an equal claim to the address.
+    /// Grants an entry's claim to an address unless another entry has an equal claim.
     fn by_rivals(&self, claimant: usize, key: &Address, best: &[usize]) -> Result<(), String> {
         match best.iter().find(|rival| **rival != claimant) {
             Some(rival) => Err(format!("{} has {key} too", self.entries[*rival].dn)),

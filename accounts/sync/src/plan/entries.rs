@@ -24,19 +24,19 @@ pub(super) struct Entry<'a> {
     pub(super) id: &'a str,
     /// Distinguished name; empty if the source does not list the entry.
     pub(super) dn: &'a str,
-    /// The user, if it is listed with a local address. Otherwise the entry counts as removed from
-    /// LDAP.
+    /// The LDAP user, if it has an address in a local domain. Otherwise the entry counts as removed
+    /// from LDAP.
     pub(super) user: Option<&'a User>,
-    /// The group, if it is listed with a local address.
+    /// The LDAP group, if it has an address in a local domain.
     pub(super) group: Option<&'a Group>,
     /// Main address, in its primary domain; `None` if the entry lost the address in a conflict.
     pub(super) wanted: Option<Address>,
     /// Secondary addresses, in their primary domains. Addresses lost in a conflict are removed.
     pub(super) further: Vec<Address>,
-    /// Indexes of the users in a group, through all nested groups.
+    /// Indexes of a group's users, including those in nested groups.
     pub(super) members: Vec<usize>,
     pub(super) account: Option<&'a Account>,
-    /// Other accounts with the same ID, such as restored copies.
+    /// Other accounts that are linked to the same LDAP entry ID, such as restored copies.
     pub(super) duplicates: Vec<&'a Account>,
     /// Alias that lists a group's members.
     pub(super) list: Option<&'a Alias>,

@@ -1,4 +1,4 @@
-//! Steps for groups.
+//! Plans the sync steps for LDAP groups.
 //!
 //! A group is one alias whose targets are the accounts of all its users, also those in nested
 //! groups. Cycles, deep nesting and groups without an address therefore need no support in the
@@ -21,7 +21,7 @@ use crate::{ChangeKind, Link, Problem};
 /// Members of a group after the run.
 #[derive(Default)]
 struct Members {
-    /// Accounts that exist.
+    /// Members whose accounts already exist.
     accounts: Vec<AccountId>,
     /// Entry IDs of the users whose accounts this run creates.
     new: Vec<String>,
@@ -36,7 +36,7 @@ impl Members {
 }
 
 impl Planner<'_> {
-    /// Plans the alias of a listed group, which has or gets the address `main`.
+    /// Plans the alias for a group that is listed in LDAP; `main` is its current or new address.
     pub(super) fn update_group(&mut self, at: usize, group: &Group, main: &Address) {
         let entries = self.entries;
         let entry = &entries[at];

@@ -1,4 +1,4 @@
-//! `mailrook account sync --explain`: the steps in LDAP, followed by those in the directory.
+//! `mailrook account sync --explain`: diagnoses a user, first in LDAP and then in the directory.
 
 use std::iter::once;
 
@@ -16,7 +16,7 @@ use crate::preview_entry;
 type Verdict = Result<String, String>;
 
 impl SyncService {
-    /// Follows a login name or address through LDAP and the directory. Changes nothing, but a wrong
+    /// Traces a login name or address through LDAP and the directory. Changes nothing, but a wrong
     /// password counts towards the server's lockout.
     pub async fn explain(&self, login: &str, password: Option<&str>) -> Vec<AccountSyncStep> {
         let explanation = self.source.explain(login, password).await;
@@ -113,7 +113,7 @@ fn describe(record: &AccountRecord) -> Verdict {
     }
 }
 
-/// Describes the dry run for one entry.
+/// Describes the changes that a sync would make for one LDAP entry.
 fn preview(report: &AccountSyncReport) -> Vec<Verdict> {
     let change = |change: &AccountSyncChange| {
         let (kind, subject) = (change.kind.replace('_', " "), &change.subject);

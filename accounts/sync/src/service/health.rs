@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::{SyncService, report::clipped};
 
-/// Interval of probes, unless syncs are more frequent.
+/// Interval between health probes of the LDAP servers, unless the sync interval is shorter.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl SyncService {
@@ -52,7 +52,7 @@ impl SyncService {
         failures.collect()
     }
 
-    /// Adds the results of this node's probes.
+    /// Adds metrics for this node's health probes of the LDAP servers.
     pub fn add_metrics(&self, page: &mut MetricsPage) {
         let probes = self.probes.lock();
         page.add(
@@ -65,7 +65,7 @@ impl SyncService {
     }
 }
 
-/// Adds the state of the cluster's sync.
+/// Adds metrics for the state of the cluster's LDAP sync.
 pub fn add_status_metrics(page: &mut MetricsPage, status: &AccountSyncStatus) {
     let report = status.last_run.as_ref().map(|run| &run.report);
     let is_failing = report.is_some_and(|report| report.outcome != AccountSyncOutcome::Completed);

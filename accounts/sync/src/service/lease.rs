@@ -23,13 +23,13 @@ use super::{
 /// Time without a renewal after which another node may take the lease.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
 
-/// Interval of renewals.
+/// Interval between lease renewals.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One node's view of the lease.
 pub(super) struct Lease<'a> {
     service: &'a SyncService,
-    /// Last value that was read or written.
+    /// Serialized sync state that this node last read or wrote.
     stored: Option<Vec<u8>>,
     /// Time at which `stored` was first seen.
     seen_at: Instant,
@@ -47,7 +47,7 @@ impl<'a> Lease<'a> {
         }
     }
 
-    /// Reads the state.
+    /// Re-reads the replicated sync state.
     pub async fn refresh(&mut self) -> Result<(), StoreError> {
         let stored = self.service.tables.get(LDAP_SYNC, STATE_KEY.to_vec());
         self.observe(stored.await?);
@@ -115,7 +115,7 @@ impl<'a> Lease<'a> {
         self.state.holder.as_ref() == Some(&self.service.node)
     }
 
-    /// Replaces the state if it is unchanged since the last read.
+    /// Replaces the replicated sync state if it is unchanged since the last read.
     async fn write(&mut self, mut state: State) -> Result<bool, StoreError> {
         state.revision = state.revision.wrapping_add(1);
         state.written = self.service.now();

@@ -104,7 +104,7 @@ impl<'a> Runner<'a> {
         Err("another node has been syncing for an hour".to_owned())
     }
 
-    /// Runs a dry run, or a sync under the lease, which it then releases.
+    /// Performs a dry run, or runs a sync under the lease and then releases the lease.
     async fn sync(
         &mut self,
         id: String,

@@ -1,4 +1,4 @@
-//! The time at which a node starts the next scheduled sync.
+//! Decides when a node starts the next scheduled LDAP sync.
 //!
 //! The node that ran the last sync is due first, so it keeps the job, and syncs do not alternate
 //! between LDAP servers whose data may differ. Nodes whose settings differ from those of the last
@@ -64,7 +64,7 @@ impl SyncSettings {
         (self.interval * OVERDUE_INTERVALS).max(OVERDUE_MIN)
     }
 
-    /// Returns the time until `node`, which has been running for `uptime`, is due.
+    /// Returns the time until the next sync is due on `node`, which has been running for `uptime`.
     pub(super) fn due_in(
         &self,
         state: &State,

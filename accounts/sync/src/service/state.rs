@@ -29,17 +29,18 @@ const RUN_BYTES_MAX: usize = 256 << 10;
 /// Time without a lease renewal after which the sync is no longer shown as running.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
 
-/// Lease on the sync, and the summary of the last one. Every write is a compare-and-swap, so only
-/// the holder records a result.
+/// Sync lease, and the summary of the last sync. Every write is a compare-and-swap, so only the
+/// holder records a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct State {
     /// Node that holds the lease; it may have stopped since.
     pub holder: Option<String>,
-    /// Increases with every write.
+    /// Revision number of this state; increases with every write.
     pub revision: u64,
     pub written: Timestamp,
-    /// Last sync, without its changes and with only its first problem.
+    /// Summary of the last sync: its list of changes is omitted, and only its first problem is
+    /// kept.
     pub last_run: Option<AccountSyncRun>,
     pub last_success: Option<Success>,
 }
@@ -52,7 +53,7 @@ pub(super) struct Success {
     pub stale_after_seconds: u64,
     /// Digest of the settings that the sync used.
     pub digest: String,
-    /// Last time at which a node with these settings held the lease.
+    /// Last time at which a node whose settings match `digest` held the lease.
     pub digest_used: Timestamp,
 }
 
@@ -92,7 +93,7 @@ pub async fn fetch_status(
     }
 }
 
-/// Reads the state of the sync, with the changes and problems of the last one.
+/// Reads the sync state, including the changes and problems of the last sync.
 pub async fn fetch_last_result(tables: &dyn SharedTables) -> Result<AccountSyncStatus, StoreError> {
     let mut status = read_status(tables).await?;
     let stored = tables.get(LDAP_SYNC, RUN_KEY.to_vec()).await?;
@@ -130,7 +131,7 @@ pub(super) async fn has_synced_accounts(
     }
 }
 
-/// Stores a run with as many of its changes and problems as fit.
+/// Stores a sync's result, with as many of its changes and problems as fit the size limit.
 pub(super) async fn store_run(
     tables: &dyn SharedTables,
     mut run: AccountSyncRun,

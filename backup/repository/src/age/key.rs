@@ -14,7 +14,7 @@ const IDENTITY_PREFIX: &str = "age-secret-key-";
 /// Failure to parse or generate a key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum KeyError {
-    /// Not a public key.
+    /// The text is not a valid public key.
     #[error("{0:?} is not a public backup key: expected 62 characters starting with \"age1\"")]
     Recipient(String),
     /// A secret key was given where a public key is expected.
@@ -113,13 +113,13 @@ impl Identity {
         Ok(Identity(keys))
     }
 
-    /// The line of a key file that holds the (first) secret key.
+    /// Returns the first secret key as a line for a key file.
     pub fn secret_text(&self) -> Zeroizing<String> {
         let text = Zeroizing::new(to_bech32(IDENTITY_PREFIX, &self.0[0]));
         Zeroizing::new(text.to_ascii_uppercase())
     }
 
-    /// Public half of the (first) key.
+    /// Returns the public key that belongs to the first secret key.
     pub fn recipient(&self) -> Recipient {
         Recipient(x25519(*self.0[0], X25519_BASEPOINT_BYTES))
     }
@@ -131,7 +131,7 @@ impl Identity {
             .collect()
     }
 
-    /// Each secret key with its public half.
+    /// Each secret key with its public key.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&[u8; 32], [u8; 32])> {
         self.0
             .iter()

@@ -11,7 +11,7 @@ pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 const TAG_BYTES: usize = 16;
 const SEALED_CHUNK_BYTES: usize = CHUNK_BYTES + TAG_BYTES;
 
-/// Usual length of a header with the nonce, for one recipient.
+/// Typical length of an age header for a single recipient, including the nonce.
 const HEADER_BYTES: usize = 256;
 
 /// Key that encrypts one file's payload.
@@ -151,7 +151,7 @@ impl SealedFile {
         self.plain_len
     }
 
-    /// Appends to the contents.
+    /// Appends plaintext to the file.
     pub(crate) fn push(&mut self, mut content: &[u8]) {
         while !content.is_empty() {
             let filled = self.plain_len % CHUNK_BYTES;

@@ -1,7 +1,8 @@
 //! Storage backend for a prefix in an S3 bucket.
 //!
 //! The `object_store` crate handles signing, pagination and retries. Without credentials it would
-//! query the instance metadata service, so it runs without them only if the target enables that.
+//! query the instance metadata service, so credentials may be omitted only if the target enables
+//! the instance role.
 
 use std::{
     env,
@@ -25,7 +26,7 @@ use crate::{BackupError, BackupTarget, BucketTarget};
 /// Number of runtime threads. They only poll the network; requests run on the calling threads.
 const NETWORK_THREADS: usize = 2;
 
-/// Files in a bucket.
+/// Backup storage in an S3 bucket.
 pub(super) struct BucketStorage {
     /// S3 client that sends a checksum with each upload, as a bucket with object lock requires.
     store: AmazonS3,
@@ -218,8 +219,8 @@ fn set(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Adds credentials: the target's keys, else its instance role, else the keys in the environment.
-/// Returns `None` if none are available.
+/// Adds the first available S3 credentials: the target's keys, its instance role, or the keys in
+/// the environment. Returns `None` if none are available.
 fn with_login(store: AmazonS3Builder, target: &BucketTarget) -> Option<AmazonS3Builder> {
     if let Some((key, secret)) = &target.credentials {
         return Some(

@@ -33,7 +33,7 @@ const RANGE_BYTES_MAX: u64 = 1024 * 1024;
 /// `EIO`, the error of an unreadable sector.
 const IO_ERROR: i32 = 5;
 
-/// Files in subdirectories of `root`.
+/// Backup storage in a local directory; files are kept in subdirectories of `root`.
 pub(super) struct FolderStorage {
     root: PathBuf,
 }

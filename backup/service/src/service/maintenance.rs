@@ -19,14 +19,14 @@ use crate::{
     repository_tasks,
 };
 
-/// Minimum interval between checks of a bucket, where each listing is billed.
+/// Minimum interval between health checks of an S3 repository, where each listing is billed.
 const BUCKET_CHECK_EVERY: Duration = Duration::from_secs(10 * 60);
 
 /// Ratio of the pause after a check to the check's duration, so that a large repository is not
 /// listed constantly.
 const CHECK_PAUSE_FACTOR: u32 = 100;
 
-/// Maximum pause between checks.
+/// Maximum pause between health checks of the repository.
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 /// Minimum interval between repair snapshots, in case the repository keeps losing files.
@@ -48,7 +48,7 @@ pub struct MaintenanceState {
     /// run.
     needs_repair: bool,
     repaired_at: Option<Instant>,
-    /// Duration of the last check.
+    /// Duration of the last health check of the repository.
     check_took: Duration,
 }
 
@@ -99,7 +99,7 @@ impl MaintenanceState {
                 .is_none_or(|at| at.elapsed() >= REPAIR_EVERY)
     }
 
-    /// Counts a scheduled snapshot as the repair, if one is needed.
+    /// Counts a scheduled snapshot that has started as the repair snapshot, if one is needed.
     pub fn note_snapshot_begun(&mut self) {
         if self.needs_repair {
             self.repaired_at = Some(Instant::now());

@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl BackupService {
-    /// Status of backups; `None` if none are configured. The repository is probed first, unless the status may be `cached`.
+    /// Status of backups; `None` if none are configured. The repository is probed first, unless
+    /// `cached` is set.
     pub async fn status(&self, cached: bool) -> Option<BackupStatus> {
         let to = self.config.read().to.clone()?;
         if !self.leads_meta_group()
@@ -45,7 +46,7 @@ impl BackupService {
         self.leader_status(cached).await
     }
 
-    /// Status on the coordinator. Probes the repository first, unless `cached` is set.
+    /// Returns the backup status as the coordinator. Probes the repository first, unless `cached`.
     pub(super) async fn leader_status(&self, cached: bool) -> Option<BackupStatus> {
         let to = self.config.read().to.clone()?;
         let probed = !cached && self.probe().await;

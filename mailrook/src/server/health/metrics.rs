@@ -15,8 +15,8 @@ use tokio::{
 use super::Freshness;
 use crate::server::running_server::RunningServer;
 
-/// Lifetime of the cached status. A node queries the others at most this often, regardless of the
-/// scrape interval.
+/// Lifetime of the cached status. A node queries the other nodes at most this often, regardless of
+/// the scrape interval.
 const CACHED_FOR: Duration = Duration::from_secs(5);
 
 /// Timeout of gathering the status, well within Prometheus's default scrape timeout of 10 s.
@@ -31,7 +31,7 @@ pub struct HealthMetrics {
 }
 
 impl HealthMetrics {
-    /// Adds the problems by subsystem, and the state of the cluster.
+    /// Adds metrics for the problems of each subsystem and for the state of the cluster.
     pub async fn add(&self, page: &mut MetricsPage, running: &RunningServer) {
         if let Some(store) = running.local_node()
             && let Some(quotas) = mailrook_admin_server::quota_summary(&store.looking).await

@@ -1,4 +1,5 @@
-//! Outbound mail. Each node that accepts mail runs the queue, and any of them can send any message.
+//! Outbound mail. Each node that accepts mail runs the queue, and any such node can send any
+//! message.
 
 mod settings;
 
@@ -131,8 +132,8 @@ impl OutgoingMail {
         self.runner.handle()
     }
 
-    /// Stops once all in-flight deliveries have their final reply, or after `grace`. Other front
-    /// ends, or the next start, deliver the remaining mail.
+    /// Stops once all in-flight deliveries have their final reply, or after `grace`. The remaining
+    /// mail is delivered by other front ends, or by this node after its restart.
     pub async fn stop(self, grace: Duration) {
         self.runner.stop(grace).await;
         if let Some(TlsReportCounter {
