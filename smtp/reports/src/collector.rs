@@ -42,14 +42,14 @@ struct CollectorState {
     pending: Mutex<PendingCounts>,
     /// Notified when the counts are large enough for an early flush.
     flush_needed: Notify,
-    /// Changes not written yet, the oldest first.
+    /// Table changes that have not been written yet, oldest first.
     unwritten: tokio::sync::Mutex<VecDeque<TableChange>>,
 }
 
 #[derive(Default)]
 struct PendingCounts {
     pages: HashMap<DueReport, DmarcCounts>,
-    /// Approximate size of all rows.
+    /// Approximate size in bytes of all buffered report rows.
     bytes: usize,
     next_number: u32,
     /// Number of messages skipped since the last flush because the collector was full.
@@ -188,7 +188,7 @@ impl DmarcResultCollector {
     }
 }
 
-/// Size of key and value.
+/// Combined size of a table change's key and value, in bytes.
 fn size((_, key, op): &TableChange) -> usize {
     let value = match op {
         SharedTableOp::Put { value, .. } | SharedTableOp::CompareAndPut { value, .. } => {

@@ -26,7 +26,7 @@ impl UtcDay {
         self.start() + SECONDS.unsigned_abs() - 1
     }
 
-    /// End of the day plus a duration.
+    /// Returns the time that is the given duration after the end of this day.
     pub(crate) fn end_plus(self, more: Duration) -> Timestamp {
         let start = i64::try_from(self.start()).unwrap_or(i64::MAX);
         Timestamp::from_secs(start.saturating_add(SECONDS)).saturating_add(more)

@@ -49,7 +49,7 @@ pub(crate) struct DueReport {
 pub(crate) enum ReportLease {
     /// No front end is working on the report.
     Free,
-    /// A front end is working on the report until this time.
+    /// A front end is working on the report until the lease expires.
     Held { by: u64, until: Timestamp },
 }
 
@@ -100,7 +100,7 @@ impl DueReport {
         self.id().replace('.', "")
     }
 
-    /// Common prefix of the keys of a day's reports.
+    /// Key prefix shared by all reports that are due for the given day.
     pub(crate) fn day_prefix(topic: ReportTopic, day: UtcDay) -> Vec<u8> {
         let mut key = vec![b's', topic.key_letter()];
         key.extend_from_slice(&day.0.to_be_bytes());
@@ -124,7 +124,7 @@ impl DueReport {
         })
     }
 
-    /// Common prefix of the keys of the report's counts.
+    /// Key prefix shared by all table entries that hold this report's counts.
     pub(crate) fn counts_prefix(&self) -> Vec<u8> {
         match self.topic {
             ReportTopic::Dmarc => {

@@ -139,7 +139,7 @@ impl ReportMail {
     }
 
     /// Key that the queue uses for deduplication. It excludes the content, because a front end that
-    /// takes over may see more counts.
+    /// takes over the report may find more counts.
     fn delivery_key(&self, to: &Address) -> DeduplicationKey {
         let mut hasher = blake3::Hasher::new_derive_key("mailrook report 1");
         hasher.update(self.id.as_bytes());

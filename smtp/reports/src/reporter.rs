@@ -90,7 +90,7 @@ impl AggregateReportSender {
         self
     }
 
-    /// Checks every few minutes for due reports, until it is dropped.
+    /// Checks for due reports every few minutes, until the future is dropped.
     pub async fn run(&self) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

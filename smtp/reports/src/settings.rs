@@ -5,7 +5,7 @@ use std::time::Duration;
 use mailrook_routing::tlsrpt::storage::COMPLETE_AFTER;
 use mailrook_types::{Address, Domain};
 
-/// Settings of reports.
+/// Settings for sending DMARC and TLS aggregate reports.
 #[derive(Clone, Debug)]
 pub struct ReportSettings {
     /// Human-readable name of the reporting organisation.

@@ -88,8 +88,8 @@ impl ActiveJob {
         }
     }
 
-    /// Returns a job that has been put on hold to the queue. It is stored as a result, because
-    /// releasing the claim would wait for the claim's other jobs, and held mail must not occupy its
+    /// Hands a held job back to the queue. This is done by storing a job result, because releasing
+    /// the claim would wait for the claim's other jobs, and held mail must not occupy its
     /// destination's job slots.
     pub(crate) fn finish_held(mut self, shared: &RunnerState) {
         let job = &self.attempt.job;

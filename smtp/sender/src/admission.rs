@@ -11,7 +11,7 @@ use crate::{
     dispatcher::Dispatcher, runner::RunnerState, sender_policies::Disposition,
 };
 
-/// Admits newly claimed jobs of one shard.
+/// Applies the sender policies to one shard's newly claimed jobs, and holds or dispatches each.
 pub(crate) fn admit_claimed(
     shared: &Arc<RunnerState>,
     dispatcher: &Arc<Dispatcher>,
@@ -33,7 +33,7 @@ pub(crate) fn admit_claimed(
     });
 }
 
-/// Re-admits a job whose sender policies changed while it waited for a connection.
+/// Reapplies the sender policies to a job if they changed while it waited for a connection.
 pub(crate) fn admit_again(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>, job: ActiveJob) {
     if let Some(admission) = Admission::new(shared, dispatcher) {
         tokio::spawn(async move { admission.admit(vec![job]).await });

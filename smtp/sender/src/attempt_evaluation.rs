@@ -41,7 +41,7 @@ pub struct PendingDsn {
 pub struct DsnRecipient {
     /// Recipient.
     pub recipient: QueuedRecipient,
-    /// Reported action.
+    /// Action that the DSN reports for the recipient.
     pub action: DsnAction,
     /// Reason for the action.
     pub status: DeliveryDiagnostic,

@@ -49,7 +49,7 @@ pub struct QueuedBodyReader {
     prefix: Arc<[u8]>,
     /// The cached message, if this front end has just queued it.
     cached: Option<Arc<PreparedMessage>>,
-    /// Read-ahead chunks, by index.
+    /// Message chunks that were read ahead, by chunk index.
     ahead: Arc<Mutex<BTreeMap<u32, BodyChunk>>>,
 }
 
@@ -100,7 +100,7 @@ impl QueuedBodyReader {
         }
     }
 
-    /// Number of bytes, including the added header fields.
+    /// Size of the message in bytes, including the added header fields.
     pub fn size(&self) -> u64 {
         self.prefix.len() as u64 + u64::from(self.size)
     }

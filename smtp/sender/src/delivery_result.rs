@@ -5,9 +5,9 @@ use std::fmt;
 /// Result of an attempt for one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeliveryResult {
-    /// The remote has accepted the message.
+    /// The remote host has accepted the message.
     Delivered {
-        /// Reply of the remote.
+        /// Status from the remote host's reply.
         status: DeliveryDiagnostic,
         /// True if the remote host takes responsibility for the requested DSNs (RFC 3461 §5.2.1),
         /// so this server sends none.
@@ -30,9 +30,9 @@ pub enum DeliveryResult {
 pub struct DeliveryDiagnostic {
     /// Status code by RFC 3463, such as `4.4.1`.
     pub status: String,
-    /// Reply of the remote, such as `550 5.1.1 no such user`. `None` if there was none.
+    /// Remote host's reply, such as `550 5.1.1 no such user`; `None` if there was none.
     pub reply: Option<String>,
-    /// Host name of the remote that replied.
+    /// Name of the remote host that replied.
     pub remote: Option<String>,
     /// Locally generated explanation, if there was no reply.
     pub reason: Option<String>,
@@ -89,7 +89,7 @@ impl DeliveryDiagnostic {
     }
 }
 
-/// True for three numbers, as in `4.4.1`.
+/// True if the text is an enhanced status code: three dot-separated numbers, as in `4.4.1`.
 fn is_status(text: &str) -> bool {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     text.split('.').count() == 3 && text.split('.').all(is_number)
@@ -114,7 +114,7 @@ pub struct AttemptResults {
 }
 
 impl AttemptResults {
-    /// The same result for all recipients.
+    /// Assigns the same delivery result to all recipients of a job.
     pub fn all(recipients: usize, outcome: &DeliveryResult) -> AttemptResults {
         AttemptResults {
             results: vec![outcome.clone(); recipients],

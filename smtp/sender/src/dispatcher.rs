@@ -39,8 +39,8 @@ struct DestinationQueue {
     connecting: usize,
     /// Number of idle connections waiting for a job.
     idle: usize,
-    /// End of the backoff for new connections, which starts when one is refused while others are
-    /// open.
+    /// End of the backoff for new connections, which starts when the destination refuses an
+    /// additional connection.
     no_new_connections_until: Option<Instant>,
     work_added: Arc<Notify>,
 }
@@ -61,7 +61,7 @@ impl DestinationQueue {
             && self.connections < connections_max
     }
 
-    /// Takes the next job, and wakes another connection if there are more.
+    /// Takes the next job, and wakes another connection if more jobs are waiting.
     fn next(&mut self) -> Option<ActiveJob> {
         let active_job = self.waiting.pop_front();
         if !self.waiting.is_empty() {
@@ -111,7 +111,7 @@ impl Dispatcher {
         while self.open_connection(destination) {}
     }
 
-    /// Returns the delivery jobs that are waiting for a connection to the queue.
+    /// Releases all jobs that are still waiting for a connection back to the queue.
     pub(crate) fn release_waiting(&self) {
         let waiting: Vec<ActiveJob> = {
             let mut queues = self.queues.lock();

@@ -47,7 +47,7 @@ pub(crate) struct DsnWriter<'a> {
     pub(crate) job: &'a ClaimedDeliveryJob,
     pub(crate) dsn: &'a PendingDsn,
     pub(crate) now: Timestamp,
-    /// The message or its header. `None` if it could not be read.
+    /// Original message or its header, to be returned in the DSN; `None` if it was unreadable.
     pub(crate) returned: Option<ReturnedContent<'a>>,
 }
 
@@ -138,7 +138,7 @@ impl DsnWriter<'_> {
         }
     }
 
-    /// Human-readable text.
+    /// Builds the human-readable part of the DSN.
     fn words(&self) -> String {
         let mut out = format!("This is the mail system at {}.\r\n", self.hostname);
         let message = MessageTitle::new(

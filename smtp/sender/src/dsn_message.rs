@@ -66,7 +66,7 @@ pub struct DsnStatus {
 pub enum ReturnedContent<'a> {
     /// Whole message.
     Whole(&'a [u8]),
-    /// Header, from [`bounded_header`].
+    /// Only the header of the original message, as truncated by [`bounded_header`].
     Header(&'a [u8]),
 }
 
@@ -202,7 +202,7 @@ fn identity_encoding(is_ascii: bool) -> &'static str {
     if is_ascii { "7bit" } else { "8bit" }
 }
 
-/// Address with its type. In ASCII unless `global` is true (RFC 6533 §3, `utf-8-addr-xtext`).
+/// Formats an address and its type, in ASCII unless `global` (RFC 6533 §3, `utf-8-addr-xtext`).
 fn written(address: &Address, global: bool) -> (&'static str, String) {
     let text = address.to_string();
     if global || text.is_ascii() {

@@ -6,8 +6,8 @@ use mailrook_store_api::{OutgoingMessage, StoreFuture};
 use mailrook_types::Domain;
 use tokio::time::timeout;
 
-/// Timeout for reading the keys. The result of the failed delivery is not stored until signing has
-/// finished.
+/// Timeout for reading the DKIM keys. The result of the failed delivery is not stored until signing
+/// has finished.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Signer of DSNs.

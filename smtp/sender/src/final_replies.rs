@@ -16,7 +16,7 @@ struct State {
     is_closed: bool,
 }
 
-/// Guard that delays the stop of the runner until the remote has replied to a message.
+/// Guard that delays the runner's shutdown until the remote host has replied to the final dot.
 #[derive(Debug)]
 pub struct AwaitedReply(FinalReplies);
 

@@ -1,6 +1,7 @@
 //! Forwards queued mail addressed to local addresses: DSNs for the senders of forwarded mail, and
 //! mail from local users to an account that has since become a forward. Each is queued as a new
-//! message, exactly once regardless of retries. So are the copies for a group's members at back ends.
+//! message, exactly once regardless of retries. The same applies to copies for group members on
+//! external back ends.
 
 use std::sync::Arc;
 

@@ -38,7 +38,7 @@ pub struct GiveUpResult {
     pub under_way: u32,
 }
 
-/// Result for the jobs of one message.
+/// Result of bouncing the jobs of one message.
 #[derive(Default)]
 struct MessageResult {
     /// Jobs that can be removed.

@@ -46,7 +46,7 @@ pub enum CountedUnit {
 /// Name of one of an account's counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CounterName {
-    /// Account that sends.
+    /// Account whose sent mail is counted.
     pub account: AccountId,
     /// Counted quantity.
     pub unit: CountedUnit,
@@ -59,7 +59,7 @@ pub struct CounterName {
 pub struct HourlyCounters {
     tables: Arc<dyn SharedTables>,
     state: Mutex<State>,
-    /// Held while local counts are sent, so that none is sent twice.
+    /// Lock held while local counts are added to the cluster's counters, so none is added twice.
     flushing: tokio::sync::Mutex<()>,
 }
 
@@ -89,7 +89,7 @@ struct HourlyCount {
 }
 
 impl CounterName {
-    /// Name of a counter that is never reset.
+    /// Creates the name of a counter that has no reset time.
     pub fn new(account: AccountId, unit: CountedUnit) -> CounterName {
         CounterName {
             account,

@@ -39,7 +39,7 @@ struct State {
 }
 
 impl JobLease {
-    /// Creates the lease for a job claim that was requested at `sent`.
+    /// Creates the lease for a job claim that was requested at the time `sent`.
     pub(crate) fn new(sent: Instant) -> JobLease {
         JobLease {
             state: Mutex::new(State { sent, lost: false }),

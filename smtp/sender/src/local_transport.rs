@@ -122,7 +122,7 @@ impl LocalTransport {
         }
     }
 
-    /// Runs Sieve scripts. Without this, mail for an account that has any is deferred.
+    /// Enables Sieve. Without this call, mail for accounts that have Sieve scripts is deferred.
     #[must_use]
     pub fn with_sieve(self, sieve: Arc<SieveDelivery>) -> LocalTransport {
         LocalTransport {
@@ -131,7 +131,7 @@ impl LocalTransport {
         }
     }
 
-    /// Delivers to users at back ends. Without this, their mail is deferred.
+    /// Enables delivery to users on external back ends. Otherwise their mail is deferred.
     #[must_use]
     pub fn with_backends(self, backends: BackendTransport) -> LocalTransport {
         LocalTransport {
@@ -252,7 +252,7 @@ impl LocalTransport {
         }
     }
 
-    /// Resolves each recipient to its accounts, or to the result of a failure.
+    /// Resolves each recipient to its accounts, or to a delivery result if resolution fails.
     async fn resolve(
         &self,
         job: &ClaimedDeliveryJob,
@@ -387,7 +387,7 @@ impl LocalTransport {
         requeued_result(onward.enqueue(envelope, message, recipient, &to, key).await)
     }
 
-    /// Delivers to each account, and returns the results in their order.
+    /// Delivers to each target account, and returns one result per account in the same order.
     async fn deliver_to(
         &self,
         attempt: &DeliveryAttempt,

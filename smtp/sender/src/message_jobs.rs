@@ -82,7 +82,7 @@ impl MessageJobs {
         self.send_combined_dsn(shared).await;
     }
 
-    /// Waits for the other jobs, up to the time limit.
+    /// Waits for the message's other delivery jobs to finish, up to the time limit.
     async fn wait_for_others(self: Arc<MessageJobs>, shared: Arc<RunnerState>) {
         loop {
             let until = match &*self.state.lock() {

@@ -5,7 +5,7 @@ use mailrook_store_api::shard::{
     MessageProvenance, QueuedEnvelope, QueuedMessageOrigin, SenderStatus,
 };
 
-/// Describes the message with this envelope.
+/// Builds the description of a queued message that Sieve scripts need, from its envelope.
 pub(crate) fn incoming_mail(envelope: &QueuedEnvelope) -> IncomingMail<'_> {
     let sender = &envelope.reverse_path;
     IncomingMail {

@@ -9,7 +9,7 @@ use crate::{
     TransportConnection, UnreachableDestination,
 };
 
-/// Transport that chooses by destination.
+/// Transport that selects local delivery or SMTP by the destination domain.
 pub struct RoutingTransport {
     /// Transport for local domains.
     pub local: LocalTransport,

@@ -1,4 +1,4 @@
-//! Queue runner: one worker for each shard, and one dispatcher for all.
+//! Queue runner: one worker per shard, and one dispatcher that all workers share.
 
 use std::{
     collections::HashMap,
@@ -38,7 +38,7 @@ const SHARD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// closes the store.
 const STOP_FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(80);
 
-/// Timeout for storing the results of the last final replies: long enough for a leader election.
+/// Shutdown timeout for storing the results of final replies; it allows for a leader election.
 const STOP_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State that all parts of a runner share.
@@ -181,13 +181,13 @@ impl QueueRunner {
         }
     }
 
-    /// Handle for the parts that enqueue mail.
+    /// Returns a handle for the components that enqueue mail.
     pub fn handle(&self) -> QueueRunnerHandle {
         QueueRunnerHandle(Arc::clone(&self.shared))
     }
 
-    /// Stops claiming, waits for active jobs up to `grace`, and releases the rest. Messages that a remote host has
-    /// received completely get more time for its reply, as they would otherwise be sent twice.
+    /// Stops claiming jobs, waits up to `grace` for active ones, and releases the rest. Messages whose final dot
+    /// was sent get extra time for the remote host's reply, as they would otherwise be sent twice.
     pub async fn stop(self, grace: Duration) {
         let shared = &self.shared;
         let deadline = Instant::now() + STOP_FINAL_REPLY_TIMEOUT;

@@ -40,10 +40,10 @@ pub(crate) struct GrantedJobs {
     pub(crate) message: Option<Arc<PreparedMessage>>,
 }
 
-/// Job that is no longer being processed.
+/// Delivery job whose processing has ended, as reported to its shard's worker.
 pub(crate) struct FinishedJob {
     pub(crate) claim: JobClaimId,
-    /// Result. `None` if the job is unchanged and must be released.
+    /// Result of the delivery attempt; `None` if the job is unchanged and must be released.
     pub(crate) report: Option<JobReportWithDsn>,
 }
 
@@ -123,8 +123,8 @@ impl ShardQueueWorker {
         }
     }
 
-    /// Claims due delivery jobs once, and returns the time of the next attempt to claim. `None` if
-    /// the shard has due jobs, but granted none.
+    /// Claims due delivery jobs once, and returns when to claim again. `None` if the shard has due
+    /// jobs, but granted none.
     async fn claim_once(&self) -> Result<Option<Timestamp>, StoreError> {
         let queue = &self.shared.queue;
         let later = Timestamp::now().saturating_add(POLL_INTERVAL);

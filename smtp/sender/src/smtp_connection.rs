@@ -53,7 +53,7 @@ pub trait TlsHandshake: Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<(Box<dyn ByteStream>, bool)>>;
 }
 
-/// Read buffer size, enough for several replies.
+/// Read buffer size in bytes, enough for several SMTP replies.
 const READ_LEN: usize = 4096;
 
 /// Time to wait for a last reply after a failed write.
@@ -69,7 +69,7 @@ pub(crate) struct SendResult {
 
 /// Connection on which messages can be sent.
 pub struct SmtpConnection {
-    /// `None` only during a handshake.
+    /// Stream to the remote host; `None` only during the TLS handshake.
     stream: Option<Box<dyn ByteStream>>,
     client: SmtpClient,
     handshake: Arc<dyn TlsHandshake>,
@@ -112,7 +112,7 @@ impl SmtpConnection {
         }
     }
 
-    /// Security of the connection.
+    /// Returns the TLS state of the connection.
     pub(crate) fn tls(&self) -> ConnectionSecurity {
         self.client.tls()
     }
@@ -133,7 +133,7 @@ impl SmtpConnection {
         }
     }
 
-    /// Time remaining until the remote host times out.
+    /// Time remaining until the wait for the remote host times out.
     fn time_left(&self) -> Duration {
         let deadline = self.client.deadline().unwrap_or(Duration::MAX);
         deadline.min(self.end).saturating_sub(self.now())
@@ -159,7 +159,7 @@ impl SmtpConnection {
         }
     }
 
-    /// Reads the last reply after a failed write: a remote that closes the connection often gives the reason.
+    /// Reads the last reply after a failed write: a host often explains why it disconnects.
     async fn read_last_reply(&mut self) {
         let mut said = [0; READ_LEN];
         if let Some(stream) = &mut self.stream
@@ -215,7 +215,7 @@ impl SmtpConnection {
         }
     }
 
-    /// Sends a message, in as many transactions as the remote needs for its recipients.
+    /// Sends a message, in several transactions if the remote host limits the number of recipients.
     pub(crate) async fn send_message(&mut self, attempt: &DeliveryAttempt) -> SendResult {
         let recipients = attempt.job.recipients.iter().map(|(_, to)| to);
         let envelope = envelope(&attempt.job, recipients, attempt.body.size());
@@ -400,7 +400,7 @@ fn can_try_other_host(outcome: &Spoken) -> bool {
     }
 }
 
-/// Status for a connection that ended.
+/// Builds the delivery status that explains why the connection ended.
 pub(crate) fn disconnect_status(remote: &str, ended: &DisconnectReason) -> DeliveryDiagnostic {
     let by = |reply: &RemoteReply| {
         DeliveryDiagnostic::from_remote(remote, &reply.status(), reply.to_string())

@@ -174,7 +174,7 @@ fn after_hash(rest: &str) -> Option<&str> {
     rest.contains('=').then_some(rest)
 }
 
-/// Local part in its original form, quoted if necessary.
+/// Rebuilds the original sender's local part from decoded text, quoting it if necessary.
 fn quoted(local: &str) -> Option<LocalPart> {
     let escaped = || local.replace('\\', "\\\\").replace('"', "\\\"");
     let parsed = LocalPart::parse(local);

@@ -46,7 +46,7 @@ impl SrsRewriter {
         }
     }
 
-    /// The cluster's tables.
+    /// Returns the cluster-wide tables, which hold senders too long for an SRS address.
     pub(crate) fn tables(&self) -> Arc<dyn SharedTables> {
         Arc::clone(&self.tables)
     }

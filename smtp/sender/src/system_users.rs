@@ -23,7 +23,7 @@ const SYSTEM_USERS: [&str; 15] = [
     "nagios",
 ];
 
-/// Upper half of the pseudo account ids of local programs. It is stored in queued envelopes.
+/// High bits of the pseudo account id of a local program. It is stored in queued envelopes.
 const PROGRAM_ACCOUNT_PREFIX: u64 = 0xffff_ffff << 32;
 
 /// Pseudo account id for mail from a program on this machine. The server assigns it, so no client can claim it.

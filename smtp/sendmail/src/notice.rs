@@ -26,7 +26,7 @@ pub struct SpoolNotice<'a> {
     pub domain: &'a Domain,
     /// Name of the spool file.
     pub name: &'a str,
-    /// Replies of the server.
+    /// SMTP server replies that the notification quotes.
     pub results: &'a [String],
 }
 
@@ -62,7 +62,7 @@ impl SpoolNotice<'_> {
         )
     }
 
-    /// Result of an address verification.
+    /// Builds the notification with the result of an address verification (`sendmail -bv`).
     pub fn verification(&self, to: &str) -> SpooledMail {
         let text = format!(
             "sendmail -bv on {} checked these addresses. Remote servers were not contacted.\r\n\r\n  {}\r\n",

@@ -102,9 +102,10 @@ struct RetrySchedule {
 
 /// Result of submitting a message.
 enum PickupOutcome {
-    /// Stored. Contains the session, which is still open, and the permanently rejected recipients.
+    /// The message was stored. Contains the still open SMTP session and the permanently rejected
+    /// recipients.
     Taken(LocalSmtpClient, Vec<String>),
-    /// Rejected permanently.
+    /// The SMTP server rejected the message permanently.
     Refused(String),
 }
 
@@ -413,7 +414,7 @@ impl SpoolPickup {
         })
     }
 
-    /// Submits a message to the front end. An error is temporary.
+    /// Submits a message to the SMTP server. Any returned error is a temporary failure.
     async fn send(
         &self,
         permit: &Arc<RelayPermission>,
@@ -624,7 +625,7 @@ impl LocalSmtpClient {
         read_reply(&mut self.0).await
     }
 
-    /// Ends the session, which confirms that the reply was read.
+    /// Ends the SMTP session, which confirms to the server that its last reply was read.
     async fn quit(mut self) {
         if let Err(error) = self.ask("QUIT").await {
             debug!(%error, "the SMTP session for a sendmail message ended early");
@@ -632,7 +633,7 @@ impl LocalSmtpClient {
     }
 }
 
-/// Prepares the spool for programs; failures are logged.
+/// Prepares the spool directory so that local programs can write to it. Failures are logged.
 pub fn make_spool(path: &Path, give: impl Fn(&Path) -> io::Result<()>) {
     if let Err(error) = spool::make(path, give) {
         warn!(

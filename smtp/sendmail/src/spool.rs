@@ -315,7 +315,7 @@ pub struct SpooledMail {
     pub message: Vec<u8>,
 }
 
-/// Name prefix of directories that were moved aside.
+/// Name prefix given to spool entries that one user created under another user's ID.
 const ASIDE: &str = ".not-of-";
 
 /// Spool directories of all users who may have pending mail.

@@ -21,14 +21,14 @@ use crate::{
     transaction::MailTransaction,
 };
 
-/// Maximum delay of the greeting for reading the rules, which is normally a local read.
+/// Maximum time that the SMTP greeting waits for the access rules, normally a local read.
 const GREETING_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum number of addresses in `From` that are matched. RFC 5322 §3.6.2 sets no limit, and
 /// nearly all mail has one.
 const AUTHORS_MAX: usize = 32;
 
-/// Caches and counters that all sessions share.
+/// Access rule caches and counters that all SMTP sessions share.
 pub(crate) struct AccessRules {
     rules: PolicyCache<Rule, RuleIndex>,
     aliases: AliasRestrictions,
@@ -38,16 +38,16 @@ pub(crate) struct AccessRules {
 /// State of the rules for one transaction.
 #[derive(Default)]
 pub(crate) struct TransactionRules {
-    /// The rules; `None` if there are none.
+    /// Index of the site's access rules; `None` if the site has none.
     pub(crate) index: Option<Arc<RuleIndex>>,
-    /// Recipients in an alias domain, with the address that each stands for.
+    /// Maps each recipient in an alias domain to its canonical address.
     canonical: HashMap<Address, Address>,
     /// Recipients that require an authenticated envelope sender, each with the alias that requires
     /// it.
     pub(crate) needs_proof: HashMap<Address, Address>,
 }
 
-/// Client of a session, as rules see it.
+/// Properties of a session's client that access rules are matched against.
 #[derive(Clone, Copy)]
 pub(crate) struct RuleClient<'a> {
     /// Logged-in user.

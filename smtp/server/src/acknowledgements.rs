@@ -87,7 +87,8 @@ impl AcknowledgementTracker {
         !self.has_deferral
     }
 
-    /// Confirms acknowledgements after the client has sent this many lines. Returns the queued messages among them.
+    /// Confirms the `250` replies whose receipt the client's line count proves. Returns the confirmations for
+    /// queued messages.
     pub(crate) fn confirm_by_lines(&mut self, lines: u64) -> Vec<EnqueueAckConfirmation> {
         if lines <= self.lines_before {
             return Vec::new();
@@ -114,7 +115,7 @@ impl AcknowledgementTracker {
         keys
     }
 
-    /// Confirmations of received `250` replies that have not been passed to the store yet.
+    /// Confirmations, not yet passed to the store, that the client has received its `250` replies.
     pub(crate) fn confirmed(&self) -> &[DeliveryAckConfirmation] {
         &self.confirmed
     }

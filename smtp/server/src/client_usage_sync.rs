@@ -22,7 +22,7 @@ use crate::policy::rate::{ClientUsage, RateLimiter};
 /// counts everywhere within two seconds.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of sync rounds after a client has connected, because mail arrives in bursts.
+/// Number of sync rounds that follow each client connection, because mail arrives in bursts.
 const SYNCS_AFTER_CLIENT: u32 = 10;
 
 /// Lifetime of a front end's row in the table of rate limit usage.
@@ -47,7 +47,7 @@ enum UsageRow {
     V1 {
         /// Process that wrote the row.
         process: u64,
-        /// Time of writing: a new front end reads the rows of the last minute.
+        /// Time when the row was written. A new front end reads only the last minute's rows.
         at: Timestamp,
         /// Connection counts of clients, which older versions exchanged in this row.
         connections: Option<Vec<(IpAddr, usize)>>,

@@ -270,7 +270,7 @@ fn partly_sent_reply() -> SmtpReply {
 }
 
 impl DeliveryReplies {
-    /// Wraps SMTP replies that acknowledge no mailbox delivery.
+    /// Builds a result from SMTP replies alone, without any mailbox deliveries to acknowledge.
     fn replies_only(replies: Vec<SmtpReply>) -> DeliveryReplies {
         DeliveryReplies {
             replies,

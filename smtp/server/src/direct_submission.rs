@@ -30,7 +30,7 @@ const BUFFER_LEN: usize = 64 << 10;
 /// Message from a user who authenticated outside SMTP.
 #[derive(Clone, Debug)]
 pub struct DirectSubmission {
-    /// The user.
+    /// Authenticated user who submits the message.
     pub user: Box<LoginAccount>,
     /// Sender, with parameters of MAIL (`RET=HDRS`).
     pub sender: (ReversePath, Vec<String>),
@@ -42,7 +42,7 @@ pub struct DirectSubmission {
     pub key: DeduplicationKey,
     /// Earliest delivery time; `None` to deliver immediately.
     pub release_at: Option<Timestamp>,
-    /// Last check before the message is stored.
+    /// Fencing check that runs just before the message is stored.
     pub fence: Option<Arc<dyn SubmissionFence>>,
 }
 
@@ -157,7 +157,7 @@ impl SmtpServer {
     }
 }
 
-/// Client's side of the session.
+/// Client side of the in-memory SMTP session.
 struct Conversation(BufReader<Stream>);
 
 impl Conversation {

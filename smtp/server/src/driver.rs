@@ -101,7 +101,7 @@ impl SmtpSessionEnd {
 pub(crate) struct SessionDriver {
     shared: Arc<SmtpServerState>,
     endpoint: Arc<SmtpEndpoint>,
-    /// `None` only during a handshake.
+    /// Connection to the client; `None` only during the TLS handshake.
     stream: Option<Stream>,
     peer: PeerAddress,
     /// Entry in the list of sessions.
@@ -453,7 +453,7 @@ impl SessionDriver {
             .filter(|_| self.relay_permission.is_none())
     }
 
-    /// Address for limits per client. `None` if the client is exempt.
+    /// Client address to which per-client rate limits apply; `None` if the client is exempt.
     fn rate_limited_address(&self) -> Option<IpAddr> {
         self.endpoint.limiter.client_prefix(self.peer.ip())
     }

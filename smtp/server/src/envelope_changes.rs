@@ -108,7 +108,7 @@ struct RecipientAddition<'a> {
     /// Message as received. It contains the trace fields of earlier hops, even if the filter
     /// removes them.
     received: &'a [u8],
-    /// Octets as delivered.
+    /// Message bytes as they will be delivered, after the filter's changes.
     octets: &'a [u8],
     authentication: &'a SenderAuthentication,
     /// Reply that rejects forwarding, if the filter does not allow it.
@@ -116,7 +116,7 @@ struct RecipientAddition<'a> {
 }
 
 impl RecipientAddition<'_> {
-    /// Resolves an added recipient, and checks that the message can be sent there.
+    /// Resolves an added recipient, and checks that the message can be sent to that recipient.
     async fn find(
         &self,
         rcpts: &[AcceptedRecipient],

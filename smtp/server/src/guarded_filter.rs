@@ -56,7 +56,7 @@ enum FilterFailure {
 }
 
 impl GuardedFilterSession {
-    /// Asks the filter, if there is one, to open a session.
+    /// Opens a filter session for the connection, if a filter is configured.
     pub(crate) fn new(
         shared: Arc<SmtpServerState>,
         client: &SmtpConnectionInfo,

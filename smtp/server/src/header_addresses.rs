@@ -19,7 +19,7 @@ const SENDER_FIELDS: [&str; 3] = ["From", "Sender", "Reply-To"];
 /// The sender fields, plus `Resent-From` and the recipient fields.
 const ADDRESS_FIELDS: [&str; 6] = ["From", "Sender", "Reply-To", "Resent-From", "To", "Cc"];
 
-/// Placeholder for the domain of a name without one.
+/// Placeholder domain that the parser assigns to an unqualified address.
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 
 /// Maps a member of an address list to its address, and a flag that is true if the address changed.
@@ -38,7 +38,8 @@ pub(crate) fn rewrite_senders(octets: &Bytes, rules: &[AddressRewriteRule]) -> O
     })
 }
 
-/// Completes names without a domain, as in `From: root (Cron Daemon)`. `None` if there are none.
+/// Adds a domain to unqualified addresses, as in `From: root (Cron Daemon)`. `None` if there are
+/// none.
 pub(crate) fn qualify_addresses(octets: &Bytes, permission: &RelayPermission) -> Option<Bytes> {
     map_addresses(octets, &ADDRESS_FIELDS, &|member| {
         if member.host.as_deref() != Some(MISSING_DOMAIN) {
@@ -49,7 +50,7 @@ pub(crate) fn qualify_addresses(octets: &Bytes, permission: &RelayPermission) ->
     })
 }
 
-/// Replaces the names of this machine, as in `From: root@localhost`. `None` if there are none.
+/// Replaces this machine's names in addresses such as `root@localhost`; `None` if none occur.
 pub(crate) fn qualify_machine_names(
     octets: &Bytes,
     permission: &RelayPermission,

@@ -15,7 +15,7 @@ const BODY_READ_LEN: usize = 32 * 1024;
 #[derive(Default)]
 pub(crate) struct InputBuffer {
     buffer: Vec<u8>,
-    /// Number of bytes of `buffer` that are consumed.
+    /// Number of leading bytes of `buffer` that the session has consumed.
     start: usize,
     /// True once the client is known to send nothing more.
     has_ended: bool,

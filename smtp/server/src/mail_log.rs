@@ -32,7 +32,7 @@ pub(crate) struct MessageLogEntry {
     rcpts: usize,
     size: u64,
     message_id: String,
-    /// `None` while tracing is off.
+    /// Message details for the trace; `None` while tracing is off.
     traced: Option<Box<TracedMessage>>,
 }
 

@@ -34,7 +34,7 @@ const OWNERS_PRUNED_MIN: usize = 64;
 /// Memory budget of all sessions.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
-    /// Budget in octets. Everything else here counts in [`MEMORY_UNIT`]s.
+    /// Total budget in octets. All other amounts are counted in [`MEMORY_UNIT`]s.
     memory_max: u64,
     all: Arc<Semaphore>,
     owners: Mutex<OwnerShares>,
@@ -43,7 +43,7 @@ pub(crate) struct MemoryBudget {
 /// User or network that a share of the memory budget belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum BudgetOwner {
-    /// User, from any address.
+    /// Authenticated user, regardless of the client's address.
     Account(AccountId),
     /// Unauthenticated clients at this address
     /// ([`mailrook_net::ConnectionLimiter::client_prefix`]).
@@ -54,7 +54,7 @@ pub(crate) enum BudgetOwner {
 #[derive(Debug)]
 struct OwnerShares {
     shares: HashMap<BudgetOwner, Weak<Semaphore>>,
-    /// Number of shares at which unused ones are removed: the map has at most twice the entries in use.
+    /// Map size at which unused shares are pruned, so the map has at most twice the entries in use.
     prune_at: usize,
 }
 
@@ -153,12 +153,12 @@ impl MemoryShare {
 }
 
 impl MemoryReservation {
-    /// Size of the reservation.
+    /// Size of the reservation, in memory units.
     pub(crate) fn units(&self) -> u32 {
         u32::try_from(self.all.num_permits()).unwrap_or(u32::MAX)
     }
 
-    /// Adds another reservation of the same share.
+    /// Merges another reservation from the same memory share into this one.
     pub(crate) fn merge(&mut self, more: MemoryReservation) {
         self.all.merge(more.all);
         if let (Some(held), Some(more)) = (&mut self.of_owner, more.of_owner) {

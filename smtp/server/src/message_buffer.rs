@@ -30,7 +30,7 @@ impl MessageBuffer {
         }
     }
 
-    /// Appends text. Waits for memory if necessary.
+    /// Appends message data, waiting for the memory budget if necessary.
     pub(crate) async fn push(&mut self, text: &[u8]) {
         if self.overflowed {
             return;
@@ -79,7 +79,7 @@ impl MessageBuffer {
         self.overflowed
     }
 
-    /// Text received so far.
+    /// Message data received so far.
     pub(crate) fn octets(&self) -> &[u8] {
         &self.octets
     }

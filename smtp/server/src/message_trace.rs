@@ -17,7 +17,7 @@ const FIELD_BYTES_MAX: usize = 1_000;
 /// Session whose events are traced.
 pub(crate) trait TracedSession: Sync {
     fn tracer(&self) -> &Tracer;
-    /// Creates an event with the client, and the id of the session's next message.
+    /// Creates a trace event that holds the client and the id of the session's next message.
     fn new_event(&self) -> TraceEvent;
 }
 

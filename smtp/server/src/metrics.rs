@@ -46,7 +46,7 @@ mailrook_filter_api::counters! {
         logins_failed,
         /// Sessions whose mail was accepted unfiltered because the filter panicked or timed out.
         filter_errors,
-        /// Recipients added by a filter that were undeliverable.
+        /// Undeliverable recipients that a filter added to messages.
         additions_missed,
         /// Copies delivered to Junk mailboxes.
         copies_junk,

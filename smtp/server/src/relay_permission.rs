@@ -23,7 +23,7 @@ const PSEUDO_ACCOUNT_BIT: u64 = 1 << 63;
 /// Permission for clients to send without a login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayPermission {
-    /// Name in the log. Permissions of the same name share their limits, at all front ends.
+    /// Name used in the log. Permissions with the same name share their limits cluster-wide.
     pub name: String,
     /// Networks of the clients. Empty for programs on this machine.
     pub networks: Vec<IpNetwork>,
@@ -33,7 +33,7 @@ pub struct RelayPermission {
     pub domain: Domain,
     /// Sending limits, shared by all clients of this permission.
     pub limits: SendingLimits,
-    /// Allows remote recipients.
+    /// True if the clients may send to remote recipients.
     pub may_relay: bool,
 }
 

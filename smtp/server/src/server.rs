@@ -36,11 +36,11 @@ pub struct SmtpServer(Arc<SmtpServerState>);
 /// Node services that the server depends on.
 #[derive(Clone)]
 pub struct SmtpServerDependencies {
-    /// Mailboxes.
+    /// Store that holds the accounts' mailboxes.
     pub mailstore: Arc<dyn Mailstore>,
     /// Domains, accounts and aliases.
     pub directory: Arc<dyn AccountDirectory>,
-    /// Logins, shared with the other protocols.
+    /// Authentication services, shared with the other protocols.
     pub logins: LoginServices,
     /// Threads that prepare large messages: hashing, parsing, compression.
     pub blocking_pool: BlockingPool,
@@ -50,7 +50,7 @@ pub struct SmtpServerDependencies {
     pub filter: Option<Arc<dyn SmtpFilter>>,
     /// Queue and signers for outbound mail. If `None`, remote recipients are rejected.
     pub outgoing: Option<OutgoingMailDependencies>,
-    /// Runs Sieve scripts. If `None`, mail for an account that has any is deferred.
+    /// Runs Sieve scripts. If `None`, mail for accounts that have scripts is deferred.
     pub sieve: Option<Arc<SieveDelivery>>,
     /// Recorder of the events for `mailrook trace`.
     pub tracer: mailrook_trace::Tracer,
@@ -61,7 +61,7 @@ pub struct SmtpServerDependencies {
 pub struct SmtpEndpoint {
     /// Name in logs, such as `submission`.
     pub name: &'static str,
-    /// Service of the port.
+    /// Kind of SMTP service that the endpoint offers.
     pub service: SmtpServiceKind,
     /// Certificates for implicit TLS or STARTTLS.
     pub tls: Option<TlsAcceptor>,

@@ -16,7 +16,7 @@ use crate::{
 pub struct SmtpServerSettings {
     /// Host name in the greeting and in `Received`.
     pub hostname: Domain,
-    /// Names that the operating system has for this machine, from which programs build addresses.
+    /// This machine's names in the operating system, which local programs use in addresses.
     pub system_names: Vec<Domain>,
     /// Maximum message size in octets.
     pub size_max: u64,

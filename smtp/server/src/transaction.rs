@@ -34,11 +34,11 @@ pub(crate) struct MailTransaction {
     /// Revision of the account-to-back-end assignments before the first recipient was resolved, if
     /// known.
     pub(crate) homes_revision: Option<u64>,
-    /// Journals as of the first recipient. The directory may be unavailable at the end of data.
+    /// Journals read at the first RCPT, since the directory may be down at the end of data.
     pub(crate) journals: Option<Arc<JournalIndex>>,
     /// Access rules as they were at the first recipient.
     pub(crate) rules: TransactionRules,
-    /// Text received so far.
+    /// Message data received so far.
     pub(crate) body: Option<MessageBuffer>,
 }
 
@@ -99,7 +99,7 @@ impl AcceptedRecipient {
         });
     }
 
-    /// Recipient in the form for filters.
+    /// Converts the recipient to the form that filters receive.
     pub(crate) fn to_recipient_info(&self) -> RecipientInfo<'_> {
         let accounts = self.resolved.targets.iter().map(|target| target.account);
         RecipientInfo {

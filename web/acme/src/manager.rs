@@ -43,7 +43,7 @@ const LOOKUPS_MAX: usize = 16;
 /// Maximum attempts to update a certificate record under contention.
 const CHANGE_ATTEMPTS: usize = 8;
 
-/// Settings of the site's certificates.
+/// Settings for obtaining the site's certificates through ACME.
 #[derive(Clone)]
 pub struct AcmeSettings {
     /// URL of the CA's ACME directory.
@@ -104,7 +104,7 @@ pub struct WantedCertificate {
     pub only_if_led_here: bool,
 }
 
-/// The node whose certificates are managed.
+/// Interface to the node that the manager obtains and installs certificates for.
 pub trait CertificateHost: Send + Sync + 'static {
     /// Certificates that the node needs, starting with the default for clients without SNI.
     fn wanted(&self) -> BoxFuture<'_, Vec<WantedCertificate>>;
@@ -121,7 +121,7 @@ pub trait CertificateHost: Send + Sync + 'static {
 pub struct CertificateState {
     /// Name of the certificate.
     pub id: String,
-    /// Expiration; `None` before the first certificate.
+    /// Expiry time; `None` until the first certificate is issued.
     pub expires: Option<Timestamp>,
     /// Consecutive failed attempts, if any.
     pub failure: Option<OrderFailure>,
@@ -146,7 +146,7 @@ pub struct CertificateManager {
     known: Mutex<KnownRecords>,
     /// Next lookup time and current backoff for each name that does not resolve to this server.
     lookups: Mutex<HashMap<Domain, (Instant, Duration)>>,
-    /// ARI queries by certificate. Locked after `known`.
+    /// State of the ARI queries by certificate. Lock order: `known` first, then this mutex.
     renewal_queries: Mutex<HashMap<String, RenewalInfoQuery>>,
     started: Instant,
     wake: Notify,
@@ -159,7 +159,7 @@ struct KnownRecords {
     revision: Option<Vec<u8>>,
     read: Option<Instant>,
     records: BTreeMap<String, CertificateRecord>,
-    /// Certificates by ID, with their digests.
+    /// Issued certificates by ID, each with the digest of its chain.
     issued: BTreeMap<String, (String, Certificates)>,
     /// Certificates that this node wants, by ID.
     wanted: BTreeMap<String, WantedCertificate>,

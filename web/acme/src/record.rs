@@ -45,7 +45,8 @@ pub(crate) struct CertificateRecord {
     pub issued: Option<IssuedFacts>,
     /// Failed attempts since the last issuance.
     pub failure: Option<FailureRecord>,
-    /// Earlier failures at other CAs. Each CA has its own backoff, as nodes may be configured differently.
+    /// Earlier failed orders at other CAs. Each CA has its own backoff, as nodes may be configured
+    /// differently.
     #[serde(default)]
     pub failures_elsewhere: Vec<FailureRecord>,
     /// Pending renewal request from an administrator.
@@ -86,10 +87,11 @@ pub(crate) struct FailureRecord {
     /// Time of the last failure. All times in this record are Unix seconds.
     pub at: i64,
     pub next_attempt: i64,
-    /// End of the CA's `Retry-After`, which a reload does not shorten.
+    /// End of the delay that the CA requested with `Retry-After`. A reload does not shorten it.
     #[serde(default)]
     pub not_before: i64,
-    /// CA that failed. Older versions did not record it; their failures count for every CA.
+    /// CA at which the order failed. Older versions did not record it; their failures count for
+    /// every CA.
     #[serde(default)]
     pub directory: Option<String>,
 }
@@ -136,7 +138,7 @@ impl FailureRecord {
 }
 
 impl CertificateRecord {
-    /// Latest failure at a CA.
+    /// Returns the latest failed order at the given CA, if any.
     pub(crate) fn failure_at(&self, directory: &str) -> Option<&FailureRecord> {
         let mut all = self.failure.iter().chain(&self.failures_elsewhere);
         all.find(|failure| failure.is_at(directory))

@@ -80,7 +80,7 @@ fn find(bytes: &[u8], tag: u8) -> Option<&[u8]> {
     der_values(bytes).find_map(|(found, content)| (found == tag).then_some(content))
 }
 
-/// Tags and contents of consecutive DER values, up to the first invalid one.
+/// Iterates over the tags and contents of consecutive DER values, until one is invalid.
 fn der_values(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (&[tag, first], rest) = bytes.split_first_chunk::<2>()?;

@@ -32,7 +32,7 @@ struct File {
 const FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 const CONSOLE_FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/console_files.rs"));
 
-/// Page at `/`.
+/// Name of the file that is served at `/`.
 const START: &str = "index.html";
 
 /// Routes for the client's page at `/` and its assets.

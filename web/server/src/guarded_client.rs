@@ -35,7 +35,8 @@ pub struct GuardedClient {
 /// Failure of a request to an untrusted URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum OutboundError {
-    /// The URL is malformed or too long, or has another scheme, an IP address, a port or a user.
+    /// The URL is malformed or too long, has a disallowed scheme, or contains an IP address, a port
+    /// or a user name.
     #[error("the URL must have a host name, but no port or user")]
     BadUrl,
     /// The host is unreachable. The cause is withheld, because it would reveal how internal names

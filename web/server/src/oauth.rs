@@ -71,7 +71,7 @@ pub fn with_oauth(
     site
 }
 
-/// Origin that the client has asked for, which it compares with `resource` (RFC 9728 §3.3).
+/// Origin that the client requested. The client compares it with `resource` (RFC 9728 §3.3).
 fn requested_origin(headers: &HeaderMap) -> Option<String> {
     let host = Authority::try_from(headers.get(header::HOST)?.as_bytes()).ok()?;
     Some(format!("https://{host}"))

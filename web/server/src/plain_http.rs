@@ -15,7 +15,7 @@ use crate::{SiteUnavailable, routes::requested_host};
 
 /// Source of responses to ACME HTTP-01 challenges.
 pub trait ChallengeAnswers: Send + Sync + 'static {
-    /// Response for a token; `None` if no pending order has it.
+    /// Returns the challenge response for a token; `None` if no pending ACME order has the token.
     fn answer<'a>(
         &'a self,
         token: &'a str,

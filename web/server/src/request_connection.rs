@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub(crate) type UpgradeHandler =
     Box<dyn FnOnce(UpgradedConnection) -> BoxFuture<'static, ()> + Send>;
 
-/// Connection on which HTTP has ended.
+/// Connection that has been upgraded from HTTP to another protocol.
 pub(crate) struct UpgradedConnection {
     pub(crate) stream: Stream,
     /// Bytes that the client has sent after its request.
@@ -20,7 +20,7 @@ pub(crate) struct UpgradedConnection {
     pub(crate) connection: RequestConnection,
 }
 
-/// Connection of a request. Tests may have none.
+/// Connection on which a request arrived. Requests in tests may have none.
 #[derive(Clone, Default)]
 pub(crate) struct RequestConnection(Option<Arc<ConnectionState>>);
 

@@ -21,7 +21,7 @@ use crate::{
 
 type SharedSite = State<Arc<dyn Site>>;
 
-/// Media types of the documents.
+/// Media types of the documents that the site serves.
 const XML: &str = "text/xml; charset=utf-8";
 const APPLE_PROFILE: &str = "application/x-apple-aspen-config";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -44,7 +44,7 @@ pub fn router(site: Arc<dyn Site>) -> Router {
 
 /// Reason why a document is not served.
 enum Refusal {
-    /// The request names no address, or no domain of the site.
+    /// The request specifies no address, or a domain that this site does not host.
     UnknownUser,
     /// The site does not serve this document.
     NotOffered,

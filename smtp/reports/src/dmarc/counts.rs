@@ -44,7 +44,7 @@ pub enum PolicyOverride {
 /// Message counts for one domain on one front end, covering a few minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DmarcCounts {
-    /// Latest policy of the domain.
+    /// Most recently seen DMARC policy of the domain.
     pub(crate) published: Option<PolicyPublished>,
     pub(crate) rows: Vec<(DmarcRow, u64)>,
 }
@@ -64,7 +64,7 @@ pub(crate) struct PolicyPublished {
     pub(crate) is_test: bool,
     /// `pct=` of RFC 7489, always 100. Older front ends cannot read counts without it.
     percent: u8,
-    /// Recipients of reports.
+    /// URIs to which the domain wants its aggregate reports sent (`rua=`).
     pub(crate) reports_to: Vec<String>,
 }
 

@@ -32,7 +32,7 @@ impl DmarcDayTotal {
         self.rows = rows.into_iter().collect();
     }
 
-    /// Policy and rows, the most frequent ones first. `None` if nothing was counted.
+    /// Returns the policy and the rows, most frequent first; `None` if nothing was counted.
     pub(crate) fn finish(self) -> Option<(PolicyPublished, Vec<(DmarcRow, u64)>)> {
         let mut rows: Vec<_> = self.rows.into_iter().collect();
         rows.sort_by_key(|(_, count)| Reverse(*count));

@@ -19,7 +19,7 @@ pub(crate) struct DmarcFeedback<'a> {
     pub(crate) domain: &'a str,
     pub(crate) published: &'a PolicyPublished,
     pub(crate) rows: &'a [(DmarcRow, u64)],
-    /// Note for the reader.
+    /// Free-text note for the recipient of the report.
     pub(crate) remark: Option<&'a str>,
 }
 

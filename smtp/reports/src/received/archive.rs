@@ -43,7 +43,7 @@ const NAMED_PER_DAY_MAX: usize = 50;
 const DAYS_AT_ONCE: usize = 32;
 /// Maximum number of entries per scan of all domains.
 const PAGE_ENTRIES_MAX: u32 = 2_000;
-/// Maximum number of labels of a local domain that a subdomain's reports are attributed to.
+/// Maximum label count of a local domain to which a subdomain's reports can be attributed.
 const LABELS_MAX: usize = 8;
 /// Maximum number of attempts to update an entry under contention.
 const ATTEMPTS_MAX: usize = 20;
@@ -72,16 +72,16 @@ pub enum ArchiveOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedReport {
     fingerprint: [u8; 16],
-    /// Name of the reporter.
+    /// Name of the organisation that sent the report.
     pub reporter: String,
     /// Counts of messages or sessions.
     pub rows: ReportRows,
 }
 
-/// Message with a report that was not counted.
+/// Received message containing a report that could not be added to the totals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreadableReport {
-    /// Hash of the message, which identifies its copies.
+    /// Hash of the message, used to recognise duplicates.
     pub(super) hash: [u8; 32],
     /// Time of receipt.
     pub received: Timestamp,
@@ -93,12 +93,12 @@ pub struct UnreadableReport {
     pub cause: String,
 }
 
-/// Messages of one day with reports that were not counted.
+/// One day's received messages whose reports could not be added to the totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnreadableMail {
-    /// The first such messages of the day, listed individually.
+    /// The day's first messages with uncounted reports, listed individually.
     pub named: Vec<UnreadableReport>,
-    /// Number of further messages. A message that is read twice is counted twice.
+    /// Number of messages not listed in `named`. A message that is read twice is counted twice.
     pub more: u64,
 }
 
@@ -172,8 +172,9 @@ impl ReportArchive {
         self.update(key, day, change).await
     }
 
-    /// Calls `visit` with each day's reports about a domain, or about each domain, the latest day
-    /// first. `days` are consecutive and ascending. Only a few MiB are in memory at a time.
+    /// Calls `visit` with each day's reports about the given domain, or about all domains, the
+    /// latest day first. `days` are consecutive and ascending. Only a few MiB are in memory at a
+    /// time.
     pub async fn visit_reports(
         &self,
         kind: ReportKind,

@@ -26,7 +26,7 @@ const ROOT: &str = "feedback";
 
 /// Reader of the reports in an XML document. It yields nothing for other XML.
 pub(super) struct DmarcReports<'a> {
-    /// `None` after an error.
+    /// XML reader; `None` after a parse error.
     reader: Option<Reader<&'a [u8]>>,
 }
 

@@ -30,16 +30,16 @@ const REPORTS_PER_MESSAGE_MAX: usize = 50;
 /// Number of messages whose metadata is read at once.
 const PAGE: u32 = 200;
 
-/// Reader of the reports that accounts receive.
+/// Reads the DMARC and TLS reports that arrive in accounts' mailboxes.
 #[derive(Clone)]
 pub struct ReportMailboxReader {
-    /// Mail of the accounts.
+    /// Store from which the accounts' messages are read.
     pub mailstore: Arc<dyn Mailstore>,
-    /// Destination of the reports.
+    /// Archive to which the parsed reports are added.
     pub archive: ReportArchive,
 }
 
-/// First unread UID by mailbox.
+/// Lowest UID in each mailbox that has not been scanned for reports yet.
 type Cursors = BTreeMap<(MailboxId, UidValidity), Uid>;
 
 #[derive(Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl ReportMailboxReader {
         Ok(true)
     }
 
-    /// Reads some messages from `first` on, and returns the next UID to read.
+    /// Scans one batch of messages, starting at UID `first`. Returns the next UID to scan.
     async fn read_page(
         &self,
         account: AccountId,

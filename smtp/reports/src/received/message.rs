@@ -21,7 +21,7 @@ pub(super) enum Resemblance {
     Declared,
 }
 
-/// Classifies a message.
+/// Classifies a message by how likely it is to contain a DMARC or TLS report.
 pub(super) fn resemblance(envelope: &Envelope, structure: &BodyPart) -> Resemblance {
     let subject = subject(envelope).to_lowercase();
     let (mut has_file, mut is_named, mut is_packed_document) = (false, false, false);

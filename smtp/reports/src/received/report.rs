@@ -27,7 +27,7 @@ pub struct ReceivedReport {
     pub kind: ReportKind,
     /// Domain that the report is about.
     pub domain: Domain,
-    /// Name that the reporter gives itself. It is not verified.
+    /// Self-declared name of the reporting organisation. It is not verified.
     pub reporter: String,
     /// ID that the reporter assigned; may be empty.
     pub id: String,
@@ -93,19 +93,19 @@ pub enum ReportedResult {
         spf: bool,
         /// True if DKIM passed for an aligned domain.
         dkim: bool,
-        /// Action of the receiver.
+        /// Action that the receiving server took on the messages.
         disposition: ReportedDisposition,
     },
     /// Total of the successful or the failed TLS sessions under a policy.
     TlsSessions {
-        /// Policy of the sessions.
+        /// TLS policy that the sender applied to the sessions.
         policy: ReportedTlsPolicy,
         /// MX hosts that the policy names.
         mx: Option<String>,
         /// False for failed sessions.
         succeeded: bool,
     },
-    /// Cause of failed TLS sessions. One session can have several.
+    /// Cause of failed TLS sessions. One session can have several causes.
     TlsFailure {
         /// Host that the sender connected to.
         mx: Option<String>,
@@ -169,8 +169,8 @@ impl ReportRows {
         self.0.keys().filter(|result| result.has_details()).count()
     }
 
-    /// Merges all but `rows` rows into rows without details. Failures are kept first, then the
-    /// largest counts. The totals do not change.
+    /// Keeps the details of at most `rows` rows, preferring failures and then the largest counts,
+    /// and merges the rest into rows without details. The totals do not change.
     pub(super) fn keep_details(&mut self, rows: usize) {
         let mut all: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
         all.sort_by_key(|(result, count)| {

@@ -150,7 +150,7 @@ impl Unpacker {
         Ok(())
     }
 
-    /// Decompresses all members, and ignores what follows them: some senders append a line end.
+    /// Decompresses all gzip members. Ignores trailing data, as some senders append a newline.
     fn gunzip(&mut self, mut input: &[u8]) -> Result<Vec<u8>, ReportError> {
         let mut content = Vec::new();
         while input.starts_with(GZIP) {

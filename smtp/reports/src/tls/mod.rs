@@ -23,11 +23,11 @@ use crate::{
 
 pub(crate) use post::{HttpsReportPoster, ReportPoster};
 
-/// Report of a domain with its recipients.
+/// TLS report for one domain, together with its recipients.
 pub(crate) struct TlsReportMail {
     pub(crate) mail: ReportMail,
     pub(crate) mail_to: Vec<Address>,
-    /// URLs for HTTPS requests.
+    /// HTTPS URLs to which the report is posted.
     pub(crate) post_to: Vec<String>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn find_report_uris(
     }
 }
 
-/// Writes the report on a domain.
+/// Generates the TLS report for a domain.
 pub(crate) fn write_report(
     settings: &ReportSettings,
     due_report: &DueReport,

@@ -51,7 +51,7 @@ impl HttpsPolicyFetcher {
         })
     }
 
-    /// Uses another port, for tests.
+    /// Overrides the HTTPS port, for tests.
     #[cfg(test)]
     fn with_port(mut self, port: u16) -> HttpsPolicyFetcher {
         self.port = port;

@@ -29,7 +29,7 @@ pub enum MtaStsMode {
 pub struct MtaStsPolicy {
     /// Mode, such as enforced or testing.
     pub mode: MtaStsMode,
-    /// Accepted hosts. At least one, unless the mode is `none`.
+    /// Patterns of the permitted MX hosts. Not empty, unless the mode is `none`.
     pub mx: Vec<MxPattern>,
     /// Time for which the policy may be cached.
     pub max_age: Duration,
@@ -45,7 +45,7 @@ pub struct MxPattern {
 /// Error in a policy file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MtaStsPolicyError {
-    /// Not text, or too long.
+    /// The policy file is not valid text, or is too long.
     #[error("the policy is not text, or exceeds {POLICY_BYTES_MAX} bytes")]
     NoText,
     /// Line without a colon.

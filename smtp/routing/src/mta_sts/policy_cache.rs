@@ -105,7 +105,7 @@ impl MtaStsPolicyCache {
         }
     }
 
-    /// Returns the domain's policy. Fetches it if its record has a new ID, and once a day.
+    /// Returns the domain's policy, refetching it daily or when its TXT record has a new ID.
     pub async fn look_up_policy(&self, domain: &DnsName) -> MtaStsLookupResult {
         self.look_up_policy_at(domain, Instant::now()).await
     }

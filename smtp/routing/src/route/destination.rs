@@ -80,7 +80,7 @@ pub struct HostAddresses {
 /// Failure to find a destination.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MailRouteError {
-    /// Neither a domain nor an address literal.
+    /// The destination is neither a valid domain nor an address literal.
     #[error("{0:?} is not a valid mail domain")]
     BadDomain(String),
     /// The domain does not exist.

@@ -10,7 +10,7 @@ pub(super) const SMTP_PORT: u16 = 25;
 /// Route that overrides or supplements DNS-based routing for a domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailRoute {
-    /// Destination.
+    /// Next hop to which the route sends mail.
     pub target: MailRouteTarget,
     /// TCP port.
     pub port: u16,
@@ -63,7 +63,7 @@ pub struct MailRouteTable<R = MailRoute> {
 }
 
 impl MailRoute {
-    /// Route to a host on port 25, with TLS by policy.
+    /// Creates a route to a host on port 25, with TLS determined by DANE and MTA-STS.
     pub fn host(name: DnsName) -> MailRoute {
         MailRoute {
             target: MailRouteTarget::Host(name),

@@ -28,7 +28,7 @@ pub struct TlsDecisionInput<'a> {
     pub route: &'a MailRouteTls,
 }
 
-/// Result of a domain's MTA-STS policy for a host (RFC 8461 §5).
+/// Result of checking a host against its domain's MTA-STS policy (RFC 8461 §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MtaStsStatus {
     /// No policy, or mode `none`.
@@ -93,7 +93,7 @@ pub struct TlsDecision {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct HostRefusal {
-    /// Cause.
+    /// Reason why the host cannot be used.
     pub reason: HostRefusalReason,
     /// True if a later attempt may succeed. If all hosts are ruled out permanently, delivery fails.
     pub is_temporary: bool,

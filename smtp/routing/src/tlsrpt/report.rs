@@ -71,11 +71,11 @@ pub struct ReportedTlsPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TlsPolicyResults {
-    /// The policy.
+    /// TLS policy that applied to the sessions.
     pub policy: ReportedTlsPolicy,
     /// Numbers of sessions.
     pub summary: TlsSessionCounts,
-    /// Failures.
+    /// Failed sessions, grouped by the details of the failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failure_details: Vec<TlsFailureDetails>,
 }
@@ -116,9 +116,9 @@ pub struct TlsFailureDetails {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ReportDateRange {
-    /// Start (RFC 3339).
+    /// Start of the reporting period, as an RFC 3339 timestamp.
     pub start_datetime: String,
-    /// End (RFC 3339).
+    /// End of the reporting period, as an RFC 3339 timestamp.
     pub end_datetime: String,
 }
 
@@ -132,7 +132,7 @@ pub struct TlsAggregateReport {
     pub date_range: ReportDateRange,
     /// Contact address of the reporting organisation.
     pub contact_info: String,
-    /// Unique ID.
+    /// Unique ID of the report.
     pub report_id: String,
     /// Results by policy.
     pub policies: Vec<TlsPolicyResults>,
@@ -141,9 +141,9 @@ pub struct TlsAggregateReport {
 /// Sender and period of a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsReportMetadata {
-    /// Name of the site.
+    /// Name of the reporting organisation.
     pub organization: String,
-    /// Mail address or URL.
+    /// Contact mail address or URL of the reporting organisation.
     pub contact: String,
     /// Domain of the sender; part of the report's ID.
     pub submitter: DnsName,
@@ -174,7 +174,7 @@ impl TlsReportFile {
 /// Failure to write a report.
 #[derive(Debug, Error)]
 pub enum TlsReportError {
-    /// Larger than [`REPORT_BYTES_MAX`].
+    /// The uncompressed report exceeds [`REPORT_BYTES_MAX`].
     #[error("the report is too large ({0} bytes)")]
     TooLarge(usize),
     /// Encoding or compression failed.
@@ -201,7 +201,7 @@ impl TlsAggregateReport {
         }
     }
 
-    /// Writes the report on `domain` as a file.
+    /// Encodes the report for `domain` as a gzipped JSON file.
     pub fn to_file(
         &self,
         metadata: &TlsReportMetadata,

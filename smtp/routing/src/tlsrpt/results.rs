@@ -35,7 +35,7 @@ pub struct TlsSessionResult {
     pub policy: ReportedTlsPolicy,
     /// Failure, if any.
     pub failure: Option<TlsResultType>,
-    /// Address of this machine.
+    /// Source IP address of the session on this machine.
     pub sending_ip: Option<IpAddr>,
     /// Name of the receiving MX host.
     pub mx: Option<DnsName>,
@@ -201,7 +201,7 @@ pub fn mta_sts_strings(policy: &mta_sts::MtaStsPolicy) -> (Vec<String>, Vec<Stri
 }
 
 impl ReportedTlsPolicy {
-    /// Entry for a domain without a policy.
+    /// Creates the policy description that is reported for a domain without a TLS policy.
     pub fn no_policy(domain: DnsName) -> ReportedTlsPolicy {
         ReportedTlsPolicy {
             policy_type: TlsPolicyType::NoPolicyFound,
@@ -211,7 +211,7 @@ impl ReportedTlsPolicy {
         }
     }
 
-    /// Entry for a host's TLSA records.
+    /// Creates the reported policy description from a host's TLSA records.
     pub fn dane(domain: DnsName, host: &DnsName, records: &[TlsaRecord]) -> ReportedTlsPolicy {
         ReportedTlsPolicy {
             policy_type: TlsPolicyType::Tlsa,
@@ -221,7 +221,7 @@ impl ReportedTlsPolicy {
         }
     }
 
-    /// Entry for an MTA-STS policy.
+    /// Creates the reported policy description from an MTA-STS policy.
     pub fn mta_sts(domain: DnsName, policy: &mta_sts::MtaStsPolicy) -> ReportedTlsPolicy {
         let (policy_string, mx_host) = mta_sts_strings(policy);
         ReportedTlsPolicy {

@@ -53,7 +53,7 @@ pub struct TlsResultsKey {
     pub writer: u64,
 }
 
-/// Day of a time in seconds since 1970.
+/// Converts a Unix time in seconds to the number of days since 1970.
 pub fn day_number(unix: u64) -> u32 {
     u32::try_from(unix / DAY).unwrap_or(u32::MAX)
 }
@@ -63,7 +63,7 @@ pub fn day_start(day: u32) -> u64 {
     u64::from(day) * DAY
 }
 
-/// Common prefix of the keys in a day's bucket. Every `u8` is a bucket.
+/// Key prefix of one bucket of a day's TLS results. Every `u8` value is a valid bucket.
 pub fn key_prefix(day: u32, bucket: u8) -> Vec<u8> {
     let mut prefix = vec![KEY_PREFIX];
     prefix.extend(day.to_be_bytes());

@@ -43,7 +43,7 @@ pub struct BackendTransport {
     directory: Arc<dyn AccountDirectory>,
     hostname: Domain,
     internet: Option<SmtpTransport>,
-    /// Servers by the name and epoch of their back end.
+    /// Cached delivery servers, keyed by the name and epoch of their external back end.
     servers: Cache<(String, u64), Arc<DeliveryServer>>,
     verified: VerificationCache,
     denials: RelayDenials,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mailrook_types::Domain;
 use moka::sync::Cache;
 
-/// Time for which a denial is reported. Retries of queued mail renew it.
+/// Time for which a relay denial is reported. Each denied retry of queued mail restarts it.
 const LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Maximum number of denials that are remembered.

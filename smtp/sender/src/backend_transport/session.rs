@@ -16,7 +16,7 @@ use crate::{
     smtp_transport::message_tls,
 };
 
-/// Deliveries to back ends for one of the queue runner's connection slots.
+/// Session that delivers to external back ends, using one of the queue runner's connection slots.
 pub(crate) struct BackendSession {
     transport: BackendTransport,
     open: Option<OpenConnection>,
@@ -121,7 +121,7 @@ impl BackendSession {
         result
     }
 
-    /// Sends one or more copies that go to the same server.
+    /// Sends a message to one or more recipients on the same back-end server.
     async fn send(
         &mut self,
         attempt: &DeliveryAttempt,

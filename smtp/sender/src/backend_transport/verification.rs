@@ -46,10 +46,10 @@ const ENTRIES_MAX: u64 = 100_000;
 /// Limit on the log lines about failed probes, which any client can trigger.
 static LOG_LIMITER: LogLineLimiter = LogLineLimiter::new();
 
-/// Resolution of an address, checked with its back end.
+/// Result of resolving a recipient address and verifying it with its external back end.
 #[derive(Debug, PartialEq, Eq)]
 pub struct VerifiedResolution {
-    /// The resolution; [`RecipientResolution::NoSuchUser`] if the back end says so.
+    /// Resolved recipient; [`RecipientResolution::NoSuchUser`] if the back end rejects the user.
     pub resolution: RecipientResolution,
     /// True if only the back end can know whether the user exists, and it gave no answer.
     pub is_unverified: bool,
@@ -58,7 +58,7 @@ pub struct VerifiedResolution {
 /// Answer to a probe: true if the recipient exists; `None` if that is unknown.
 type Verdict = Option<bool>;
 
-/// Epoch and name of a back end, and a recipient in lowercase.
+/// Cache key: the back end's epoch and name, and the recipient address in lowercase.
 type Key = (u64, String, Address);
 
 /// Results of probes. Existing recipients have a cache of their own, so that a dictionary attack
@@ -115,7 +115,7 @@ impl VerificationCache {
         }
     }
 
-    /// Starts a probe, or joins a recent one.
+    /// Starts a recipient verification probe, or shares a recent probe for the same address.
     async fn probe(&self, key: Key, target: BackendTarget, denials: RelayDenials) -> Verdict {
         let existing = self.existing.clone();
         let probe = self.probes.get_with(key.clone(), || {

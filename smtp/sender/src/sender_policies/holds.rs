@@ -36,7 +36,7 @@ const REDIRECT_MARK: &[u8] = b"Delivered-To:";
 pub struct HoldRecord {
     /// Hold that is in effect.
     pub hold: Option<SendingHold>,
-    /// Time of the last release. Mail that was received earlier causes no further hold.
+    /// Time when a hold was last released. Mail received before then cannot trigger a new hold.
     pub released_at: Option<Timestamp>,
 }
 
@@ -68,7 +68,7 @@ impl Policy for HoldRecord {
 }
 
 impl HoldRecord {
-    /// Reads an account's record with its version, which is 0 if there is none.
+    /// Reads an account's hold record and its version, which is 0 if no record exists.
     pub async fn fetch(
         directory: &dyn AccountDirectory,
         account: AccountId,
@@ -77,7 +77,7 @@ impl HoldRecord {
         Ok(stored.map_or_else(Default::default, |stored| (stored.value, stored.version)))
     }
 
-    /// Builds the change that replaces this `version` of an account's record.
+    /// Builds the change that replaces the given `version` of an account's hold record.
     pub fn replacing(&self, account: AccountId, version: u64) -> PolicyChange {
         PolicyChange {
             version_before: Some(version),

@@ -53,7 +53,7 @@ impl LimitOverrides {
     }
 }
 
-/// Index of all limits by owner.
+/// Index of all sending limits by their owner: the site, a domain or an account.
 #[derive(Debug, Default)]
 pub struct LimitIndex {
     by_owner: HashMap<PolicySubject, LimitOverrides>,
@@ -74,7 +74,7 @@ impl LimitIndex {
         }
     }
 
-    /// Finds a limit and its owner: the account, else its domain, else the site.
+    /// Finds the effective limit and its owner, trying the account, its domain, then the site.
     pub fn find(
         &self,
         limit: SendingLimit,

@@ -44,7 +44,7 @@ pub struct SenderPolicies {
     /// True if any sender had a relay host at the last lookup.
     has_relays: AtomicBool,
     counters: Arc<HourlyCounters>,
-    /// Accounts that wait for a check against the cluster's counts.
+    /// Accounts whose hold thresholds still have to be checked against the cluster-wide counts.
     unchecked: Mutex<HashSet<AccountId>>,
 }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::{HoldCause, HoldRecord, LimitIndex, SenderPolicies, SendingHold, SendingLimit};
 use crate::{CountedUnit, CounterName, hourly_counters::SYNC_INTERVAL, is_program_account};
 
-/// Thresholds, each with its counter, the cause of its hold, and its name in the reason.
+/// Hold thresholds, each with its counter, its hold cause, and its name in the hold's reason text.
 const THRESHOLDS: [(SendingLimit, CountedUnit, HoldCause, &str); 2] = [
     (
         SendingLimit::HoldRecipients,
@@ -109,7 +109,7 @@ impl SenderPolicies {
         Ok(())
     }
 
-    /// Checks the account again once the counts of the other front ends are known.
+    /// Rechecks the account's hold thresholds once the other front ends' counts are known.
     fn check_later(self: &Arc<Self>, account: AccountId) {
         let mut unchecked = self.unchecked.lock();
         if unchecked.is_empty() {

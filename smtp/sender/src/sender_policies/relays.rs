@@ -78,7 +78,8 @@ impl fmt::Debug for RelayCredentials {
 }
 
 impl SenderRelay {
-    /// Converts the relay host to a route. Returns `None` if the host is no valid name or address.
+    /// Converts the relay host to a route. Returns `None` if the host is not a valid name or
+    /// address.
     pub(crate) fn to_route(&self) -> Option<SmtpRoute> {
         let host = self.host.as_str();
         let target = match self.host.is_literal() {
@@ -105,14 +106,14 @@ impl SenderRelay {
         })
     }
 
-    /// True if TLS starts with the connection.
+    /// True if the relay host uses implicit TLS rather than STARTTLS.
     pub fn has_implicit_tls(&self) -> bool {
         self.port == SUBMISSIONS_PORT
     }
 }
 
 impl RelayedSender {
-    /// Key of the record if the sender is local, so that it follows a rename of its owner.
+    /// Policy record key for a local sender. It stays valid if the account or domain is renamed.
     pub fn local_key(&self) -> PolicyKey {
         let (owner, name) = match self {
             RelayedSender::Account(account) => (PolicySubject::Account(*account), String::new()),
@@ -127,7 +128,7 @@ impl RelayedSender {
         }
     }
 
-    /// Key of the record if the sender's domain is not local; `None` for an account.
+    /// Policy record key for a sender in a non-local domain; `None` for an account.
     pub fn foreign_key(&self) -> Option<PolicyKey> {
         let name = match self {
             RelayedSender::Account(_) => return None,
@@ -140,7 +141,7 @@ impl RelayedSender {
         })
     }
 
-    /// Reads the sender from either form of key.
+    /// Parses the sender from a record key, whether the sender is local or not.
     pub fn from_key(key: &PolicyKey) -> Option<RelayedSender> {
         let name = key.name.as_str();
         Some(match &key.owner {

@@ -98,7 +98,8 @@ impl SmtpTransportConnection {
         }
     }
 
-    /// Returns the current connection if it suits this message, or a new one in its place.
+    /// Returns the current connection if it meets the message's TLS requirement, or else replaces
+    /// it.
     async fn session_for(
         &mut self,
         attempt: &DeliveryAttempt,
@@ -117,7 +118,7 @@ impl SmtpTransportConnection {
         Ok(session)
     }
 
-    /// Opens a new connection that suits this message. The current one stays open.
+    /// Opens a connection that meets the message's TLS requirement, leaving the current one open.
     async fn dial_for(
         &mut self,
         attempt: &DeliveryAttempt,

@@ -50,7 +50,7 @@ impl ResolvedDestination {
         ResolvedDestination::resolve_by(dependencies, domain, route).await
     }
 
-    /// Like [`Self::resolve`], with a route in place of the configured ones.
+    /// Like [`Self::resolve`], but uses the given route instead of the configured routes.
     pub(super) async fn resolve_by(
         dependencies: &SmtpTransportDependencies,
         domain: &Domain,

@@ -43,9 +43,9 @@ pub(super) struct HostConnection {
     pub(super) smtp: SmtpConnection,
     /// Strictest TLS preference of a message that this connection satisfies.
     pub(super) message_tls: MessageTlsPreference,
-    /// Index of the host.
+    /// Index of the connected host in the destination's host list.
     pub(super) host: usize,
-    /// Number of messages sent on it.
+    /// Number of messages sent on this connection.
     pub(super) messages: u32,
 }
 

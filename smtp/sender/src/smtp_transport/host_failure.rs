@@ -151,7 +151,7 @@ impl HostFailures {
 }
 
 impl NoUsableHost {
-    /// Result for a single message.
+    /// Converts the failure into the delivery result for a single message.
     pub(super) fn to_result(&self) -> DeliveryResult {
         match self.is_permanent {
             true => DeliveryResult::Refused(self.status.clone()),
@@ -160,7 +160,7 @@ impl NoUsableHost {
     }
 }
 
-/// Error for all mail to the destination.
+/// Converts the failure into an error that applies to all mail for the destination.
 impl From<NoUsableHost> for UnreachableDestination {
     fn from(error: NoUsableHost) -> UnreachableDestination {
         match error.is_permanent {

@@ -46,10 +46,10 @@ pub struct SmtpTransportSettings {
     pub dane: bool,
 }
 
-/// Route with the settings of its connections.
+/// Configured route, with its implicit TLS and SMTP AUTH settings.
 #[derive(Clone, Debug)]
 pub struct SmtpRoute {
-    /// Target, and required TLS.
+    /// Next hop and TLS policy of the route.
     pub route: MailRoute,
     /// Uses implicit TLS (RFC 8314 §3.3).
     pub implicit_tls: bool,

@@ -19,15 +19,15 @@ use tokio_rustls::TlsConnector;
 use super::host_failure::TlsFailure;
 use crate::{ByteStream, TlsHandshake};
 
-/// TLS handshake that enforces the decision for one connection.
+/// TLS handshake that enforces the host's TLS requirement on one connection.
 pub(super) struct PolicyTlsHandshake {
-    /// `None` if TLS is not used.
+    /// TLS connector; `None` if the connection does not use TLS.
     connector: Option<TlsConnector>,
     name: ServerName<'static>,
     verifies: bool,
     /// Certificate error that an MTA-STS policy in testing mode would have raised if enforced.
     tested_fault: Arc<OnceLock<HostCertificateError>>,
-    /// Reason for a failure.
+    /// Reason why the TLS handshake failed, if it did.
     failure: Mutex<Option<TlsFailure>>,
 }
 
@@ -69,7 +69,7 @@ impl PolicyTlsHandshake {
         })
     }
 
-    /// Reason for a failure, if there was one.
+    /// Returns the reason why the TLS handshake failed, if it did.
     pub(super) fn failure(&self) -> Option<TlsFailure> {
         self.failure.lock().clone()
     }

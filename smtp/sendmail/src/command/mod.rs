@@ -51,7 +51,7 @@ pub enum SendmailError {
     /// The spool cannot be written.
     #[error(transparent)]
     Spool(#[from] SpoolError),
-    /// `mailq` could not see all mail.
+    /// `mailq` could list only part of the queued mail.
     #[error("the list is incomplete: {0}")]
     Incomplete(String),
 }

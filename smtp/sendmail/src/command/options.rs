@@ -8,10 +8,10 @@ use crate::spool::DsnOptions;
 /// Maximum length of ENVID as xtext (RFC 3461 §4.4).
 const ENVID_LEN_MAX: usize = 100;
 
-/// Options with a value, attached or as the next argument. Most are ignored.
+/// Letters of the options that take a value, attached or as the next argument. Most are ignored.
 const WITH_VALUE: &str = "ABCFLNORVXbfhpr";
 
-/// Options with an optional value, which is attached.
+/// Letters of the options that take an optional value, which must be attached to the letter.
 const WITH_ATTACHED: &str = "edoqM";
 
 /// Operating mode of the command.
@@ -33,15 +33,15 @@ pub enum SendmailMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendmailOptions {
     pub mode: SendmailMode,
-    /// `-t`
+    /// `-t`: read the recipients from the message header.
     pub reads_recipients: bool,
     /// `-i`: a line with a single dot does not end the message.
     pub ignores_dots: bool,
-    /// `-f`
+    /// `-f`: envelope sender.
     pub sender: Option<String>,
-    /// `-F`
+    /// `-F`: full name of the sender.
     pub name: Option<String>,
-    /// `-N`, `-R`, `-V`
+    /// `-N`, `-R`, `-V`: the DSN parameters NOTIFY, RET and ENVID.
     pub dsn: DsnOptions,
     pub recipients: Vec<String>,
     /// Warnings about invalid option values, which do not prevent submission.
@@ -81,7 +81,7 @@ impl SendmailOptions {
         Ok(options)
     }
 
-    /// Reads `-ti`, `-fsender`, or `-f sender`.
+    /// Parses one option argument, such as `-ti`, `-fsender` or `-f sender`.
     fn read(
         &mut self,
         letters: &str,

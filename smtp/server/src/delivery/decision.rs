@@ -26,25 +26,25 @@ pub(crate) struct DeliveryConditions<'a> {
     pub(crate) service: SmtpServiceKind,
     /// True if mail can be queued.
     pub(crate) has_queue: bool,
-    /// True for a client without its own queue: a mail client, or a device with a relay permission.
+    /// True for a client that has no retry queue: a mail client, or a device with a relay
+    /// permission.
     pub(crate) is_mail_program: bool,
     /// True if copies have been queued on hold, which a failure reply would contradict.
     pub(crate) has_held_copies: bool,
 }
 
-/// Replies for a message, and the recipients that are left to the queue.
+/// SMTP replies for a message, and the recipients that the queue must deliver to.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct DeliveryDecision {
     /// One reply for each recipient. For SMTP they are all the same.
     pub(crate) replies: Vec<SmtpReply>,
-    /// Recipients that are fully or partly left to the queue.
+    /// Recipients for which some or all copies must be delivered by the queue.
     pub(crate) queued: Vec<QueuedPart>,
-    /// True for each recipient that needs nothing from the queue.
+    /// For each recipient, true if delivery is complete and nothing has to be queued.
     pub(crate) is_fully_delivered: Vec<bool>,
 }
 
-/// Local deliveries of one recipient that are left to the queue, in addition to its remote
-/// addresses.
+/// Local deliveries of one recipient that must be queued, in addition to its remote addresses.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct QueuedPart {
     /// Index of the recipient.
@@ -227,7 +227,7 @@ pub(crate) fn has_remote_recipients(rcpts: &[AcceptedRecipient]) -> bool {
     rcpts.any(|rcpt| !rcpt.resolved.is_local())
 }
 
-/// Returns the queue's share of a delivery that covers only the remote recipients.
+/// Returns the parts to queue for the remote recipients only, without deferred local copies.
 pub(crate) fn remote_parts(rcpts: &[AcceptedRecipient]) -> Vec<QueuedPart> {
     let is_remote = |rcpt: &usize| !rcpts[*rcpt].resolved.is_local();
     let part = |rcpt| QueuedPart {

@@ -135,7 +135,7 @@ pub(crate) fn check_binary_relay(is_binary: bool, leaves: bool) -> Result<(), Sm
     ))
 }
 
-/// Enqueues a message for the recipients that are left to the queue.
+/// Enqueues a message for the recipients that the queue must deliver to.
 pub(super) async fn enqueue(
     context: &DeliveryContext<'_>,
     prepared: &PreparedDelivery,
@@ -192,8 +192,8 @@ pub(super) async fn enqueue(
     Ok(enqueued)
 }
 
-/// True if the cluster's feature level supports Sieve. Once that is known, no request is needed;
-/// until then, an unavailable directory must not delay queueing.
+/// True if the cluster's feature level supports Sieve. Once support is known, no request is needed.
+/// Until then, an unavailable directory must not delay queueing.
 async fn has_sieve(context: &DeliveryContext<'_>) -> bool {
     let mailstore = &context.shared.dependencies.mailstore;
     let level = timeout(LEVEL_TIMEOUT, mailstore.has_feature_level(LEVEL_SIEVE));

@@ -60,7 +60,7 @@ pub(super) struct PreparedDelivery {
     pub(super) added_fields: Vec<u8>,
     pub(super) reverse_paths: ForwardReversePaths,
     pub(super) junk_accounts: Vec<AccountId>,
-    /// True if the message is spam for users at back ends.
+    /// True if the message is treated as spam for users on external back ends.
     pub(super) is_junk_for_all: bool,
     pub(super) authentication: SenderAuthentication,
     pub(super) provenance: MessageProvenance,
@@ -236,7 +236,7 @@ pub(super) fn take_body(
     Ok((Bytes::from(octets), memory))
 }
 
-/// Restricts DSNs to a sender that may be spoofed.
+/// Limits the DSNs that are sent if the envelope sender may be spoofed.
 fn limit_reports(
     mail: &mut MailCommand,
     rcpts: &mut [AcceptedRecipient],

@@ -39,7 +39,7 @@ pub(super) struct AllowRules<'a> {
 /// Verdict for one account or remote address.
 struct Verdict<'a> {
     address: Address,
-    /// The account, if its mailbox is in this cluster.
+    /// The destination's account, if its mailbox is in this cluster.
     mailbox: Option<AccountId>,
     cause: Option<Cause<'a>>,
 }
@@ -52,7 +52,7 @@ enum Cause<'a> {
 }
 
 impl<'a> MessageRules<'a> {
-    /// Returns `None` if neither a rule nor a restriction can apply.
+    /// Prepares the access rules for a message; `None` if no rule or alias restriction can apply.
     pub(super) fn new(
         context: &DeliveryContext<'_>,
         state: &'a TransactionRules,

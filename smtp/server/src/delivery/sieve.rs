@@ -59,8 +59,8 @@ pub(super) fn incoming_mail<'a>(
     }
 }
 
-/// Describes each copy of `plan`. If several recipients resolve to the same account, the first one
-/// is used.
+/// Describes the recipient of each copy in `plan` for Sieve. If several recipients resolve to the
+/// same account, the first one is used.
 pub(super) fn incoming_recipients<'a>(
     service: SmtpServiceKind,
     prepared: &'a PreparedDelivery,

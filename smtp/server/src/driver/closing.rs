@@ -51,7 +51,7 @@ impl SessionDriver {
             && !self.input.has_ended()
     }
 
-    /// Marks all `250` replies that were sent as received by the client.
+    /// Records that the client has received all `250` replies sent so far.
     pub(super) fn confirm_all(&mut self) {
         let queued = self.confirmations.confirm_all();
         self.confirm_queued(queued);

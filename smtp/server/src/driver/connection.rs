@@ -99,7 +99,7 @@ impl SessionDriver {
         }
     }
 
-    /// Ends the session if it should end and no message is being received.
+    /// Ends the session if it is being drained and no message is being received.
     pub(super) fn check_draining(&self) -> Result<(), SmtpSessionEnd> {
         match &self.draining {
             Some(farewell) if self.is_idle() => Err(match farewell {
@@ -110,7 +110,7 @@ impl SessionDriver {
         }
     }
 
-    /// True between messages.
+    /// True if the session is between messages.
     pub(super) fn is_idle(&self) -> bool {
         self.session.waits_for() == SmtpSessionWait::Command { transaction: false }
     }

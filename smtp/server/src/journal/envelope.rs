@@ -14,7 +14,7 @@ use crate::{
 /// Sender and final recipients of a message.
 pub(super) struct JournalEnvelope {
     pub(super) sender: ReversePath,
-    /// Addresses of the client's RCPT commands, which a retry repeats.
+    /// Addresses from the client's RCPT commands, which stay the same if the client retries.
     pub(super) named: BTreeSet<Address>,
     pub(super) recipients: Vec<FinalRecipient>,
 }
@@ -109,7 +109,8 @@ impl JournalEnvelope {
         Ok(subjects)
     }
 
-    /// For each recipient, the accounts and domains that receive the message through it.
+    /// For each recipient, lists the accounts and domains that receive the message via that
+    /// recipient.
     pub(super) async fn recipient_subjects(
         &self,
         directory: &dyn AccountDirectory,

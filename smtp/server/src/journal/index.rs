@@ -10,8 +10,8 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 
-/// Value of a journal's record. All information is in the key, whose owner is the scope, and whose
-/// target or name is the [`JournalDestination`].
+/// Value of a journal's record. All information is in the record's key: its owner is the journal's
+/// scope, and its target or name is the [`JournalDestination`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journal {}
 
@@ -47,7 +47,7 @@ impl JournalDestination {
         key
     }
 
-    /// Returns the current address; `None` if the account has just been removed.
+    /// Returns the destination's current address; `None` if its account has just been removed.
     ///
     /// # Errors
     /// Fails if the directory is unavailable.
@@ -74,7 +74,7 @@ pub(crate) struct JournalIndex(HashMap<PolicySubject, Vec<JournalDestination>>);
 /// Part of a message's envelope that a destination may see.
 #[derive(Default)]
 pub(super) struct JournalView {
-    /// True for a journal of the site or of the sender.
+    /// True if the whole envelope is visible, because the journal covers the site or the sender.
     pub(super) is_complete: bool,
     /// Indices of the recipients that are in scope.
     pub(super) recipients: BTreeSet<usize>,

@@ -184,7 +184,7 @@ impl JournalEntry {
     }
 }
 
-/// Reads the journals for a transaction, unless it has them already.
+/// Loads the site's journals into a transaction, unless they are already loaded.
 pub(crate) async fn load(
     shared: &SmtpServerState,
     transaction: &mut MailTransaction,

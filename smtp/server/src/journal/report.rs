@@ -33,7 +33,7 @@ pub(super) struct JournalReport<'a> {
     pub(super) original: &'a [u8],
     /// Fields that this server adds to the message, which may include its `Message-ID`.
     pub(super) added_fields: &'a [u8],
-    /// Hash of the original.
+    /// Hash of the original message.
     pub(super) hash: BlobHash,
 }
 
@@ -134,7 +134,7 @@ impl JournalReport<'_> {
 }
 
 impl ReportOpening {
-    /// Completes the report.
+    /// Completes the journal report by attaching the original message.
     pub(super) fn attach(self, original: &[u8]) -> Vec<u8> {
         let ReportOpening {
             fields,
@@ -193,7 +193,7 @@ fn addresses(header: &[u8], name: &str) -> HashSet<String> {
     keys.collect()
 }
 
-/// Shortens a sender's text, and keeps it from adding lines to the envelope.
+/// Shortens sender-supplied text to one line, so that it cannot inject envelope lines.
 fn one_line(text: &str) -> String {
     let is_break = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
     let chars = text.trim().chars().take(TEXT_CHARS_MAX);

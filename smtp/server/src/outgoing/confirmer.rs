@@ -53,7 +53,7 @@ pub(crate) struct QueueConfirmer {
     store: Box<dyn ConfirmationSink>,
     state: Mutex<State>,
     stored: Notify,
-    /// Notified when a caller is waiting for a confirmation.
+    /// Notified when a caller waits for a confirmation to be stored, to skip the batching delay.
     hurry: Notify,
 }
 

@@ -17,7 +17,8 @@ use moka::sync::Cache;
 
 use super::{DomainSigner, SignerLookup};
 
-/// Time for which a domain's keys are cached. `mailrook dkim activate` says "within a minute".
+/// Time for which a domain's DKIM keys are cached. `mailrook dkim activate` promises that a change
+/// takes effect "within a minute".
 const FRESH_FOR: Duration = Duration::from_secs(30);
 
 /// Time for which cached keys are still used while the directory is unavailable. This is safe

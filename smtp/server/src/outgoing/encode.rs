@@ -17,7 +17,7 @@ use super::header;
 /// Length at which lines are folded where possible (RFC 5322 §2.1.1).
 const FOLDED_LEN: usize = 78;
 
-/// Encodes all parts that need it and may be changed. `None` if there are none.
+/// Re-encodes the unsigned parts that have overlong lines or binary data; `None` if there are none.
 pub(crate) fn encode_body_parts(octets: &[u8]) -> Option<Bytes> {
     let header = header(octets);
     if is_signed(header) {

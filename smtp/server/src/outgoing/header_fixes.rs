@@ -35,7 +35,7 @@ const COMMON_FIELDS: [&str; 9] = [
 pub(crate) struct MissingFields<'a> {
     pub(crate) author: &'a ReversePath,
     pub(crate) hostname: &'a Domain,
-    /// Message id in the log.
+    /// Id under which the message appears in the mail log.
     pub(crate) id: &'a str,
     pub(crate) at: Timestamp,
 }

@@ -21,7 +21,7 @@ pub(crate) struct OutgoingMessageBuilder<'a> {
     pub(crate) mail: &'a MailCommand,
     pub(crate) message: &'a DeliverableMessage,
     pub(crate) trace: &'a TraceInfo<'a>,
-    /// User who submitted it.
+    /// Account of the user who submitted the message, if any.
     pub(crate) account: Option<AccountId>,
     pub(crate) lifetime: Duration,
     /// Time of the first attempt; `None` to send immediately.
@@ -43,7 +43,8 @@ pub(crate) struct RecipientGroup {
 }
 
 impl OutgoingMessageBuilder<'_> {
-    /// Builds the messages for a group of recipients: several if they exceed one command, none if it is empty.
+    /// Builds the queued messages for a recipient group: several if the recipients do not fit in one store
+    /// command, and none if the group is empty.
     pub(crate) fn build(&self, group: RecipientGroup) -> Vec<OutgoingMessage> {
         let RecipientGroup {
             origin,

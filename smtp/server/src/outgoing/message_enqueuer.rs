@@ -22,7 +22,7 @@ use crate::{
     transaction::AcceptedRecipient,
 };
 
-/// Recipient that is fully or partly left to the queue.
+/// Recipient for which some or all copies must be delivered by the queue.
 pub(crate) struct OutgoingRecipient<'a> {
     pub(crate) rcpt: &'a AcceptedRecipient,
     /// Local accounts that get the message later, each with a flag that is true if its copy goes to
@@ -37,7 +37,7 @@ pub(crate) struct MessageEnqueuer<'a> {
     /// Header fields added to all copies.
     pub(crate) fields: &'a [u8],
     pub(crate) reverse_paths: &'a ForwardReversePaths,
-    /// True if the message is spam for users at back ends.
+    /// True if the message is treated as spam for users on external back ends.
     pub(crate) is_junk_for_all: bool,
     /// Spam and authentication results for the Sieve scripts of deferred accounts; `None` until all
     /// nodes support Sieve.

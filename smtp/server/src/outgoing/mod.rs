@@ -114,7 +114,7 @@ impl OutgoingQueue {
         }
     }
 
-    /// Enqueues messages, each once for its transmission and recipients.
+    /// Enqueues messages, deduplicating each by its transmission and its recipients.
     pub(crate) async fn enqueue(
         &self,
         messages: Vec<OutgoingMessage>,

@@ -136,7 +136,7 @@ impl ReversePathSelector<'_> {
     }
 }
 
-/// Domains of recipients whose address forwards.
+/// Domains of the recipients that are forwarding addresses.
 pub(crate) fn forwarding_domains(rcpts: &[AcceptedRecipient]) -> impl Iterator<Item = &Domain> {
     let leads =
         |rcpt: &&AcceptedRecipient| matches!(rcpt.resolved.remote, RemoteDelivery::Forwarded(_));

@@ -23,14 +23,14 @@ pub(super) const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits for one user's mail within an hour. `None` is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendingLimits {
-    /// Messages.
+    /// Maximum number of messages per hour.
     pub messages: Option<u64>,
-    /// Recipients of all these messages.
+    /// Maximum number of recipients per hour, across all messages.
     pub recipients: Option<u64>,
 }
 
 impl SendingLimits {
-    /// Limits as they are configured: zero means unlimited.
+    /// Creates hourly limits from configured values, where zero means unlimited.
     pub fn per_hour(messages: u64, recipients: u64) -> SendingLimits {
         SendingLimits {
             messages: (messages > 0).then_some(messages),

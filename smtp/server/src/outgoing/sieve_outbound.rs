@@ -16,7 +16,7 @@ use super::{
     signatures::author_signer,
 };
 
-/// Outbound rules and keys of this site, for Sieve.
+/// This site's forwarding rules and signing keys, as applied to mail that Sieve scripts send.
 pub struct SieveOutbound {
     srs: SrsRewriter,
     signers: Arc<dyn SignerLookup>,

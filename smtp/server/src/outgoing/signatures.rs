@@ -74,7 +74,7 @@ impl MessageSigners {
         })
     }
 
-    /// Signs and seals a message, with `head` as the fields before it.
+    /// Signs and seals a message. `head` holds the header fields that are prepended to it.
     pub(crate) fn sign(&self, head: &[u8], octets: &[u8]) -> SignatureFields {
         let author = self.author.as_ref();
         SignatureFields {

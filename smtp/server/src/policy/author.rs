@@ -34,7 +34,7 @@ pub enum AuthorAddressPolicy {
     Any,
 }
 
-/// Checks the header of a submitted message. `own` are the user's addresses.
+/// Checks the author fields of a submitted message. `own` lists the user's addresses.
 pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpReply> {
     // RFC 5322 §3.6 allows only one of each field, and mail clients differ in which duplicate they
     // display.
@@ -194,7 +194,7 @@ pub(crate) fn first_author(header: &[u8]) -> Option<Address> {
     envelope.from.iter().find_map(envelope_address)
 }
 
-/// False for the markers of a group's start and end.
+/// False if the address list entry only marks the start or end of a group.
 fn is_mailbox(address: &HeaderAddress) -> bool {
     address.host.is_some()
 }

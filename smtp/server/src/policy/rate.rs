@@ -24,9 +24,9 @@ use buckets::TokenBuckets;
 /// from one address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientRateLimits {
-    /// Messages.
+    /// Maximum number of messages per minute.
     pub messages: Option<u32>,
-    /// Recipients of all messages, including those that do not exist.
+    /// Maximum number of recipients per minute across all messages, including unknown recipients.
     pub recipients: Option<u32>,
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{SmtpServerSettings, outgoing::OutgoingQueue};
 
-/// Destinations of a recipient.
+/// Accounts and addresses that a recipient resolves to.
 #[derive(Clone, Debug)]
 pub(crate) struct RecipientRoute {
     /// Address as given by RCPT.
@@ -32,7 +32,7 @@ pub(crate) struct RecipientRoute {
 /// Delivery to remote recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RemoteDelivery {
-    /// None: all recipients are local.
+    /// No remote delivery, because all recipients are local.
     NoRemote,
     /// A user sends directly to a remote address.
     Relayed,
@@ -56,7 +56,7 @@ impl RecipientRoute {
         self.remote == RemoteDelivery::NoRemote && self.external.is_empty()
     }
 
-    /// Addresses that get the message, each with its account. Those of `targets` come first.
+    /// Addresses that get the message, each with its account. Local `targets` come first.
     pub(crate) fn destinations(&self) -> impl Iterator<Item = (&Address, Option<AccountId>)> {
         let remote: &[Address] = match &self.remote {
             RemoteDelivery::NoRemote => &[],
@@ -179,7 +179,7 @@ impl RecipientLookup<'_> {
         Ok(path)
     }
 
-    /// Completes the address of a forward-path, and looks it up.
+    /// Qualifies the address of a forward-path, and looks it up in the directory.
     async fn resolve_address(
         &self,
         path: ForwardPath,

@@ -49,15 +49,15 @@ pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<()
     }
 }
 
-/// Checks that a local forwarding address can be served. Delivering only to its local targets and
-/// silently dropping the rest would lose mail.
+/// Checks that mail for a local forwarding address can be forwarded. Delivering only to its local
+/// targets and silently dropping the rest would lose mail.
 pub(crate) async fn check_forward(outgoing: Option<&OutgoingQueue>) -> Result<(), SmtpReply> {
     let text =
         "this address forwards to a remote recipient, but outbound mail is disabled on this server";
     can_enqueue(outgoing.ok_or_else(|| relay_refusal(text.to_owned()))?).await
 }
 
-/// Checks if mail can be queued. It cannot until the last node has been upgraded.
+/// Checks whether mail can be queued, which requires that all nodes have been upgraded.
 async fn can_enqueue(outgoing: &OutgoingQueue) -> Result<(), SmtpReply> {
     match outgoing.dependencies.queue.is_ready().await {
         Ok(true) => Ok(()),

@@ -11,13 +11,13 @@ use mailrook_types::{Address, AddressPattern, ReversePath, RewriteTarget};
 /// Rule for rewriting addresses. The first that matches applies, and its result is not rewritten again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressRewriteRule {
-    /// Addresses that the rule is for.
+    /// Pattern of the addresses that the rule rewrites.
     pub from: AddressPattern,
-    /// Replacement.
+    /// Replacement for a matching address.
     pub to: RewriteTarget,
-    /// Applies to recipients.
+    /// True if the rule rewrites recipient addresses.
     pub recipients: bool,
-    /// Applies to senders.
+    /// True if the rule rewrites sender addresses.
     pub senders: bool,
 }
 

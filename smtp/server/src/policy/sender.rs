@@ -9,7 +9,7 @@ use mailrook_types::{Address, ReversePath};
 /// Separator of a subaddress, as in the directory: `user+detail`.
 const SUBADDRESS_SEPARATOR: char = '+';
 
-/// Checks the sender of a session with a login. `own` are the user's addresses.
+/// Checks the envelope sender of an authenticated session. `own` lists the user's addresses.
 pub(crate) fn check(reverse_path: &ReversePath, own: &[Address]) -> Result<(), SmtpReply> {
     match reverse_path {
         ReversePath::Address(sender) if !is_own(sender, own) => {

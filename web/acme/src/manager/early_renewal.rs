@@ -22,11 +22,11 @@ const QUERIES_PER_PASS: usize = 16;
 /// Result of a request to renew certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RenewalOutcome {
-    /// Certificates that are now due.
+    /// Certificates that the request marked as due for renewal.
     pub requested: Vec<String>,
     /// Certificates that cannot be renewed now, each with the reason.
     pub refused: Vec<(String, String)>,
-    /// True if this node has no listener for challenges, so that only another node can order.
+    /// True if this node has no challenge listener, so that another node must place the order.
     pub needs_other_node: bool,
 }
 

@@ -33,14 +33,14 @@ fn address_book_ids() -> Value {
     json!({ADDRESS_BOOK_ID: true})
 }
 
-/// Validated change of a card.
+/// Validated change to a contact card, ready to be written.
 pub(crate) struct PreparedCard {
     pub(crate) write: CardWrite,
     /// Properties that the server has set or changed.
     pub(crate) server_set: Object,
 }
 
-/// Builder of the writes for an account's new and changed cards.
+/// Builds the store writes that create and update an account's contact cards.
 pub(crate) struct CardEditor<'a> {
     pub(crate) blobs: &'a MailMethods,
     pub(crate) account: AccountId,

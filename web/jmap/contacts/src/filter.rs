@@ -17,7 +17,7 @@ const WORDS_MAX: usize = 250;
 /// Maximum length of a text to search for.
 const TEXT_BYTES_MAX: usize = 1_000;
 
-/// Conditions that search text, with their field; `None` for all fields.
+/// Names of the text search conditions, each with the field it searches; `None` for all fields.
 const TEXT_CONDITIONS: &[(&str, Option<Field>)] = &[
     ("text", None),
     ("name", Some(Field::Name)),
@@ -43,7 +43,7 @@ pub(crate) enum CardTest {
     CreatedSince(UtcDate),
     UpdatedBefore(UtcDate),
     UpdatedSince(UtcDate),
-    /// All of these folded words occur in the field.
+    /// Matches if all these words occur in the field, ignoring case and accents.
     Words(Option<Field>, Vec<String>),
 }
 

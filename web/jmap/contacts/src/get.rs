@@ -16,8 +16,8 @@ use crate::{
     ids::{card_id, parse_card_id, state_string},
 };
 
-/// Charge to the request's budget for each JSON value: about the memory of a small object. A card of
-/// many tiny values takes a hundred times the size of its text.
+/// Bytes charged to the request's budget for each JSON value: about the memory of a small object. A
+/// card of many tiny values takes a hundred times the size of its text.
 const VALUE_BYTES: usize = 512;
 
 /// Runs `ContactCard/get`.

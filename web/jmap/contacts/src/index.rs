@@ -1,5 +1,5 @@
 //! Cache of the accounts' searchable cards. Every use reads the changes from the store first, so a
-//! query sees all that was committed before it, on any node.
+//! query sees everything committed before it, on any node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -24,11 +24,11 @@ pub(crate) enum Field {
     OnlineService,
     Address,
     Note,
-    /// Text that only the condition `text` finds.
+    /// Any other text of the card, which only the filter condition `text` searches.
     Other,
 }
 
-/// Properties that map ids to entries, with the strings of an entry that each field indexes.
+/// Card properties that map ids to entries, each with its search field and the strings to index.
 const ENTRY_TEXTS: &[(Field, &str, &[&str])] = &[
     (Field::Nickname, "nicknames", &["name"]),
     (Field::Organization, "organizations", &["name"]),
@@ -51,9 +51,9 @@ pub(crate) struct IndexedCard {
     pub(crate) kind: String,
     pub(crate) created: Option<UtcDate>,
     pub(crate) updated: Option<UtcDate>,
-    /// Keys of a group's members, ascending.
+    /// Card keys of a group's members, in ascending order.
     pub(crate) members: Vec<u64>,
-    /// Folded texts that are not empty.
+    /// The card's non-empty searchable texts, with case and accents folded.
     texts: Vec<(Field, Box<str>)>,
 }
 

@@ -47,7 +47,8 @@ pub struct ContactMethods {
 }
 
 impl ContactMethods {
-    /// Creates the process-wide methods. `blobs` finds the photos that cards reference by blob id.
+    /// Creates the process-wide method handlers. `blobs` finds the photos that cards reference by
+    /// blob id.
     pub fn new(store: Arc<dyn Mailstore>, blobs: Arc<MailMethods>) -> ContactMethods {
         ContactMethods {
             store,
@@ -121,7 +122,7 @@ fn refuse_copy(mut arguments: Arguments, context: &CallContext) -> Result<Invoca
     Err(kind.into())
 }
 
-/// Converts the result of a read. The account may have been removed since the request began.
+/// Converts a store read into a method result. It fails if the account was removed meanwhile.
 fn found(read: Result<Option<ContactsPage>, StoreError>) -> Result<ContactsPage, MethodError> {
     let page = read.map_err(store_error)?;
     page.ok_or_else(|| MethodErrorType::AccountNotFound.into())

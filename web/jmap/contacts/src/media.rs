@@ -13,7 +13,7 @@ use crate::{
     card::{CardEditor, too_large},
 };
 
-/// Maximum number of media in a card, as each may name a blob to read.
+/// Maximum number of media entries per card, because each may require reading a blob.
 const MEDIA_MAX: usize = 16;
 
 /// Number of Base64 characters that hold the signature of an image format.

@@ -86,7 +86,7 @@ pub(crate) async fn query_changes(
     })
 }
 
-/// Returns the current state and the matching cards in order. Equal cards are in order of creation.
+/// Returns the current state and the sorted matching cards. Ties are in order of creation.
 async fn search(
     methods: &ContactMethods,
     account: AccountId,
@@ -119,7 +119,7 @@ struct SortKey {
 enum SortProperty {
     Created,
     Updated,
-    /// First text of the first of these fields that the card has.
+    /// Sorts by the first text of the first listed field that the card has.
     Text(&'static [Field]),
 }
 

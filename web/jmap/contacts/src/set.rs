@@ -73,12 +73,12 @@ pub(crate) async fn set(
     Ok(setter.response)
 }
 
-/// State of one call.
+/// State of one `ContactCard/set` call.
 struct CardSetter<'a> {
     methods: &'a ContactMethods,
     editor: CardEditor<'a>,
     sequence: OperationTracker,
-    /// State after the last operation.
+    /// State of the account's cards after the latest store operation.
     state: ContactsState,
     /// True if the client has sent `ifInState`.
     is_conditional: bool,
@@ -157,7 +157,8 @@ impl CardSetter<'_> {
         Ok(())
     }
 
-    /// Reads, patches and writes cards. Returns the updates whose cards have changed in between.
+    /// Reads, patches and writes cards. Returns the updates that conflicted with a concurrent
+    /// change.
     async fn update(
         &mut self,
         pending: Vec<PendingUpdate>,

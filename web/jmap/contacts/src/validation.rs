@@ -168,7 +168,7 @@ fn check(value: &Value, shape: Shape, path: &str) -> Result<(), SetError> {
     }
 }
 
-/// True if a value has more than `levels` levels.
+/// True if a JSON value is nested more than `levels` levels deep.
 fn is_deeper(value: &Value, levels: usize) -> bool {
     let Some(below) = levels.checked_sub(1) else {
         return true;

@@ -8,8 +8,7 @@ use std::sync::{
 
 use crate::{Limits, MethodError, MethodErrorType, SetError, SetErrorType};
 
-/// Per-request blob budget, as a number of maximum-size files: twice what an account may have
-/// uploaded.
+/// Per-request blob budget, in maximum-size files: twice an account's limit for stored uploads.
 const FILES_MAX: u64 = 8;
 
 /// Minimum per-request blob budget in bytes, because messages received before the size limit was

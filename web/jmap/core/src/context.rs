@@ -16,7 +16,7 @@ pub struct AccessibleAccount {
     pub account: AccountId,
 }
 
-/// User, limits and created objects of a request.
+/// Context shared by a request's method calls: the user, the limits and the objects created.
 #[derive(Clone, Debug)]
 pub struct CallContext {
     /// Limits advertised in the session object.

@@ -4,7 +4,7 @@ use std::{borrow::Borrow, collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum length of a creation id. aerc uses the name of a new mailbox as one.
+/// Maximum length of a creation id. The client aerc uses a new mailbox's name as its creation id.
 const CREATION_ID_BYTES_MAX: usize = 1_024;
 
 /// Object id: 1 to 255 letters, digits, `-` and `_`. Also holds creation ids, which may be any
@@ -102,9 +102,9 @@ impl fmt::Display for Id {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum IdReference {
-    /// Object by its id.
+    /// Reference to an existing object by its id.
     Id(Id),
-    /// Object by its creation id.
+    /// Reference by creation id to an object created in the same request.
     Created(Id),
 }
 

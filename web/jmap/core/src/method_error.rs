@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::Invocation;
 
-/// Type of a method's error, with the RFC's name.
+/// Type of a method-level error. Variants are named as in the RFC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[allow(missing_docs, reason = "RFC 8620 §3.6.2 and §5 explain each")]

@@ -65,7 +65,7 @@ impl Serialize for Invocation {
 pub struct Request {
     /// Capabilities that the client uses. Methods of other capabilities are treated as unknown.
     pub using: Vec<String>,
-    /// Calls in their order.
+    /// Method calls, in the order of execution.
     pub method_calls: Vec<Invocation>,
     /// Objects that earlier requests created, by creation id.
     pub created_ids: Option<BTreeMap<Id, Id>>,
@@ -173,9 +173,9 @@ fn parse_call(call: Value) -> Option<Invocation> {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Response {
-    /// Responses of the calls, in their order.
+    /// Responses to the method calls, in the order of the calls.
     pub method_responses: Vec<Invocation>,
-    /// Objects that were created, if the request had this property.
+    /// Ids of the created objects by creation id; present only if the request had `createdIds`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_ids: Option<BTreeMap<Id, Id>>,
     /// State of the session object.

@@ -26,8 +26,8 @@ pub(crate) struct MailAccount<'m> {
 }
 
 impl MailMethods {
-    /// Opens the account that a call names. A guest's rights are read for each call, so that a
-    /// revocation applies at once on every node.
+    /// Opens the account that a method call specifies. A guest's rights are read for each call, so
+    /// that a revocation applies at once on every node.
     ///
     /// # Errors
     /// `accountNotFound` if the account does not exist or shares nothing with the user.
@@ -45,7 +45,7 @@ impl MailMethods {
         shared.map_err(store_error)?.ok_or_else(unknown_account)
     }
 
-    /// Opens the account from which a call copies.
+    /// Opens the source account of a `/copy` call.
     pub(crate) async fn open_source(
         &self,
         context: &CallContext,
@@ -109,13 +109,13 @@ impl MailAccount<'_> {
         self.guest.as_ref()?.readable.as_ref()
     }
 
-    /// The view of a guest who cannot read all mailboxes.
+    /// Returns the guest's view if the user is a guest who can read only some of the mailboxes.
     pub(crate) fn partial_view(&self) -> Option<&GuestView> {
         self.guest.as_ref().filter(|view| view.readable.is_some())
     }
 
-    /// State string of emails and threads. For a partial view, it dates from when the view was
-    /// read.
+    /// State string of emails and threads. For a guest who can read only some mailboxes, it is the
+    /// state at the time their view was read.
     pub(crate) async fn state(&self) -> Result<String, MethodError> {
         match self.partial_view() {
             Some(view) => Ok(view.email_state()),

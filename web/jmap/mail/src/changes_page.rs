@@ -44,7 +44,7 @@ pub(crate) struct ChangesPage {
     /// The `until` and `after` parts of an intermediate state string, if the client is continuing
     /// from one.
     resumed: Option<(ModSeq, u64)>,
-    /// New state of a guest, whose changes are not split into pages.
+    /// New state string for a guest (a user of a shared account), whose changes are not paged.
     guest_state: Option<String>,
     len_max: usize,
     response: ChangesResponse,

@@ -1,5 +1,5 @@
-//! Entire objects as patches (RFC 8620 §5.3): a client may send back server-set properties,
-//! provided that they are unchanged.
+//! Support for patches that contain an entire object (RFC 8620 §5.3): a client may send back
+//! server-set properties, provided that they are unchanged.
 
 use mailrook_jmap::{Arguments, Id, Invocation};
 use serde_json::{Map, Value, json};
@@ -33,8 +33,8 @@ pub(crate) fn get_fixed(
     Some(Arguments::new(Map::from_iter(arguments)))
 }
 
-/// Removes server-set properties from a patch if they match the object. The others remain, and are
-/// refused.
+/// Removes server-set properties from a patch if they match the object. Any that differ remain, and
+/// cause the update to be refused.
 pub(crate) fn remove_unchanged(
     patch: &mut Map<String, Value>,
     settable: &[&str],

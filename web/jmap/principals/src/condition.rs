@@ -25,7 +25,7 @@ pub(crate) struct Condition {
 #[derive(Deserialize)]
 #[serde(from = "String")]
 struct SearchText {
-    /// Folded words, all of which must occur.
+    /// Search words with case and accents folded, all of which must occur.
     words: Vec<String>,
     /// The text as an address, if it is a complete one.
     address: Option<Address>,
@@ -85,7 +85,7 @@ pub(crate) fn flatten<'a>(filter: &'a Filter<Condition>, into: &mut Vec<&'a Cond
 }
 
 impl Condition {
-    /// Folded words of all texts.
+    /// Words of all search texts in the condition, with case and accents folded.
     pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
         let texts = [&self.text, &self.name, &self.email].into_iter().flatten();
         texts.flat_map(|text| &text.words).map(String::as_str)
@@ -97,7 +97,7 @@ impl Condition {
         texts.filter_map(|text| text.address.as_ref())
     }
 
-    /// Number of account ids.
+    /// Number of account ids that the condition specifies.
     pub(crate) fn account_count(&self) -> usize {
         self.account_ids.as_ref().map_or(0, Vec::len)
     }

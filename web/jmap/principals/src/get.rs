@@ -79,7 +79,8 @@ impl PrincipalMethods {
         Ok(Invocation::reply("Principal/changes", &response))
     }
 
-    /// Looks up the ids that are not in the view. Also returns all groups that the user shares with.
+    /// Looks up the principals that the user cannot list. Also returns all groups that the user
+    /// shares with.
     async fn find_unlisted(&self, view: &View, ids: &[Id]) -> Result<Vec<Principal>, StoreError> {
         let missing = ids.iter().filter(|id| view.find(id).is_none());
         let missing: Vec<Id> = missing.cloned().collect();

@@ -27,7 +27,7 @@ impl Policy for LdapLink {
     const KIND: PolicyKind = PolicyKind::LDAP_LINK;
 }
 
-/// Links by account or alias.
+/// LDAP links, keyed by the account or alias that they belong to.
 pub(crate) type LdapLinks = HashMap<PolicySubject, LdapLink>;
 
 pub(crate) fn index_links(links: Vec<Stored<LdapLink>>) -> LdapLinks {
@@ -38,7 +38,7 @@ pub(crate) fn index_links(links: Vec<Stored<LdapLink>>) -> LdapLinks {
 /// Enabled accounts and groups of a domain.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// Ascending by name.
+    /// The domain's principals, sorted by name.
     pub(crate) principals: Vec<Principal>,
     /// Indexes into `principals`, ascending by id.
     by_id: Vec<usize>,

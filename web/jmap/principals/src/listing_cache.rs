@@ -17,10 +17,10 @@ use crate::listing::{LdapLink, LdapLinks, Listing, index_links};
 /// Age at which the listing of an empty domain becomes stale.
 const DUE_AFTER_MIN: Duration = Duration::from_millis(500);
 
-/// Increase of a listing's refresh age for each account and alias.
+/// Time added to a listing's refresh interval for each account and alias in the domain.
 const DUE_AFTER_PER_RECORD: Duration = Duration::from_millis(1);
 
-/// Multiple of the refresh age up to which a stale listing is served during its refresh.
+/// Maximum age, in refresh intervals, at which a stale listing is still served during its refresh.
 const STALE_FACTOR_MAX: u32 = 3;
 
 /// Maximum number of cached principals in all domains; about 300 MB.
@@ -38,9 +38,9 @@ pub(crate) struct ListingCache {
 
 #[derive(Default)]
 struct Slot {
-    /// The listing, and the time at which it was complete.
+    /// Cached listing of the domain, and the time at which reading it finished.
     current: Mutex<Option<(Arc<Listing>, Instant)>>,
-    /// Held while the listing is read, so that concurrent calls share one read.
+    /// Lock held while the listing is read, so that concurrent calls share one read.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -98,7 +98,7 @@ impl ListingCache {
 }
 
 impl Slot {
-    /// Returns the listing if it is younger than `factor` times its refresh age.
+    /// Returns the listing if it is younger than `factor` times its refresh interval.
     fn within(&self, factor: u32) -> Option<Arc<Listing>> {
         let (listing, read_at) = self.current.lock().clone()?;
         let due_after = DUE_AFTER_MIN + DUE_AFTER_PER_RECORD * listing.records;

@@ -14,7 +14,7 @@ const NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(crate) struct Principal {
     pub(crate) id: Id,
-    /// `None` for a group.
+    /// Account of an individual; `None` for a group.
     pub(crate) account: Option<AccountId>,
     pub(crate) email: Box<str>,
     display_name: Option<Box<str>>,

@@ -31,7 +31,7 @@ struct Search<'a> {
     resolved: Resolved,
     /// First word of the filter, by which matches are ranked.
     word: Option<&'a str>,
-    /// State of the view, and of the accounts that were found by address.
+    /// State string covering the listable principals and the accounts that were found by address.
     state: String,
 }
 

@@ -12,7 +12,7 @@ use crate::{PrincipalMethods, listing::Listing, principal::Principal, read_error
 pub(crate) struct View {
     pub(crate) user: AccountId,
     pub(crate) domain: Domain,
-    /// Empty if the site has turned the lookup off.
+    /// Principals of the user's domain; empty if the site has disabled the lookup.
     listing: Arc<Listing>,
     /// Principals that are not in the listing. Their display names are not shown.
     unlisted: Vec<Principal>,
@@ -68,7 +68,7 @@ impl View {
         self.listing.find(id).or_else(unlisted)
     }
 
-    /// All principals, in two parts.
+    /// Returns all principals as two slices: those in the domain's listing, and the rest.
     pub(crate) fn parts(&self) -> [&[Principal]; 2] {
         [&self.listing.principals, &self.unlisted]
     }

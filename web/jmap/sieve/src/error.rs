@@ -17,7 +17,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the error of the record, or else fails the call.
+    /// Returns the `SetError` for the record, or an error if the whole call must fail.
     pub(crate) fn into_set_error(self) -> Result<SetError, MethodError> {
         match self {
             Failure::Record(error) => Ok(error),
@@ -57,7 +57,7 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// RFC 9661 §2.4.
+/// Maps Sieve errors to the error types of RFC 9661 §2.4.
 impl From<SieveError> for Failure {
     fn from(error: SieveError) -> Failure {
         let new = |kind| SetError::new(kind, &error);

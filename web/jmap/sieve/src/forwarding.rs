@@ -1,4 +1,4 @@
-//! `Forwarding`, a data type of Mailrook's own.
+//! `Forwarding`: a Mailrook-specific JMAP data type for an account's mail forwarding settings.
 
 use mailrook_jmap::SetError;
 use mailrook_sieve_store::{AccountSieve, Forwarding, SieveChanged, SieveError, SieveStore};

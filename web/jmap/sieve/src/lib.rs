@@ -44,7 +44,7 @@ pub const FILTERS_CAPABILITY: &str = "urn:mailrook:jmap:filters";
 
 /// Dependencies of [`SieveMethods`].
 pub struct SieveServices {
-    /// Scripts and settings.
+    /// Store of the accounts' Sieve scripts, vacation responses and forwarding settings.
     pub sieve: SieveStore,
     /// Store of the emails that scripts are applied to.
     pub mailstore: Arc<dyn Mailstore>,
@@ -64,7 +64,7 @@ pub struct SieveMethods {
 }
 
 impl SieveMethods {
-    /// Creates the process-wide methods.
+    /// Creates the process-wide method handlers.
     pub fn new(services: SieveServices) -> SieveMethods {
         SieveMethods {
             services,

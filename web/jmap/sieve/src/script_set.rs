@@ -72,9 +72,9 @@ pub(crate) async fn set(
     Ok(json!(setter.response))
 }
 
-/// Change of the active script once all records have succeeded.
+/// Change to which script is active, applied only if all of the call's other changes succeed.
 struct Activation {
-    /// Id or creation reference. One that is invalid or unknown must be ignored.
+    /// Id or creation reference of the script to activate. An invalid or unknown one is ignored.
     script: Option<String>,
     deactivates: bool,
 }
@@ -84,7 +84,7 @@ struct ScriptSetter<'a> {
     account: AccountId,
     /// Scripts at the start of the call.
     before: SieveSnapshot,
-    /// State after the last change.
+    /// State of the account's scripts after the call's latest change.
     state: u64,
     /// State that the next change is conditional on.
     required_state: Option<u64>,
@@ -267,7 +267,8 @@ impl ScriptSetter<'_> {
         Ok(())
     }
 
-    /// Activating replaces the active script in one step, so no message arrives unfiltered.
+    /// Applies the activation. The active script is replaced atomically, so no message arrives
+    /// unfiltered.
     async fn activate(
         &mut self,
         activation: Activation,

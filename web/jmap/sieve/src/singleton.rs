@@ -14,7 +14,7 @@ use crate::{
     properties::Properties,
 };
 
-/// Id of the object (RFC 8621 §8).
+/// Fixed id of a singleton object, such as the vacation response (RFC 8621 §8).
 const SINGLETON: &str = "singleton";
 
 /// Maximum attempts of an update that races with other updates.

@@ -89,7 +89,7 @@ impl SubmissionMethods {
         Err(error)
     }
 
-    /// Makes one attempt. Returns the email's id, and the server-set properties.
+    /// Makes one attempt to send the email. Returns its id, and the server-set properties.
     async fn send(
         &self,
         context: &CallContext,
@@ -158,7 +158,7 @@ impl SubmissionMethods {
         Ok((email_id, created))
     }
 
-    /// Reads an email with its text.
+    /// Reads the email to be sent, including its raw message.
     async fn email(
         &self,
         account: AccountId,

@@ -25,8 +25,8 @@ use mailrook_store_api::{
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Key prefix of these table entries. Keys of held submissions start with an account id, and no
-/// account id is large enough to collide with this prefix.
+/// Key prefix of the fencing entries in the table. Keys of held submissions start with an account
+/// id, and no account id is large enough to collide with this prefix.
 const KEY_PREFIX: &[u8; 8] = b"attempt/";
 
 /// Maximum time that a submission attempt may spend storing the message: the store's delivery

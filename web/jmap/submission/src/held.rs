@@ -30,7 +30,7 @@ enum StoredSubmission {
 pub(crate) struct HeldSubmission {
     /// Properties that never change, as JSON.
     pub(crate) properties: String,
-    /// Log id of the message in the queue.
+    /// Id under which the queued message appears in the mail log.
     pub(crate) log_id: String,
     pub(crate) send_at: Timestamp,
     pub(crate) is_canceled: bool,
@@ -120,7 +120,7 @@ impl HeldSubmissions<'_> {
         Ok(())
     }
 
-    /// Removes a message from the queue; false if it is too late.
+    /// Removes a delayed message from the queue. Returns false if it is too late to cancel.
     ///
     /// The queue decides atomically, and gives a retry the same result as long as it has the jobs.
     /// The jobs are therefore deleted only after the result is recorded.

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use crate::held::{HeldSubmission, HeldSubmissions};
 
-/// Key prefix of these table entries. Keys of held submissions start with an account id, and no
-/// account id is large enough to collide with this prefix.
+/// Key prefix of the pending-undo records in the table. Keys of held submissions start with an
+/// account id, and no account id is large enough to collide with this prefix.
 const KEY_PREFIX: &[u8; 8] = b"undoing/";
 
 /// Timeout for writing or removing a pending-undo record. An undo send has only seconds, and must
@@ -55,7 +55,7 @@ pub async fn complete_interrupted_undos(
 }
 
 impl HeldSubmissions<'_> {
-    /// Cancels a submission; false if it is too late.
+    /// Cancels a delayed submission. Returns false if it is too late to cancel.
     pub(crate) async fn undo(&self, id: &Id, held: HeldSubmission) -> Result<bool, StoreError> {
         let note = SharedTableOp::Put {
             value: Vec::new(),

@@ -56,10 +56,10 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Cookie lifetime, the maximum that browsers allow. The server expires idle sessions sooner.
 const COOKIE_MAX_AGE_SECONDS: u32 = 400 * 24 * 3600;
 
-/// State of the routes.
+/// Router state of the `/auth/` routes: the browser login service.
 pub(crate) type Logins = State<Arc<BrowserLogins>>;
 
-/// Single sign-on, which [`with_oauth`](crate::with_oauth) adds to the requests.
+/// Single sign-on service, if configured; [`with_oauth`](crate::with_oauth) adds it to requests.
 type OptionalSignOn = Option<Extension<Arc<WebmailSignOn>>>;
 
 /// Builds the router for the paths below `/auth/`.

@@ -20,7 +20,7 @@ pub enum AuthRefusal {
     /// The request is not authenticated. `asks_browser` is true if the browser may show its own
     /// login prompt; false for the site's own page, which has a form.
     NoUser {
-        /// Reason.
+        /// Reason why authentication failed.
         failure: BrowserLoginFailure,
         /// True to advertise the authentication schemes.
         asks_browser: bool,

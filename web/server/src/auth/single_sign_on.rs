@@ -38,7 +38,7 @@ const FLOW_COOKIE: &str = "__Host-mailrook-sign-on";
 /// Cookie with the ID token, which the provider expects at logout. Keeping it in the browser keeps
 /// tokens out of the store and its backups.
 const ID_TOKEN_COOKIE: &str = "__Secure-mailrook-id";
-/// Maximum length of an ID token in that cookie; browsers keep 4,096 bytes (RFC 6265 §6.1).
+/// Maximum length of an ID token in the ID token cookie; browsers keep 4,096 bytes (RFC 6265 §6.1).
 const ID_TOKEN_BYTES_MAX: usize = 3_900;
 
 /// Single sign-on as the webmail offers it.

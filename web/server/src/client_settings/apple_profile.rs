@@ -65,7 +65,7 @@ pub(crate) fn document(address: &Address, servers: &[MailServer]) -> Option<Stri
     ))
 }
 
-/// UUID of version 8 (RFC 9562 §5.8) that depends on the address alone.
+/// Derives a version 8 UUID (RFC 9562 §5.8) from the user's address alone.
 fn identity(part: &str, address: &Address) -> String {
     let digest = blake3::hash(format!("{part} {address}").as_bytes());
     let mut bytes = [0; 16];

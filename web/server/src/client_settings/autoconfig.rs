@@ -18,7 +18,7 @@ pub(crate) struct OauthSettings<'a> {
     pub(crate) provider: Arc<ProviderMetadata>,
 }
 
-/// Document for the users of `domain`. Mail clients replace `%EMAILADDRESS%` with the address.
+/// Builds the autoconfig XML for `domain`. Clients replace `%EMAILADDRESS%` with their address.
 pub(crate) fn document(
     domain: &Domain,
     servers: &[MailServer],

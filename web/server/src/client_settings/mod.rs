@@ -42,7 +42,7 @@ pub enum ConnectionSecurity {
     StartTls,
 }
 
-/// First server that speaks `protocol`.
+/// Returns the first server in the list that supports `protocol`.
 fn first_of(servers: &[MailServer], protocol: MailServerProtocol) -> Option<&MailServer> {
     servers.iter().find(|server| server.protocol == protocol)
 }

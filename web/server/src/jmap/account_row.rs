@@ -12,17 +12,17 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Maximum attempts to change a row. Each failure means that another change has succeeded.
 const ATTEMPTS_MAX: usize = 64;
 
-/// Content of an account's entry. An absent entry reads as the default.
+/// Per-account value in a cluster-wide table. A missing entry reads as the default value.
 pub(super) trait AccountRow: Default + Serialize + DeserializeOwned + Send {
-    /// Table of the entries.
+    /// Cluster-wide table that stores these values.
     const TABLE: SharedTableId;
-    /// First byte of the keys.
+    /// First byte of the table keys for this type of value.
     const PREFIX: u8;
 
     /// Removes the items that have expired.
     fn prune(&mut self, now: Timestamp);
 
-    /// Time at which the last item expires; `None` without items.
+    /// Time at which the last item expires; `None` if there are no items.
     fn expires(&self) -> Option<Timestamp>;
 }
 

@@ -43,7 +43,7 @@ enum StoredRequest {
 /// Versioned table record of the responses to one method call.
 #[derive(Serialize, Deserialize)]
 enum StoredCall {
-    /// JSON: for each response its name and its arguments.
+    /// Version 1: JSON with the name and the arguments of each response.
     V1(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 

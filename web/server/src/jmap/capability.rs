@@ -1,4 +1,4 @@
-//! Capabilities besides the core, each with the methods of its data types.
+//! JMAP capabilities other than the core capability, each with the methods of its data types.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use serde_json::Value;
 pub struct JmapCapability {
     /// Capability URI, such as `urn:ietf:params:jmap:mail`.
     pub uri: &'static str,
-    /// Properties for the whole server, in the session object.
+    /// Server-wide properties of the capability, as listed in the session object.
     pub properties: Value,
-    /// Properties for an account.
+    /// Per-account properties of the capability, as listed in the session object.
     pub account_properties: Value,
     /// Data types whose methods the capability provides, such as `Email`.
     pub data_types: &'static [&'static str],

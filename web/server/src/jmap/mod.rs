@@ -55,7 +55,7 @@ pub use web_push::{WebPushCounters, WebPushServices};
 
 use crate::{AuthRefusal, SignedInUser, request_connection::RequestConnection, usage::UserUsage};
 
-/// Explanation of the status 503.
+/// Error text of a 503 response.
 const UNAVAILABLE: &str = "the mail store cannot be reached now; try again later";
 
 /// Dependencies of the JMAP server.
@@ -72,7 +72,7 @@ pub struct JmapServices {
     pub blobs: Arc<dyn BlobSource>,
     /// Source of the accounts that are shared with users.
     pub shared_accounts: Arc<dyn SharedAccountSource>,
-    /// Capabilities besides the core.
+    /// Supported JMAP capabilities, in addition to the core capability.
     pub capabilities: Vec<JmapCapability>,
     /// Limits that are advertised and enforced.
     pub limits: Limits,
@@ -97,7 +97,7 @@ struct JmapServer {
     usage: Arc<UserUsage>,
 }
 
-/// State of the routes.
+/// Router state of the JMAP routes.
 #[derive(Clone)]
 struct JmapState(Arc<JmapServer>);
 
@@ -231,7 +231,7 @@ impl Problem {
         Problem { status, body }
     }
 
-    /// The store is unreachable; the client may retry on this or another node.
+    /// Builds the error for an unreachable store. The client may retry on this or another node.
     fn unavailable(error: &mailrook_store_api::StoreError) -> Problem {
         tracing::warn!(%error, "JMAP request failed");
         Problem::new(503, UNAVAILABLE)

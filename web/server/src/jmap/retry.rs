@@ -16,7 +16,7 @@ use super::{
 /// consumes its response, and a user can have eight concurrent requests per node.
 const RUNS_MAX: usize = 32;
 
-/// Channel to the connection. Closed when the client disconnects.
+/// Channel that passes the response to the HTTP connection. Closed when the client disconnects.
 pub(super) type ResponseSender = oneshot::Sender<Result<Vec<u8>, StoreError>>;
 
 impl JmapServer {

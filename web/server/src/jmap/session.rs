@@ -125,7 +125,7 @@ impl JmapServer {
         capabilities.any(|capability| capability.uri == PRINCIPALS_CAPABILITY)
     }
 
-    /// Map with a value for the core and for each capability.
+    /// Builds a JSON object with one value for each capability, including the core capability.
     fn by_capability(
         &self,
         core: Value,

@@ -81,8 +81,8 @@ impl TokenBuckets {
             .collect()
     }
 
-    /// Deducts tokens that were consumed at other front ends `ago`. A client that exceeded its
-    /// limit must wait, but for at most a minute.
+    /// Deducts tokens consumed at other front ends; `ago` is the time since then. A client that
+    /// exceeded its limit must wait, but for at most a minute.
     pub(super) fn apply_remote_usage(&mut self, taken: ClientUsage, ago: Duration, now: Instant) {
         for (client, taken, left_there) in taken {
             let mut bucket = self.bucket(client, now);
@@ -97,7 +97,7 @@ impl TokenBuckets {
         }
     }
 
-    /// Current state of the client's bucket. Makes room for it if necessary.
+    /// Returns the client's up-to-date bucket, evicting other buckets if the table is full.
     fn bucket(&mut self, client: IpAddr, now: Instant) -> TokenBucket {
         if let Some(bucket) = self.by_client.get(&client) {
             return bucket.refilled(self.max, now);

@@ -10,7 +10,7 @@ use crate::{ChangesArguments, ChangesResponse, Id, MethodError, MethodErrorType}
 /// Maximum objects listed in a state string; 20 take 800 bytes.
 const LISTED_MAX: usize = 20;
 
-/// Digest of each object.
+/// Digest of each object of a data type, by object id.
 type Digests = BTreeMap<Id, String>;
 
 /// State string for a type with few objects: one digest per object, or a single digest if there are

@@ -10,7 +10,7 @@ use crate::{Arguments, Id, MethodError};
 pub struct ChangesArguments {
     /// Account id.
     pub account_id: Id,
-    /// State that the client knows.
+    /// State from which the client wants the changes.
     pub since_state: String,
     /// Maximum number of ids in the response, at least 1.
     pub max_changes: Option<u64>,
@@ -36,7 +36,7 @@ impl ChangesArguments {
 pub struct ChangesResponse {
     /// Account id.
     pub account_id: Id,
-    /// State that the client knew.
+    /// State that the client sent as `sinceState`.
     pub old_state: String,
     /// State after these changes.
     pub new_state: String,

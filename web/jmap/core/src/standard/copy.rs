@@ -65,7 +65,7 @@ pub struct CopyResponse {
     pub old_state: Option<String>,
     /// State of the target account after the copy.
     pub new_state: String,
-    /// Properties of the copies that the server set.
+    /// Server-set properties of each new copy, by creation id.
     #[serde(serialize_with = "null_if_empty")]
     pub created: BTreeMap<Id, Map<String, Value>>,
     /// Copies that failed, by creation id.

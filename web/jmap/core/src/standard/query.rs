@@ -15,7 +15,7 @@ const FILTER_PARTS_MAX: usize = 250;
 pub enum Filter<C> {
     /// Boolean combination of filters.
     Operator(FilterOperator, Vec<Filter<C>>),
-    /// Condition of the data type.
+    /// Single filter condition, whose form depends on the data type.
     Condition(C),
 }
 
@@ -23,11 +23,11 @@ pub enum Filter<C> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum FilterOperator {
-    /// All match.
+    /// Matches if all nested filters match.
     And,
-    /// At least one matches.
+    /// Matches if at least one nested filter matches.
     Or,
-    /// None matches.
+    /// Matches if none of the nested filters matches.
     Not,
 }
 
@@ -102,7 +102,7 @@ pub struct Comparator {
     /// Property to sort by; empty if the client omitted it, in which case `details` may imply one.
     #[serde(default)]
     pub property: String,
-    /// Sort direction.
+    /// True for ascending order, false for descending.
     #[serde(default = "ascending", deserialize_with = "ascending_if_null")]
     pub is_ascending: bool,
     /// Collation algorithm for strings.
@@ -212,18 +212,18 @@ impl<C> QueryArguments<C> {
 pub struct QueryResponse {
     /// Account id.
     pub account_id: Id,
-    /// State of the results.
+    /// State string of the query results, for use with `/queryChanges`.
     pub query_state: String,
     /// True if `/queryChanges` supports this query.
     pub can_calculate_changes: bool,
     /// Index of the first returned result.
     pub position: u64,
-    /// Results.
+    /// Ids of the matching objects in the requested window, in sort order.
     pub ids: Vec<Id>,
     /// Total number of results, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
-    /// Limit that the server set instead of the client's.
+    /// Limit that the server applied, if it differs from the one that the client requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
 }
@@ -235,7 +235,7 @@ pub struct QueryChangesArguments<C> {
     pub account_id: Id,
     /// Conditions of the query.
     pub filter: Option<Filter<C>>,
-    /// Order of the query.
+    /// Sort order of the query.
     pub sort: Vec<Comparator>,
     /// State of the results that the client knows.
     pub since_query_state: String,
@@ -272,20 +272,20 @@ impl<C: DeserializeOwned> QueryChangesArguments<C> {
 pub struct QueryChangesResponse {
     /// Account id.
     pub account_id: Id,
-    /// State that the client knew.
+    /// Query state that the client sent as `sinceQueryState`.
     pub old_query_state: String,
     /// State of the results with these changes.
     pub new_query_state: String,
     /// Total number of results, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<u64>,
-    /// Results to remove.
+    /// Ids to remove from the client's cached results.
     pub removed: Vec<Id>,
     /// Results to insert after the removals, by ascending index.
     pub added: Vec<AddedItem>,
 }
 
-/// Result to insert.
+/// Object to insert into the client's cached query results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AddedItem {
     /// Object id.

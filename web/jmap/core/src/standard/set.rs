@@ -14,7 +14,7 @@ use crate::{
 pub struct SetArguments {
     /// Account id.
     pub account_id: Id,
-    /// Required current state.
+    /// State that the data type must be in; otherwise the call fails with `stateMismatch`.
     pub if_in_state: Option<String>,
     /// New objects by creation id.
     pub create: BTreeMap<Id, Map<String, Value>>,

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::take_ids;
 use crate::{MailMethods, blob::Blob, error::store_error};
 
-/// Digests by their names in the registry of HTTP digest algorithms, in lower case.
+/// Supported digest algorithms, by their lowercase names in the HTTP digest algorithm registry.
 pub(super) const DIGESTS: [(&str, &Algorithm); 3] = [
     ("sha", &SHA1_FOR_LEGACY_USE_ONLY),
     ("sha-256", &SHA256),

@@ -20,7 +20,7 @@ use crate::{MailMethods, account::MailAccount, error::store_set_error};
 struct NewBlob {
     /// Data sources to concatenate.
     data: Vec<DataSource>,
-    /// Media type, which is returned as it is.
+    /// Media type from the client, which the response echoes unchanged.
     #[serde(rename = "type", default)]
     media_type: Option<String>,
 }

@@ -37,7 +37,7 @@ const NAMED_FIELDS: [(&str, &str, HeaderForm); 11] = [
 #[derive(Debug, Default)]
 pub(super) struct HeaderSet {
     headers: Vec<Header>,
-    /// Names in lower case, also of fields that were set to `null`.
+    /// Lowercase names of the header fields set so far, including those set to `null`.
     names: BTreeSet<String>,
 }
 

@@ -9,7 +9,7 @@ const PARAMETERS_MAX: usize = 16;
 pub(super) struct MediaType {
     /// Type and subtype in lower case.
     pub(super) essence: String,
-    /// Names in lower case, and values without quotes.
+    /// Parameters as pairs of lowercase name and unquoted value.
     pub(super) parameters: Vec<(String, String)>,
 }
 

@@ -18,7 +18,7 @@ use self::{body::parse_body, header::HeaderSet};
 /// Properties that the server derives from the message, whatever a client sends for them.
 const SERVER_SET: [&str; 5] = ["id", "threadId", "size", "hasAttachment", "preview"];
 
-/// Message to write.
+/// New message composed from a client's `Email` properties, ready to be serialized.
 #[derive(Clone, Debug)]
 pub(crate) struct NewMessage {
     headers: Vec<Header>,
@@ -28,7 +28,7 @@ pub(crate) struct NewMessage {
 /// Name and value of a header field.
 type Header = (String, HeaderType<'static>);
 
-/// Part of a message to write.
+/// MIME part of a new message, ready to be serialized.
 #[derive(Clone, Debug)]
 struct NewPart {
     /// Media type in lower case.

@@ -11,7 +11,7 @@ pub(crate) struct BodyLists<'m> {
     pub(crate) html: Vec<NumberedPart<'m>>,
     /// All other parts, and media that appear in only one of the two body lists.
     pub(crate) attachments: Vec<NumberedPart<'m>>,
-    /// True if a part is a file that a reader may want to save, also one that is shown inline.
+    /// True if a part is a file that a reader may want to save, even if it is shown inline.
     pub(crate) has_attachment: bool,
 }
 

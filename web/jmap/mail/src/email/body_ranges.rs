@@ -8,7 +8,7 @@ use std::ops::Range;
 /// Ranges separated by at most this gap are merged, because one read is cheaper than two.
 const GAP_MAX: u32 = 16 << 10;
 
-/// Ranges to read.
+/// Byte ranges of a message body that have to be read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RangePlan(Vec<Range<u32>>);
 

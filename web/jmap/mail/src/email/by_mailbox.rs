@@ -29,7 +29,7 @@ enum Action {
     Remove,
 }
 
-/// One action for all the emails that need it.
+/// One mailbox operation, batched for all emails whose updates require it.
 struct Batch {
     mailbox: MailboxId,
     action: Action,

@@ -29,7 +29,7 @@ use crate::{
 /// Maximum size of a message parsed on an I/O thread, which takes under a millisecond.
 const INLINE_MAX: usize = 32 << 10;
 
-/// Email to store.
+/// New email that is ready to be stored.
 pub(crate) struct NewEmail {
     pub(crate) raw: Vec<u8>,
     /// Target mailboxes; never empty.

@@ -109,9 +109,9 @@ pub(crate) enum BodyProperty {
 /// The email data that a client requested.
 #[derive(Clone, Debug)]
 pub(crate) struct EmailFields {
-    /// Properties by the names that the client gave them.
+    /// Requested email properties, each with its name as the client spelled it.
     pub(crate) properties: Vec<(String, EmailProperty)>,
-    /// Properties of parts.
+    /// Requested properties of body parts.
     pub(crate) body_properties: Vec<(String, BodyProperty)>,
     /// True to return the values of the parts in `textBody`.
     pub(crate) fetch_text_values: bool,

@@ -101,7 +101,7 @@ pub(crate) async fn get(
     Ok(vec![Invocation::reply("Email/get", &response)])
 }
 
-/// Ids of all emails, if one call may return them.
+/// Lists the ids of all emails. Fails if their number exceeds `maxObjectsInGet`.
 async fn all_ids(account: &MailAccount<'_>, count_max: usize) -> Result<Vec<Id>, MethodError> {
     let index = account.index().await?;
     let index = index.get();

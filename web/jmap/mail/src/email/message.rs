@@ -29,7 +29,7 @@ const LONG_HEADER: usize = 64 << 10;
 /// charsets that are larger than UTF-8.
 const ENCODED_BYTES_PER_BYTE: usize = 4;
 
-/// Message with the bytes that a request needs.
+/// Message with only those parts of its content loaded that a request needs.
 #[derive(Debug)]
 pub(crate) struct Message {
     blob: BlobId,

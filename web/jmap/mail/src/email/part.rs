@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::header::{raw_text, text_value};
 
-/// Part of a message with its number.
+/// MIME part of a message, with its IMAP part number.
 #[derive(Clone, Debug)]
 pub(crate) struct NumberedPart<'m> {
     /// The part.
@@ -69,7 +69,7 @@ impl<'m> NumberedPart<'m> {
         matches!(self.part.content, PartContent::Multipart(_))
     }
 
-    /// Media type in lower case, `text/plain`.
+    /// Media type in lower case, such as `text/plain`.
     pub(crate) fn media_type(&self) -> String {
         let fields = &self.part.fields;
         format!("{}/{}", fields.media_type, fields.media_subtype).to_ascii_lowercase()

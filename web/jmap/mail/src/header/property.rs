@@ -12,7 +12,7 @@ pub(crate) struct HeaderProperty {
     pub(crate) field: Box<str>,
     /// Form of the value.
     pub(crate) form: HeaderForm,
-    /// True for a list of all fields of this name, false for the last one.
+    /// True to return all header fields with this name, false to return only the last one.
     pub(crate) all: bool,
 }
 

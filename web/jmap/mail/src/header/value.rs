@@ -23,7 +23,7 @@ pub(crate) fn field_value(form: HeaderForm, value: &[u8]) -> Value {
     }
 }
 
-/// Text of bytes that should be UTF-8, without NUL.
+/// Decodes bytes that should be UTF-8 as text, removing NUL characters.
 pub(crate) fn raw_text(value: &[u8]) -> String {
     let mut text = String::from_utf8_lossy(value).into_owned();
     text.retain(|c| c != '\0');

@@ -5,7 +5,7 @@ use mailrook_types::{MailboxId, MessageId, ModSeq, SystemFlags, ThreadId, Timest
 
 use super::interner::{InternedId, InternedSet, Interner};
 
-/// The index is compacted once one in this many of its rows belongs to a removed email.
+/// The index is compacted when removed emails make up 1/`REMOVED_SHARE` of its rows.
 const REMOVED_SHARE: usize = 4;
 
 /// Index of an account's emails at a MODSEQ.
@@ -15,7 +15,7 @@ pub(crate) struct AccountIndex {
     pub(crate) modseq: ModSeq,
     /// Rows in ascending order of message id. A removed email keeps its row, without mailboxes.
     rows: Vec<EmailRow>,
-    /// Indexes of the rows with mailboxes, ascending by time of receipt and message.
+    /// Indexes of the rows whose email is in a mailbox, sorted by time of receipt and message id.
     by_received: Vec<u32>,
     mailboxes: Interner<Vec<MailboxId>>,
     /// Keywords in lower case, sorted.
@@ -32,7 +32,7 @@ pub(crate) struct EmailRow {
     pub(crate) thread: ThreadId,
     pub(crate) received: Timestamp,
     pub(crate) size: u32,
-    /// UID in the first of its mailboxes.
+    /// UID of the email in the first mailbox that holds it.
     pub(crate) uid: Uid,
     /// Mailboxes in which the email is visible to JMAP, that is, not flagged `\Deleted`.
     mailboxes: InternedId,

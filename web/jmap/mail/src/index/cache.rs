@@ -35,8 +35,8 @@ pub(crate) struct IndexCache(Cache<(AccountId, Option<ReadableMailboxes>), Arc<C
 /// An account's index, updated for each request.
 #[derive(Debug, Default)]
 pub(crate) struct CurrentIndex {
-    /// Held while the index is updated, so that concurrent requests do not repeat the work. True
-    /// once the index is loaded.
+    /// Lock held while the index is updated, so that concurrent requests do not repeat the work.
+    /// The value is true once the index is loaded.
     is_loaded: tokio::sync::Mutex<bool>,
     index: RwLock<AccountIndex>,
 }
@@ -92,7 +92,7 @@ impl CurrentIndex {
         self.index.read()
     }
 
-    /// Counts of all mailboxes with emails.
+    /// Returns the email and thread counts of every non-empty mailbox.
     pub(crate) fn count(&self, trash: Option<MailboxId>) -> HashMap<MailboxId, MailboxCounts> {
         self.get().count(trash)
     }

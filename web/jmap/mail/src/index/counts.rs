@@ -16,7 +16,7 @@ pub(crate) struct MailboxCounts {
     pub(crate) unread_threads: u64,
 }
 
-/// Unread emails of a thread: in the trash, and elsewhere.
+/// Records where a thread has unread emails: in the trash, or in other mailboxes.
 #[derive(Clone, Copy, Default)]
 struct UnreadPlaces {
     in_trash: bool,
@@ -24,7 +24,7 @@ struct UnreadPlaces {
 }
 
 impl AccountIndex {
-    /// Counts of all mailboxes with emails.
+    /// Computes the email and thread counts of every non-empty mailbox.
     ///
     /// A thread is unread if any of its emails is, in any mailbox. The trash is counted separately,
     /// because clients do not mix its emails with those of other mailboxes in a thread.

@@ -18,11 +18,11 @@ use crate::{
     index::visible_copies,
 };
 
-/// Maximum number of changed emails whose threads are traced. Beyond that, it is cheaper to report
-/// all mailboxes.
+/// Maximum number of changed emails whose threads are examined to find the affected mailboxes.
+/// Beyond that, it is cheaper to report all mailboxes.
 const FOLLOWED_EMAILS_MAX: u32 = 200;
 
-/// Properties that change with the emails in a mailbox.
+/// Mailbox properties that hold counts, and so change whenever the mailbox's emails do.
 const COUNTS: [&str; 4] = [
     "totalEmails",
     "unreadEmails",

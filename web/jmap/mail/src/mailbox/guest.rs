@@ -36,7 +36,7 @@ impl MailAccount<'_> {
     }
 }
 
-/// Fails if two states differ in anything but the mailbox counts.
+/// Fails if the mailbox tree differs between two states. Changed mailbox counts are allowed.
 pub(super) fn require_same_tree(since: &str, current: &str) -> Result<(), MethodError> {
     let digests = [since, current].map(|state| state.split_once('.').map(|(_, digest)| digest));
     match digests[0] == digests[1] {

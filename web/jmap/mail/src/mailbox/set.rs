@@ -116,7 +116,7 @@ struct MailboxSetter<'a> {
     account: MailAccount<'a>,
     sequence: OperationTracker,
     tree: MailboxTree,
-    /// Names of the mailboxes that were created since the tree was read, and the user's rights.
+    /// Mailboxes created since the tree was read, each with its name and the user's rights to it.
     created: HashMap<MailboxId, (MailboxName, Rights)>,
     /// Mailboxes whose role this call changes, so that another mailbox may claim the role first.
     releasing_role: HashSet<MailboxId>,

@@ -39,7 +39,7 @@ pub(super) struct ShareList(BTreeMap<String, Share>);
 struct Share {
     /// Entry in the ACL; `None` for a group that has none.
     grantee: Option<AclGrantee>,
-    /// Rights from that entry.
+    /// Rights granted by the principal's entry in the mailbox's ACL.
     by_acl: Rights,
     /// Rights from a share of the whole account.
     always: Rights,
@@ -114,7 +114,7 @@ impl MailAccount<'_> {
         Ok(changes)
     }
 
-    /// Finds a principal that has no rights yet.
+    /// Looks up a principal with whom the mailbox is not shared yet.
     async fn new_share(&self, sharing: &Sharing, id: &str) -> Result<Share, SetError> {
         if id == ANYONE_PRINCIPAL_ID {
             return Ok(Share::default());
@@ -164,7 +164,7 @@ impl ShareList {
         Ok(list)
     }
 
-    /// Value of the property: `null` if the mailbox is not shared.
+    /// Value of the `shareWith` property: `null` if the mailbox is not shared.
     pub(super) fn to_value(&self) -> Value {
         match self.0.is_empty() {
             true => Value::Null,
@@ -189,7 +189,7 @@ impl ShareList {
         Some(path.replacen(id, current, 1))
     }
 
-    /// Applies patches to the property, and returns its entries.
+    /// Applies patches to the `shareWith` property, and returns the resulting entries.
     fn patched(&self, patch: Map<String, Value>) -> Result<Map<String, Value>, SetError> {
         let mut object = Map::from_iter([(SHARE_WITH.to_owned(), self.to_object())]);
         let current =

@@ -1,4 +1,4 @@
-//! Filters compiled into tests.
+//! Compiles `Email/query` filters into tests that are evaluated for each email.
 //!
 //! Each test's result for an email starts as unknown. Tests run in groups, cheapest first, and the
 //! operator tree is reevaluated after each group, so that the remaining tests can often be skipped.
@@ -50,7 +50,7 @@ enum RowTest {
     SizeFrom(u64),
     SizeBelow(u64),
     Keyword(KeywordTest),
-    /// Result of the condition for each thread.
+    /// Thread keyword condition, with its precomputed result for each thread.
     Threads(HashMap<ThreadId, bool>),
 }
 

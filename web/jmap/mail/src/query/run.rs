@@ -210,7 +210,7 @@ impl EmailSearch<'_> {
     }
 }
 
-/// Emails that the index does not exclude, sorted if the index provides the order.
+/// Emails that may match according to the index, sorted if the index provides the sort order.
 fn possible_rows<'i>(
     index: &'i AccountIndex,
     filter: &EmailFilter,

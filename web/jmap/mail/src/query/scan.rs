@@ -52,7 +52,7 @@ pub(crate) struct MessageScan<'s> {
 
 /// An email whose match result is still unknown.
 struct Undecided {
-    /// Index among the candidates.
+    /// Position of the email in the list of candidates.
     at: usize,
     candidate: Candidate,
     results: MessageResults,

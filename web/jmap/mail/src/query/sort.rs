@@ -59,7 +59,7 @@ enum SortKey {
     Detail(DetailKey),
 }
 
-/// Properties that are stored beside the message, and never change.
+/// Sort properties that come from a message's stored details, and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum DetailKey {
     From,

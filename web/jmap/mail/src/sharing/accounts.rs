@@ -26,23 +26,23 @@ use crate::{
     BLOB_CAPABILITY, BlobMethods, MAIL_CAPABILITY, MailMethods, error::store_error, ids::account_id,
 };
 
-/// Interval at which the user's grants in the directory are compared, which is a local read.
+/// Interval at which the user's directory grants are checked for changes, which is a local read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Age at which the list of a user with shares is read again.
+/// Age at which a user's non-empty list of shared accounts is refreshed.
 const SHARES_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// Age at which an empty list is read again.
+/// Age at which a user's empty list of shared accounts is refreshed.
 const NO_SHARES_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// Time for which a session object or an event source waits for the list. The user's own account
-/// must stay usable while another user's shard is down.
+/// Time for which a session object or an event source waits for the list of shared accounts. The
+/// user's own account must stay usable while another user's shard is down.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Maximum number of users whose lists are cached.
+/// Maximum number of users whose lists of shared accounts are cached.
 const USERS_MAX: u64 = 200_000;
 
-/// Time for which an unused list is kept.
+/// Time for which an unused list of shared accounts stays cached.
 const CACHE_IDLE: Duration = Duration::from_secs(60 * 60);
 
 /// Source of the accounts that share mailboxes with users.
@@ -59,12 +59,12 @@ struct AccountList {
     delegated: BTreeMap<AccountId, DelegatedAccess>,
     /// Time at which the accounts are due to be read again; `None` means immediately.
     read_at: Option<Instant>,
-    /// Earliest start of the next check; `None` means immediately.
+    /// Earliest time of the next check for changed grants; `None` means immediately.
     check_at: Option<Instant>,
     is_checking: bool,
     /// Number of reads that have started. They may finish in any order.
     reads: u64,
-    /// Sequence number of the read that found the accounts.
+    /// Sequence number of the read that produced the cached list of accounts.
     stored_read: u64,
     /// Sequence number of the first read that reflects all known changes.
     needed_read: u64,
@@ -93,14 +93,14 @@ impl AccountLists {
         self.0.get_with(user, Arc::default)
     }
 
-    /// Forces a user's list to be read again at its next check.
+    /// Forces a user's list of shared accounts to be reread at its next check.
     pub(crate) fn expire(&self, user: AccountId) {
         if let Some(list) = self.0.get(&user) {
             list.lock().expire();
         }
     }
 
-    /// Corrects a user's list using the result of an access check.
+    /// Corrects a user's cached list of shared accounts with the result of an access check.
     pub(super) fn note_access(&self, user: AccountId, owner: AccountId, has_access: bool) {
         let Some(list) = self.0.get(&user) else {
             return;

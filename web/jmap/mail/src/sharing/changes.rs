@@ -19,8 +19,8 @@ use moka::sync::Cache;
 use super::GuestView;
 use crate::{account::MailAccount, error::store_error, ids::parse_state};
 
-/// Maximum readable mailboxes whose UIDNEXT a state holds, which keeps it under a kilobyte. With
-/// more, changes are not calculated.
+/// Maximum number of mailboxes whose UIDNEXT a state string holds, to keep it under a kilobyte.
+/// With more readable mailboxes, changes are not calculated.
 const STATE_MAILBOXES_MAX: usize = 100;
 
 /// Number of changed or removed messages beyond which fetching the emails again is cheaper.
@@ -53,7 +53,7 @@ impl KnownCopies {
     }
 }
 
-/// The readable mailboxes at a client's state.
+/// The mailboxes that a guest can read, as they were at the state that the client sent.
 struct EarlierState {
     modseq: ModSeq,
     uid_next: BTreeMap<MailboxId, u32>,
@@ -68,7 +68,7 @@ impl EarlierState {
 }
 
 impl GuestView {
-    /// State string of emails and threads in a partial view.
+    /// State string of emails and threads for a guest who can read only some mailboxes.
     pub(crate) fn email_state(&self) -> String {
         let statuses = self.readable_statuses();
         let mut uids: Vec<String> = statuses.map(|status| status.uid_next.to_string()).collect();

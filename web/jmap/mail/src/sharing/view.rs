@@ -35,7 +35,7 @@ impl ReadableMailboxes {
         self.0.contains(&mailbox)
     }
 
-    /// Removes the copies in other mailboxes, and the emails that have no copy left.
+    /// Removes the copies in unreadable mailboxes, and the emails that have no copy left.
     pub(crate) fn restrict(&self, emails: &mut Vec<EmailRecord>) {
         emails.retain_mut(|email| {
             email.locations.retain(|copy| self.contains(copy.mailbox));
@@ -103,8 +103,8 @@ impl GuestView {
         mailboxes.all(|mailbox| harmless.contains(mailbox.rights))
     }
 
-    /// Refuses unless the guest has rights to a mailbox. A hidden mailbox is refused like one that
-    /// does not exist.
+    /// Fails unless the guest has the required rights to a mailbox. A hidden mailbox is refused
+    /// like one that does not exist.
     pub(crate) fn require(&self, mailbox: MailboxId, needed: Rights) -> Result<(), SetError> {
         match self.mailboxes.get(&mailbox) {
             Some(mailbox) if mailbox.rights.contains(needed) => Ok(()),
@@ -116,8 +116,8 @@ impl GuestView {
         }
     }
 
-    /// Refuses unless the guest may make a change to an email. RFC 8621 §2 requires the right to
-    /// change a keyword in all of the email's mailboxes.
+    /// Fails unless the guest may make the given change to an email. RFC 8621 §2 requires the right
+    /// to change a keyword in all of the email's mailboxes.
     pub(crate) fn check_update(
         &self,
         email: &EmailRecord,

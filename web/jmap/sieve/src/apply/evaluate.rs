@@ -1,5 +1,5 @@
-//! Runs a script over stored emails. Of its actions, only `keep`, `fileinto` and `discard` leave
-//! this module.
+//! Runs a script over stored emails. Only the actions `keep`, `fileinto` and `discard` are passed
+//! on for execution.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,8 @@ use crate::{SieveMethods, error::method_error};
 /// Result of the script for the email at one UID.
 pub(super) struct Verdict {
     pub(super) uid: Uid,
-    /// `None` if the email was skipped; an error if it could not be read or the script failed.
+    /// Actions to execute; `None` if the email was skipped, or an error if it could not be read or
+    /// the script failed.
     pub(super) decision: Option<Result<Decision, String>>,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Decision {
 /// Compiled script with all the data that it may need, so that running it needs no I/O.
 pub(super) struct Evaluator {
     script: Arc<Script>,
-    /// Texts of the scripts that it may include.
+    /// Source texts of the scripts that the main script may include.
     texts: BTreeMap<ScriptRef, Vec<u8>>,
     included: BTreeMap<ScriptRef, Result<Arc<Script>, CompileErrors>>,
     compiler: SetCompiler,
@@ -42,7 +43,7 @@ pub(super) struct Evaluator {
     /// Address of the account.
     address: String,
     limits: Limits,
-    /// Work done for this page.
+    /// Number of Sieve execution steps used for the current page of emails.
     steps: u64,
 }
 

@@ -101,7 +101,8 @@ impl<'a> Filer<'a> {
         self.mailboxes.clone()
     }
 
-    /// Executes the leading verdicts, at least one. Returns the counts and the last UID processed.
+    /// Executes one or more of the verdicts, from the first. Returns the counts and the last UID
+    /// processed.
     pub(super) async fn file(
         &mut self,
         verdicts: Vec<Verdict>,
@@ -214,7 +215,7 @@ impl<'a> Filer<'a> {
 }
 
 impl Change {
-    /// Puts an email of `source` into `targets` instead; `None` if nothing would change.
+    /// Builds the update that moves an email from `source` to `targets`; `None` for a no-op.
     fn new(
         email: &EmailRecord,
         source: MailboxId,

@@ -33,7 +33,7 @@ pub(crate) const PAGE_EMAILS_MAX: u32 = 100;
 /// Maximum calls that compile or run a script at once, so that they cannot occupy all cores.
 pub(crate) const EVALUATIONS_MAX: usize = 2;
 
-/// Counts of one call.
+/// Numbers of emails that one `SieveScript/apply` call has processed, by outcome.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Counts {

@@ -10,7 +10,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, MailboxId, MessageId, SystemFlags, Uid, UidSet};
 
-/// Size at which a page ends. The email that reaches this size is still included.
+/// Total message size at which a page ends. The email that reaches this size is still included.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// Maximum concurrent reads of messages.
@@ -19,8 +19,8 @@ const READS_MAX: usize = 16;
 /// Email at one UID of the mailbox.
 pub(super) struct PageEntry {
     pub(super) uid: Uid,
-    /// `None` if there is nothing to do: the email is gone, is marked as deleted and thus hidden
-    /// (RFC 8621 §4.1.1), or occurs earlier in the page.
+    /// The email, or `None` if there is nothing to do: the email is gone, is marked as deleted and
+    /// thus hidden (RFC 8621 §4.1.1), or occurs earlier in the page.
     pub(super) email: Option<PageEmail>,
 }
 

@@ -1,5 +1,5 @@
-//! The changes that are pushed to a user (RFC 8620 §7.1): the single source of the event stream, the WebSocket
-//! and push subscriptions.
+//! The changes that are pushed to a user (RFC 8620 §7.1): the common source for the event stream, the
+//! WebSocket and push subscriptions.
 //!
 //! Each change comes with a *push state*, `MODSEQ[-[POLLED][~SHARED]]`: the state of the user's own
 //! mail up to which the client has been notified, and digests of the polled states and of the
@@ -179,8 +179,8 @@ struct StateChanges {
     own: OwnAccount,
     /// True if the mail types have not been reported in the account's latest state.
     is_mail_due: bool,
-    /// State up to which both the mail types and the deliveries have been reported. A client that
-    /// disconnects between the two gets both again.
+    /// MODSEQ up to which both the mail data types and new deliveries have been reported. A client
+    /// that disconnects between the two notifications gets both again.
     reported: ModSeq,
     polled: PolledStates,
     /// True if the polled states may have changed.

@@ -6,7 +6,7 @@ use mailrook_store_api::{AccountWatch, Mailstore, StoreError, shard::EmailLocati
 use mailrook_types::{AccountId, MessageId, ModSeq, SystemFlags};
 use tokio::time::sleep;
 
-/// Number of changed emails that one read scans for new ones.
+/// Number of changed emails read per page when searching for new mail.
 const CHANGES_PER_PAGE: u32 = 100;
 
 /// Maximum number of pages of changes read in a search for unread mail. Beyond that, new mail is
@@ -24,12 +24,12 @@ pub(super) struct OwnAccount {
     watch: Option<AccountWatch>,
     /// Latest state; `None` if notifications may have been missed.
     current: Option<ModSeq>,
-    /// State at which the last wait ended.
+    /// Account's MODSEQ when the last wait for a change ended.
     seen: ModSeq,
 }
 
 impl OwnAccount {
-    /// Starts watching for changes after `since`, or after now.
+    /// Starts watching for changes after `since` if it is given, or else from now on.
     pub(super) async fn open(
         mailstore: Arc<dyn Mailstore>,
         account: AccountId,
@@ -56,7 +56,7 @@ impl OwnAccount {
         self.account
     }
 
-    /// State at which the last wait ended.
+    /// Returns the account's MODSEQ as of the end of the last wait for a change.
     pub(super) fn state(&self) -> ModSeq {
         self.seen
     }

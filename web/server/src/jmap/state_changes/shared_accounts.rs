@@ -40,7 +40,7 @@ pub(super) struct SharedAccounts {
 #[derive(Default)]
 struct WatchedAccount {
     watch: Option<AccountWatch>,
-    /// Time at which the states are to be read; `None` while they are known.
+    /// Time at which the account's states must be reread; `None` while they are up to date.
     read_at: Option<Instant>,
     /// States that the client knows; `None` if the account has not been reported to it.
     told: Option<TypeStates>,
@@ -133,8 +133,8 @@ impl SharedAccounts {
         changed
     }
 
-    /// Schedules a read of each account that has entered or left the list, and returns the time of
-    /// the next check.
+    /// Schedules a read of each account that was added to or removed from the shared accounts, and
+    /// returns the time of the next check.
     fn compare_with(&mut self, listed: &[SharedAccount]) -> Instant {
         let now = Instant::now();
         let due = || WatchedAccount {

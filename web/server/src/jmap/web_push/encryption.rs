@@ -18,7 +18,7 @@ const RECORD_BYTES: u32 = 4_096;
 /// Padding delimiter of the last record (RFC 8188 §2).
 const LAST_RECORD: u8 = 2;
 
-/// Keys of a subscription. They are part of its stored record.
+/// Encryption keys of a push subscription. They are part of its stored record.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PushKeys {
     /// Public P-256 key of the device, as an uncompressed point.

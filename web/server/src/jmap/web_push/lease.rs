@@ -1,4 +1,4 @@
-//! The lease that lets one node at a time send changes.
+//! The lease that lets only one node at a time send Web Push notifications.
 //!
 //! The holder regularly replaces the entry with new random bytes. Another node takes over when it
 //! has seen the same value for [`LEASE`] on its own clock, so clocks are never compared. The lease
@@ -27,23 +27,24 @@ const LEASE: Duration = Duration::from_secs(10);
 /// Time after which a holder that cannot renew the lease stops sending. Shorter than [`LEASE`].
 const HELD_FOR: Duration = Duration::from_secs(9);
 
-/// Interval of renewals, and of the other nodes' reads.
+/// Interval at which the holder renews the lease, and at which other nodes read it.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// One node's view of the lease.
 pub(super) struct SenderLease {
     tables: Arc<dyn SharedTables>,
-    /// Last value that was read or written.
+    /// Value of the lease entry as this node last read or wrote it.
     value: Option<Vec<u8>>,
-    /// Time at which that value was first read, or at which writing it began.
+    /// Time at which this node first read `value`, or began to write it.
     since: Instant,
 }
 
-/// Snapshot of the table entry that requests a sender. Each renewal writes new random bytes.
+/// Snapshot of the table entry that asks for a node to send push notifications. Each renewal writes
+/// new random bytes.
 pub(super) struct SenderRequest(Vec<u8>);
 
 impl SenderRequest {
-    /// Asks for a sender until `expires`.
+    /// Requests that some node send push notifications until `expires`.
     pub(super) async fn renew(
         tables: &dyn SharedTables,
         expires: Timestamp,
@@ -65,7 +66,7 @@ impl SenderRequest {
         Ok(value.map(SenderRequest))
     }
 
-    /// Deletes the request, unless it has been renewed since it was read.
+    /// Deletes the request for a push sender, unless it has been renewed since it was read.
     pub(super) async fn withdraw(self, tables: &dyn SharedTables) -> Result<(), StoreError> {
         // An entry that has already expired is not written.
         let delete = SharedTableOp::CompareAndPut {
@@ -131,7 +132,7 @@ impl SenderLease {
         Ok(SenderRequest::read(&*self.tables).await?.is_some())
     }
 
-    /// Replaces the value if it is still as last seen.
+    /// Replaces the lease entry, provided that it still has the value that this node last saw.
     async fn write(&mut self) -> Result<bool, StoreError> {
         let (value, began) = (random_bytes::<16>()?.to_vec(), Instant::now());
         let swap = SharedTableOp::CompareAndPut {

@@ -44,7 +44,7 @@ struct SetCall<'a> {
     caller: &'a Caller,
     context: &'a CallContext,
     arguments: SetArguments,
-    /// Valid new subscriptions, or the reasons why they are not, by creation id.
+    /// Each new subscription, or the reason why it is invalid, by creation id.
     creations: BTreeMap<Id, Result<Subscription, SetError>>,
 }
 
@@ -254,7 +254,8 @@ impl SetCall<'_> {
         Ok((id, index))
     }
 
-    /// Returns the id, and the expiry if it is not the one that the client asked for.
+    /// Updates a subscription. Returns its id, and its expiry if that differs from the requested
+    /// one.
     fn update(
         &self,
         row: &mut Subscriptions,

@@ -57,7 +57,7 @@ pub(super) const VAPID_CAPABILITY: &str = "urn:ietf:params:jmap:webpush-vapid";
 /// quarter of a second each.
 const REQUESTS_MAX: usize = 256;
 
-/// Maximum time that a session object waits for the key, which a process reads once.
+/// Maximum time that a session request waits for the VAPID key, which a process reads once.
 const KEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Dependencies of push subscriptions.
@@ -76,7 +76,7 @@ pub struct WebPushCounters {
     failed: AtomicU64,
 }
 
-/// Push subscriptions on one node.
+/// Web Push service of one node.
 pub(super) struct WebPush {
     services: WebPushServices,
     mailstore: Arc<dyn Mailstore>,
@@ -86,8 +86,8 @@ pub(super) struct WebPush {
 }
 
 impl WebPushServices {
-    /// Sends with `client` until `shutdown`. `contact` is a `mailto:` or `https:` URL at which
-    /// push services can reach the operator (RFC 8292 §2.1).
+    /// Creates the service, which sends with `client` until `shutdown`. `contact` is a `mailto:` or
+    /// `https:` URL at which push services can reach the operator (RFC 8292 §2.1).
     pub fn new(
         client: GuardedClient,
         contact: String,
@@ -104,7 +104,7 @@ impl WebPushServices {
 }
 
 impl WebPushCounters {
-    /// Returns the number of requests by their result.
+    /// Returns the number of requests to push services for each result.
     pub fn by_result(&self) -> [(&'static str, u64); 3] {
         let counters = [
             ("accepted", &self.accepted),

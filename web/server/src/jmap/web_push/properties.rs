@@ -28,7 +28,7 @@ const DEVICE_ID_BYTES_MAX: usize = 255;
 /// Maximum number of names in `types`, and their maximum length.
 const TYPES_MAX: usize = 64;
 
-/// Properties of an object.
+/// JSON properties of a `PushSubscription` object.
 pub(super) type Properties = Map<String, Value>;
 
 /// Server-set parts of a new subscription.
@@ -89,7 +89,7 @@ impl Subscription {
         Ok(subscription)
     }
 
-    /// Changes properties. After an error, some of them may have been changed.
+    /// Applies changed properties to a subscription. After an error, some may already be applied.
     pub(super) fn update(&mut self, mut patch: Properties) -> Result<(), SetError> {
         let code: Option<String> = take(&mut patch, "verificationCode")?;
         if let Some(code) = code {
@@ -123,7 +123,7 @@ impl Subscription {
     }
 
     /// Returns the properties that a client may read. The URL and the keys are private to the
-    /// device, and the code must arrive through the push service.
+    /// device, and the verification code must arrive through the push service.
     pub(super) fn properties(&self) -> Properties {
         let code = self.is_verified.then_some(&self.verification_code);
         let properties = [

@@ -67,15 +67,15 @@ pub(super) struct PushMessage {
     ttl_seconds: u32,
     /// True if the message should wake a device in power-saving mode (RFC 8030 §5.3).
     is_urgent: bool,
-    /// Accounts and data types of a change. A later message about the same ones replaces this one
-    /// while the device is offline (RFC 8030 §5.4).
+    /// Accounts and data types that the message is about. A later message with the same subject
+    /// replaces this one while the device is offline (RFC 8030 §5.4).
     subject: Option<String>,
 }
 
-/// Result of a request.
+/// Result of a request to a push service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendOutcome {
-    /// The push service has the message.
+    /// The push service has accepted the message.
     Accepted,
     /// The push service no longer knows the subscription (RFC 8030 §7.3).
     Gone,
@@ -93,7 +93,7 @@ impl PushMessage {
         }
     }
 
-    /// Returns the messages for a change: one, unless its accounts do not fit.
+    /// Builds the push messages for a change: one, or several if its accounts do not fit in one.
     pub(super) fn of_change(mut change: StateChange) -> Vec<PushMessage> {
         let json = change.to_json().to_string();
         if json.len() > PLAINTEXT_BYTES_MAX && change.changed.len() > 1 {

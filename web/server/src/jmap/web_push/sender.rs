@@ -1,4 +1,4 @@
-//! The sender, which runs a task for each verified subscription while its node holds the lease.
+//! The push sender, which runs a task per verified subscription while its node holds the lease.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -30,13 +30,14 @@ use crate::jmap::{
 /// First byte of the keys that list the accounts with subscriptions.
 const INDEX_PREFIX: u8 = b'i';
 
-/// Maximum number of accounts that a new sender finds; the list takes about 3 MB.
+/// Maximum number of accounts with subscriptions that a new sender lists; they take about 3 MB.
 const ACCOUNTS_MAX: u32 = 200_000;
 
-/// Interval at which announcements are read.
+/// Interval at which the sender polls for announcements of changed subscriptions.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Retention of an announcement. It also allows a single read to return 600 announcements.
+/// Retention of an announcement of changed subscriptions. It also allows a single read to return
+/// 600 announcements.
 const ANNOUNCEMENT_RETENTION: Duration = Duration::from_secs(300);
 
 /// Interval at which all accounts are read again, in case an announcement was missed.
@@ -100,12 +101,13 @@ fn account_of(index_key: &[u8]) -> Option<AccountId> {
 struct Sender {
     server: Arc<JmapServer>,
     push: Arc<WebPush>,
-    /// Request as it was before the last scan; `None` if an account could not be read since.
+    /// The [`SenderRequest`] as read before the last scan of all accounts; `None` if reading an
+    /// account has failed since then.
     request: Option<SenderRequest>,
     /// Accounts whose subscriptions are to be read.
     due: VecDeque<AccountId>,
     running: HashMap<AccountId, Vec<RunningTask>>,
-    /// Tasks, each of which returns its account when its subscription has ended.
+    /// One task per subscription. Each returns its account's id when the subscription has ended.
     tasks: JoinSet<AccountId>,
 }
 

@@ -29,7 +29,7 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of messages that may follow the first in a burst, ignoring [`MESSAGE_INTERVAL`].
 const BURST: u32 = 10;
 
-/// Delay after a failure, which doubles with each further one.
+/// Initial backoff after a failed push. It doubles with each consecutive failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 
 /// Maximum delay after a failure, even if the push service asks for more.
@@ -42,11 +42,11 @@ pub(super) struct SubscriptionTask {
     account: AccountId,
     id: String,
     backoff: Duration,
-    /// Time at which the messages so far would have been sent at the average interval.
+    /// Rate limiter state: when the messages so far would have been sent at the average interval.
     paced_until: Instant,
 }
 
-/// Reason why changes are no longer followed.
+/// Reason why the task stopped following the account's changes.
 enum Interruption {
     /// The subscription or its login has ended.
     Ended,

@@ -52,7 +52,7 @@ struct Closing(CloseCode, &'static str);
 const REVOKED: Closing = Closing(CloseCode::Policy, "the login is no longer valid");
 const LOST: Closing = Closing(CloseCode::Away, "the connection has failed");
 
-/// Members that all client messages have.
+/// JSON properties common to all WebSocket messages from a client.
 #[derive(Deserialize)]
 struct Envelope {
     #[serde(rename = "@type")]

@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl MailboxSetter<'_> {
-    /// Rights of the user to a mailbox, or at the top level. A new child inherits them.
+    /// The user's rights to a mailbox, or to the top level. A new child mailbox inherits them.
     pub(super) fn rights(&self, mailbox: Option<MailboxId>) -> Rights {
         let Some(view) = &self.account.guest else {
             return Rights::ALL;
