@@ -195,8 +195,8 @@ impl MigrationService {
         {
             return refused(
                 "a forced rollback left items that may exist only in this cluster, and a new \
-                 migration would \
-                 delete them; see `mailrook migrate status`, save them, then pass --force",
+                 migration would delete them; see `mailrook migrate status`, save them, then pass \
+                 --force",
             );
         }
         let known = known.filter(|record| !record.has_ended());
@@ -207,8 +207,7 @@ impl MigrationService {
             (None, AccountHome::Here) => {
                 return Err(Refusal::Skipped(
                     "the account is already hosted in this cluster; to copy it from a back end, \
-                     first run `mailrook \
-                     backend assign`",
+                     first run `mailrook backend assign`",
                 ));
             }
             (None, AccountHome::Switching(_)) => {

@@ -18,8 +18,8 @@ use crate::{ChangeKind, Link, Problem, state::Account};
 const LOGINS_MAX: usize = 16;
 
 impl<'a> Planner<'a> {
-    /// Plans all changes to an entry's accounts except address changes. These form a separate step,
-    /// so that an address conflict cannot keep an account enabled.
+    /// Plans all changes to an entry's accounts except address changes. Addresses are changed in a
+    /// separate step, so that an address conflict cannot keep an account enabled.
     pub(super) fn update_accounts(&mut self, entry: &Entry<'a>) {
         if let (Some(_), Some(account)) = (entry.user, entry.account) {
             let id = entry.id.to_owned();

@@ -48,8 +48,8 @@ fn a_passwd_file_gives_hashes_quotas_and_states() {
         "2 a@a.test password MD5-CRYPT; quota 2.1 GB; 9 messages; disabled",
         "4 b@a.test password PLAIN; quota 1.0 MB",
         "5 c@a.test password MD5-CRYPT; disabled",
-        "6 d@a.test Failed: the password has no {SCHEME} prefix and is not a crypt(3) hash; name its \
-         scheme, such as --scheme PLAIN for plaintext",
+        "6 d@a.test Failed: the password has no {SCHEME} prefix and is not a crypt(3) hash; specify \
+         the password scheme, such as --scheme PLAIN for plaintext",
         "7 e@a.test no password",
         "8 e@a.test Skipped: repeats line 7",
         "9 E@a.test Failed: line 7 has the same address with different values",

@@ -286,8 +286,7 @@ impl Planner<'_> {
             if texts.any(|text| text.contains(from.as_str())) {
                 self.plan.warnings.push(format!(
                     "Some {what} refer to {from}, and will not match addresses in {to}: review \
-                     `mailrook \
-                     {list}`."
+                     `mailrook {list}`."
                 ));
             }
         }

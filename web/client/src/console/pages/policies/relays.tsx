@@ -110,7 +110,7 @@ function planRelay(form: Form) {
   const tls = TLS_POLICIES.find(([policy]) => policy === form.text("tls"))?.[0];
   const login = user ? { user, password: form.text("password") } : undefined;
   return plan({
-    effect: `Sends outbound mail of the ${senderText(sender)} through ${host}:${port}, replacing its current relay settings. Queued mail follows at its next attempt.`,
+    effect: `Sends outbound mail of the ${senderText(sender)} through ${host}:${port}, replacing its current relay settings. The change applies to queued mail at its next attempt.`,
     command: [
       "sending",
       "relay",
