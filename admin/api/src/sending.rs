@@ -12,7 +12,7 @@ use crate::{ScriptOwner, Secret};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SendingRequest {
-    /// Changes the limits of an account, a domain or the site, and returns the limits in effect.
+    /// Returns the limits of an account, a domain or the site, after applying any changes.
     Limits {
         owner: ScriptOwner,
         #[serde(default)]

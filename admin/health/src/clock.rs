@@ -37,7 +37,7 @@ pub fn clock_problems(host: &Domain, clock: &ClockStatus, log_lead: Duration) ->
                 "The clock of {host} is {off} its last known time: the server was off for that long, or the clock is wrong."
             ),
             "Check the date. If it is correct, this notice clears within an hour. For one day, \
-             the gap does not cause mail to bounce or backups to be pruned.",
+             the missing time does not count towards queue lifetime or backup retention.",
         );
     }
     if log_lead > CLOCK_JUMP_MIN {

@@ -132,7 +132,7 @@ impl RequestHandler {
     }
 
     /// Generates DKIM keys. A new key is active at once if no key of its algorithm is active;
-    /// otherwise it stays inactive until its DNS record is published.
+    /// otherwise it stays inactive until it is activated.
     async fn create_keys(
         &self,
         domain: &Domain,

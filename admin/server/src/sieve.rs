@@ -140,7 +140,7 @@ impl RequestHandler {
         Ok(info)
     }
 
-    /// Name of an active script that includes the owner's script `name`.
+    /// Name of a script that runs at delivery and includes the owner's script `name`.
     async fn includer(&self, scope: &Scope<'_>, name: &str) -> Result<Option<String>, SieveError> {
         match scope {
             Scope::Account(account) => self.sieve.includer(*account, name).await,

@@ -65,7 +65,7 @@ pub(crate) struct MessageDetails {
     /// In a Maildir, the keywords that have no flag letter in the file name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) keywords: Vec<String>,
-    /// In an mbox, the position in the POP3 listing.
+    /// Position of the message in the POP3 listing. Set only for messages in an mbox.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pop3_order: Option<u32>,
 }

@@ -1,6 +1,6 @@
 //! Early retries for destinations that have recovered. After an outage of several hours, deferred
 //! mail would wait up to three hours for its next attempt while new mail is delivered immediately.
-//! So when a host or destination accepts mail again, the jobs that were deferred during its outage
+//! So when a host or destination accepts mail again, the jobs that were deferred by its outage
 //! are retried.
 //!
 //! These jobs are identified by the result of their last attempt, which the store records for all

@@ -70,7 +70,7 @@ pub struct QuotaSummary {
     pub full: u64,
     /// Number of other accounts that use at least 95%.
     pub nearly_full: u64,
-    /// Accounts with the highest quota usage, with their usage in percent.
+    /// Fullest of the full and nearly full accounts, with their usage in percent.
     fullest: Vec<(u64, Address)>,
 }
 

@@ -20,7 +20,7 @@ impl Names {
         Names { into }
     }
 
-    /// Maps the source's folders, to local folders, preserving their order.
+    /// Maps the source's folders to local folders, preserving their order.
     pub(super) fn map_folders(&self, source: &Source, report: &mut Report) -> Vec<MappedFolder> {
         let foreign: Vec<_> = source
             .folders

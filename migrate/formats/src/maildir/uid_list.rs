@@ -21,7 +21,7 @@ pub(super) const DOVECOT_FILE: &str = "dovecot-uidlist";
 pub(super) struct UidList {
     pub(super) validity: Option<UidValidity>,
     pub(super) next: Option<Uid>,
-    /// True if the list is from Dovecot, which derives unlisted UIDLs from the UID.
+    /// True if the list is from Dovecot, which derives unlisted UIDLs from UID and UIDVALIDITY.
     pub(super) is_dovecot: bool,
     /// Messages by their unique name.
     pub(super) messages: SpillMap<Numbers>,
