@@ -122,7 +122,7 @@ async fn incomplete_answers_delete_nothing() {
     assert!(
         report.failures[0]
             .reason
-            .contains("counts 3 messages, but 2 are here")
+            .contains("counts 3 messages, but the local folder has 2")
     );
     assert_eq!(rig.here().await, before);
 
