@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::client::rig::{add_account, message, raise_level};
+use crate::client::rig::{add_account, closing::wait_for_close_at_end, message, raise_level};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions, RaftRole};
@@ -131,6 +131,7 @@ impl Cluster {
                 Err(error) => panic!("{error}"),
             }
         };
+        wait_for_close_at_end(self.dirs[&id].path());
         let reach = StoreClientDependencies {
             replicas: Arc::clone(&node) as _,
             network,

@@ -15,7 +15,9 @@ use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::{StoreClientOptions, state_machine_factory};
 use mailrook_types::{Flags, MailboxName, ShardId, Timestamp};
 
-use crate::client::rig::{add_account, client_of, message, open, raise_level};
+use crate::client::rig::{
+    add_account, client_of, closing::wait_for_close_at_end, message, open, raise_level,
+};
 
 #[tokio::test]
 async fn removed_mail_is_purged_on_idle_shards() {
@@ -98,6 +100,7 @@ async fn a_failing_shard_does_not_delay_the_others() {
     options.first_shards = 2;
     options.disk_reserve_bytes = 0;
     let node = Node::open(options, machines).await.unwrap();
+    wait_for_close_at_end(dir.path());
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
     let client = client_of(groups, StoreClientOptions::default()).await;
     let name = MailboxName::parse("Trash").unwrap();
@@ -165,6 +168,7 @@ async fn bodies_are_removed_sooner_on_a_full_disk() {
     options.first_shards = 2;
     options.disk_reserve_bytes = 0;
     let node = Node::open(options, machines).await.unwrap();
+    wait_for_close_at_end(dir.path());
     let groups = node.groups().map(|group| (group.shard(), group)).collect();
     let client = client_of(groups, StoreClientOptions::default()).await;
     let account = add_account(&client, "a").await;

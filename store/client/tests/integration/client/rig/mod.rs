@@ -1,5 +1,7 @@
 //! Real node for the client's tests, and helpers to fill it.
 
+pub mod closing;
+
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -27,7 +29,9 @@ pub async fn open(dir: &Path) -> Node {
     let mut options = NodeOptions::new(dir);
     options.first_shards = 2;
     options.disk_reserve_bytes = 0;
-    Node::open(options, state_machine_factory()).await.unwrap()
+    let node = Node::open(options, state_machine_factory()).await.unwrap();
+    closing::wait_for_close_at_end(dir);
+    node
 }
 
 pub async fn add_account(client: &StoreClient, name: &str) -> AccountId {
