@@ -5,6 +5,7 @@ import type { ConsoleSession, SignInOptions } from "./api-types.ts";
 import {
   ApiError,
   bearerToken,
+  endSession,
   isUnauthorized,
   messageOf,
   Notice,
@@ -43,9 +44,8 @@ async function signIn({ token, address, password, code }: Record<string, string>
 
 /** Rejects if the server could not end the session. */
 export async function signOut(): Promise<void> {
-  if (!bearerToken.value) await withRetries(() => send("DELETE", "session")).catch(ignoreUnauthorized);
-  location.hash = "";
-  session.value = null;
+  await endSession();
+  if (!session.peek()) location.hash = "";
 }
 
 export function SignIn() {

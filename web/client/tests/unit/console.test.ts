@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { type TestContext, test } from "node:test";
 import type { ClusterStatus } from "../../src/console/api-types.ts";
-import { call, session, UnknownOutcome } from "../../src/console/kit/api.ts";
+import { call, endSession, session, UnknownOutcome } from "../../src/console/kit/api.ts";
 import { commandLine, option } from "../../src/console/kit/command-line.ts";
 import { formatDuration, formatSize, parseDuration, parseSize, parseTime } from "../../src/console/kit/format.ts";
 import { allRows, nextRows } from "../../src/console/kit/paging.ts";
@@ -53,6 +53,21 @@ test("console: a read is not retried for the next administrator", async (t) => {
   await assert.rejects(read, { status: 401 });
   assert.deepEqual(unused, [200]);
   assert.equal(session.peek()?.name, "next");
+});
+
+test("console: a slow sign-out does not end the next administrator's session", async (t) => {
+  const unused = respondWith(t, 200, 503, 200);
+  // The response is late, or a retry is due.
+  for (let round = 0; round < 2; round++) {
+    session.value = { name: "first", grant: { role: "site", domains: null }, operations: [], node: "node1" };
+    const ended = endSession();
+    session.value = { ...session.value, name: "next" };
+    await ended;
+    assert.equal(session.peek()?.name, "next");
+  }
+  assert.deepEqual(unused, [200]);
+  await endSession();
+  assert.equal(session.peek(), null);
 });
 
 test("console: a shell reads a command line back as the same arguments", () => {

@@ -105,6 +105,17 @@ export async function refreshSession(): Promise<void> {
   if (hasChanged && session.peek() === known) session.value = current;
 }
 
+/** Ends the current session, and never one that begins before the server responds. Rejects if the server fails. */
+export async function endSession(): Promise<void> {
+  const caller = session.peek();
+  try {
+    if (!bearerToken.peek()) await withRetries(() => sendAs(caller, "DELETE", "session"));
+  } catch (error) {
+    if (!isUnauthorized(error)) throw error;
+  }
+  if (session.peek()?.name === caller?.name) session.value = null;
+}
+
 /** Calls an operation. Throws {@link ApiError}; status 401 also returns to the sign-in page. */
 export async function call<Id extends OperationId>(
   id: Id,
