@@ -71,6 +71,9 @@ async function newPage(locale = "en-GB"): Promise<Page> {
 const button = (page: Page, name: string | RegExp) => page.getByRole("button", { name });
 
 async function enterPassword(page: Page, user: string): Promise<void> {
+  // The provider shows its form while it still loads, and each response resets the form.
+  await page.locator("#username").waitFor();
+  await page.waitForLoadState("networkidle");
   await page.locator("#username").fill(user);
   await page.locator("#password").fill(PROVIDER_PASSWORD);
   await page.keyboard.press("Enter");
