@@ -3,6 +3,7 @@
 mod admission;
 mod basics;
 mod catch_up;
+mod closing;
 mod cluster;
 mod crash;
 mod damage;
@@ -17,6 +18,7 @@ mod import;
 mod log;
 mod log_consistency;
 mod machine;
+mod opening;
 mod power;
 mod recover;
 mod scrub;
@@ -30,7 +32,7 @@ use std::path::Path;
 
 use machine::machines;
 
-use super::{Node, NodeEnvironment, NodeOpenError, NodeOptions, StateMachineFactory, opening};
+use super::{Node, NodeEnvironment, NodeOpenError, NodeOptions, StateMachineFactory};
 
 /// Options with limits so small that new files, flushes and compactions happen within a test.
 fn options(dir: &Path) -> NodeOptions {

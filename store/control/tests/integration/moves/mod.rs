@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod accounts;
+#[path = "../../../../cluster/src/node/tests/closing.rs"]
+mod closing;
 mod edges;
 mod instructions;
 mod kills;

@@ -202,6 +202,7 @@ impl Cluster {
                 Err(error) => panic!("{error}"),
             }
         };
+        super::closing::wait_for_close_at_end(&options.data_dir);
         let reach = StoreClientDependencies {
             replicas: Arc::clone(&node) as _,
             network,

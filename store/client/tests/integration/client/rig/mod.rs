@@ -1,5 +1,6 @@
 //! Real node for the client's tests, and helpers to fill it.
 
+#[path = "../../../../../cluster/src/node/tests/closing.rs"]
 pub mod closing;
 
 use std::{

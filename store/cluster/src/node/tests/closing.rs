@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Delays the end of this test's thread until the node in `dir` has closed.
-pub fn wait_for_close_at_end(dir: &Path) {
+pub(crate) fn wait_for_close_at_end(dir: &Path) {
     let lock = DataDirLock(File::open(dir.join("LOCK")).unwrap());
     LOCKS.with_borrow_mut(|locks| locks.push(lock));
 }
