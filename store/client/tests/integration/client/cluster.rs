@@ -71,6 +71,13 @@ fn options(dir: &std::path::Path) -> NodeOptions {
     options
 }
 
+impl Drop for Cluster {
+    /// After a failed test, the hub's handlers would keep the nodes alive.
+    fn drop(&mut self) {
+        self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
+    }
+}
+
 impl Cluster {
     /// Starts `copies` nodes with replicas of all groups, and `more` nodes without any.
     async fn new(copies: usize, more: usize) -> Cluster {

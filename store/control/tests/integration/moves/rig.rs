@@ -76,6 +76,13 @@ fn options(dir: &std::path::Path) -> NodeOptions {
     options
 }
 
+impl Drop for Cluster {
+    /// After a failed test, the hub's handlers would keep the nodes alive.
+    fn drop(&mut self) {
+        self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
+    }
+}
+
 impl Cluster {
     /// Starts a cluster with two shards.
     pub async fn new(nodes: u64) -> Cluster {
