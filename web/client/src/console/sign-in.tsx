@@ -36,7 +36,11 @@ async function openSession(token: string): Promise<void> {
   session.value = await withRetries(() => send<ConsoleSession>("GET", "session"));
 }
 
+/** Sign-outs in flight. Their responses remove the session cookie, so a sign-in must wait for them. */
+let pendingSignOuts: Promise<unknown> = Promise.resolve();
+
 async function signIn({ token, address, password, code }: Record<string, string>): Promise<void> {
+  await pendingSignOuts;
   if (token !== undefined) return openSession(token.trim());
   bearerToken.value = "";
   session.value = await send<ConsoleSession>("POST", "session", { address: address?.trim(), password, code });
@@ -44,7 +48,9 @@ async function signIn({ token, address, password, code }: Record<string, string>
 
 /** Rejects if the server could not end the session. */
 export async function signOut(): Promise<void> {
-  await endSession();
+  const ended = endSession();
+  pendingSignOuts = Promise.allSettled([pendingSignOuts, ended]);
+  await ended;
   if (!session.peek()) location.hash = "";
 }
 
