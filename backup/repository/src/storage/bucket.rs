@@ -163,7 +163,7 @@ impl BucketStorage {
         if says(&[
             "QuotaExceeded",
             "InsufficientStorage",
-            "507 ",
+            "status code: 507 ",
             "StorageFull",
         ]) {
             return BackupError::Full { target };

@@ -188,6 +188,14 @@ fn failures_are_repeated_within_a_bound_and_explained() {
         failing_store(|_, _| response("403 Forbidden", "<Code>InvalidObjectState</Code>"));
     let error = open(&endpoint).to_string();
     assert!(error.contains("Glacier"), "{error}");
+
+    let (endpoint, _) = failing_store(|_, _| response("507 Insufficient Storage", ""));
+    let error = open(&endpoint);
+    assert!(matches!(error, BackupError::Full { .. }), "{error}");
+    // The same digits can end the name of a file.
+    let (endpoint, _) = failing_store(|_, _| response("400 Bad Request", "packs/ab507 failed"));
+    let error = open(&endpoint);
+    assert!(matches!(error, BackupError::Unreachable { .. }), "{error}");
 }
 
 fn response(status: &str, body: &str) -> &'static str {
