@@ -42,7 +42,11 @@ fn files_with_marker(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut folders = vec![dir.to_owned()];
     while let Some(folder) = folders.pop() {
-        let paths = fs::read_dir(folder).unwrap();
+        let paths = match fs::read_dir(&folder) {
+            // The running node has removed a temporary directory meanwhile.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound && folder != dir => continue,
+            listing => listing.unwrap(),
+        };
         for path in paths
             .map(|entry| entry.unwrap().path())
             .collect::<Vec<PathBuf>>()
