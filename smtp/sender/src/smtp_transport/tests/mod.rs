@@ -16,7 +16,10 @@ use mailrook_store_api::shard::TransportRequirements;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::RootCertStore;
-use tokio::{net::TcpListener, task::JoinSet};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    task::JoinSet,
+};
 
 use super::*;
 use crate::{
@@ -36,8 +39,8 @@ struct World {
     /// Received commands, each behind its host's number.
     heard: Arc<Mutex<Vec<String>>>,
     hosts: JoinSet<()>,
-    /// Reserves the port.
-    _port: TcpListener,
+    /// Reserves the port on all addresses. It does not listen, so the hosts can.
+    _port: TcpSocket,
 }
 
 /// MTA-STS policy of the test's domains.
@@ -52,9 +55,11 @@ impl MtaStsPolicyFetcher for Published {
 impl World {
     /// Creates `remote.test` with three hosts, none of which listens yet.
     async fn new() -> World {
-        let listener = TcpListener::bind("127.0.0.100:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
         let dns = TestDnsServer::start().await.unwrap();
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.set_reuseaddr(true).unwrap();
+        reserved.bind("0.0.0.0:0".parse().unwrap()).unwrap();
+        let port = reserved.local_addr().unwrap().port();
         dns.add_records(
             "remote.test MX 10 mx1.remote.test
              remote.test MX 20 mx2.remote.test
@@ -85,7 +90,7 @@ impl World {
             reports: None,
             heard: Arc::default(),
             hosts: JoinSet::new(),
-            _port: listener,
+            _port: reserved,
         }
     }
 
