@@ -115,18 +115,24 @@ async fn the_certificate_must_be_good_for_the_policys_host() {
 /// The server accepts no connection: its backlog is full.
 #[tokio::test]
 async fn a_dead_address_leaves_time_for_the_next() {
+    // Reserves the port on all addresses. It does not listen, so the two servers can.
+    let reserved = TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind("0.0.0.0:0".parse().unwrap()).unwrap();
+    let port = reserved.local_addr().unwrap().port();
     let dead = TcpSocket::new_v4().unwrap();
-    dead.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+    dead.set_reuseaddr(true).unwrap();
+    dead.bind(([127, 0, 0, 2], port).into()).unwrap();
     let dead = dead.listen(0).unwrap();
     let at = dead.local_addr().unwrap();
     let _first = TcpStream::connect(at).await.unwrap();
-    let alive = TcpListener::bind(("127.0.0.1", at.port())).await.unwrap();
+    let alive = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     let dns = FakeResolver::new();
     dns.add(NAME, RecordData::A([127, 0, 0, 2].into()))
         .add(NAME, RecordData::A([127, 0, 0, 1].into()));
     let fetcher = HttpsPolicyFetcher::new(Arc::new(dns), Arc::new(RootCertStore::empty()))
         .unwrap()
-        .with_port(at.port());
+        .with_port(port);
     let domain = DnsName::parse("example.test").unwrap();
     tokio::select! {
         fetched = fetcher.fetch(&domain) => panic!("{fetched:?}"),
