@@ -2,18 +2,21 @@
 
 use std::{
     env, fs,
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
+use tokio::net::TcpSocket;
+
 /// Running server with a bucket "mail".
 pub struct SeaweedFs {
     pub endpoint: String,
     server: Child,
     folder: tempfile::TempDir,
+    _ports: Vec<TcpSocket>,
 }
 
 impl SeaweedFs {
@@ -30,15 +33,11 @@ impl SeaweedFs {
             Self::SECRET
         );
         fs::write(&config, identity).unwrap();
-        // All at once, so that none is given twice.
-        let listeners: Vec<TcpListener> = (0..8)
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let ports: Vec<u16> = listeners
+        let reserved: Vec<TcpSocket> = (0..8).map(|_| reserve_port()).collect();
+        let ports: Vec<u16> = reserved
             .iter()
-            .map(|listener| listener.local_addr().unwrap().port())
+            .map(|socket| socket.local_addr().unwrap().port())
             .collect();
-        drop(listeners);
         let mut command = Command::new(program());
         command
             .args([
@@ -80,6 +79,7 @@ impl SeaweedFs {
             endpoint: format!("http://127.0.0.1:{}", ports[6]),
             server,
             folder,
+            _ports: reserved,
         };
         server.make_bucket(ports[6]);
         server
@@ -112,6 +112,14 @@ impl Drop for SeaweedFs {
         let _ = self.server.kill();
         let _ = self.server.wait();
     }
+}
+
+/// Reserves a port while the socket lives. It does not listen, so the server can.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket
 }
 
 /// `mailrook-dev` puts it among the tests' clients, if it is not installed.
