@@ -28,7 +28,7 @@ use rustls::{
 use tokio::{net::TcpListener, sync::Notify, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
-use crate::rig::{CLUSTER, Node, PATIENCE, certificate, credentials, options};
+use crate::rig::{CLUSTER, Node, PATIENCE, certificate, credentials, options, reserve_port};
 
 /// Signs the key in a request that begins with the right secret.
 struct Signer {
@@ -70,11 +70,7 @@ struct Joinable {
 
 async fn joinable(hold: Option<Arc<Notify>>) -> Joinable {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
-    let port = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let (_reserved, port) = reserve_port();
     let token = JoinToken::new(ca.fingerprint(), CLUSTER, vec![port.to_string()]).unwrap();
     let mut ours = options(credentials(&ca, 1, &[&ca]));
     let signer = Arc::new(Signer {
@@ -304,11 +300,7 @@ async fn concurrent_joins_are_limited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_node_is_no_refusal() {
-    let nobody = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let (_reserved, nobody) = reserve_port();
     let error = request_join(&nobody.to_string(), [7; 32], Bytes::new())
         .await
         .unwrap_err();

@@ -5,14 +5,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use mailrook_transport::{ClusterCa, ClusterNetwork, LinkState, NodeCallError, TrafficClass};
 use mailrook_types::NodeId;
-use tokio::{
-    net::TcpListener,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use crate::{
     proxy::Proxy,
-    rig::{CLUSTER, Node, PATIENCE, credentials, options, pair, soon},
+    rig::{CLUSTER, Node, PATIENCE, credentials, options, pair, reserve_port, soon},
     slow_clock::SlowClock,
 };
 
@@ -117,11 +114,7 @@ async fn changed_address_is_dialled_at_once() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let one = Node::start(options(credentials(&ca, 1, &[&ca]))).await;
     let two = Node::start(options(credentials(&ca, 2, &[&ca]))).await;
-    let nobody = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let (_reserved, nobody) = reserve_port();
     one.network.set_node_address(two.id, &nobody.to_string());
     one.until(two.id, LinkState::Refused).await;
     one.network
@@ -189,11 +182,7 @@ async fn paused_peer_is_silent_and_keeps_its_connections() {
 #[tokio::test]
 async fn silence_shows_among_many_peers_to_those_who_ask() {
     let (one, two, proxy) = through_a_proxy().await;
-    let nobody = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let (_reserved, nobody) = reserve_port();
     // With so many peers, an unwatched one gets a ping every five seconds.
     for peer in 1_000..1_320 {
         one.network

@@ -20,7 +20,7 @@ use mailrook_transport::{
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::{
-    net::TcpListener,
+    net::{TcpListener, TcpSocket},
     sync::{Notify, broadcast},
     time::{Instant, timeout},
 };
@@ -32,6 +32,15 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn soon() -> Instant {
     Instant::now() + PATIENCE
+}
+
+/// Reserves a port while the socket lives. Connections are refused until a node listens there.
+pub fn reserve_port() -> (TcpSocket, SocketAddr) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 /// Handler for `echo …`, `fail …`, `panic`, `reply <bytes>`, `wait` and `count`. It echoes streams, or reads
