@@ -21,7 +21,7 @@ use super::{HeldPorts, ProcessTree, http_get, wait_until};
 
 /// Timeout of the start: keys and password hashes of 100 accounts on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Reserved ports, at least as many as a node uses.
+/// Reserved ports, at least two more than a node uses.
 const NODE_PORTS: u16 = 20;
 /// Timeout of a graceful stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -351,6 +351,7 @@ impl Node {
             child.wait()?;
         }
         for index in 0..self.info.nodes.len() {
+            self.move_to_held_ports(index)?;
             let config = &self.info.config[index];
             fs::write(config, fs::read_to_string(config)? + "\n" + settings)?;
             self.serve(index)?;
@@ -363,6 +364,30 @@ impl Node {
             ready.map_err(|error| io::Error::other(format!("{error}\n{}", self.log_tail())))?;
         }
         Ok(())
+    }
+
+    /// Moves ManageSieve and the console of a stopped node to reserved ports. `mailrook dev` gives
+    /// them ephemeral ports, which another test can get while the node is down.
+    fn move_to_held_ports(&mut self, index: usize) -> io::Result<()> {
+        let Some(held) = &self._ports else {
+            return Ok(());
+        };
+        // `mailrook dev` leaves the end of the range unused.
+        let end = held.base + NODE_PORTS * self.options.nodes;
+        let managesieve = end - 2 * (index as u16 + 1);
+        let console = managesieve + 1;
+        let config = &self.info.config[index];
+        let mut text = String::new();
+        for line in fs::read_to_string(config)?.lines() {
+            text += &match line.split_once(" = ") {
+                Some(("managesieve", _)) => format!("managesieve = [\"127.0.0.1:{managesieve}\"]"),
+                Some(("listen_tls", _)) => format!("listen_tls = [\"127.0.0.1:{console}\"]"),
+                _ => line.to_owned(),
+            };
+            text.push('\n');
+        }
+        self.info.nodes[index].ports.managesieve = managesieve;
+        fs::write(config, text)
     }
 
     /// Kills one of several nodes as a power failure would. After [`Node::restart_with`], nothing
