@@ -23,7 +23,7 @@ use mailrook_setup::{CertificateSubject, SERVICES, SelfSignedCertificateFiles};
 use mailrook_transport::JoinToken;
 use mailrook_types::NodeRole;
 use tokio::{
-    net::UnixStream,
+    net::{TcpSocket, UnixStream},
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
 };
@@ -63,6 +63,8 @@ struct ClusterProcess {
     config: Config,
     ports: Vec<u16>,
     child: Option<Child>,
+    /// Reserves the ports until the node starts, and while it is down.
+    _reserved: Vec<TcpSocket>,
 }
 
 /// Runs the cluster until it is stopped.
@@ -231,6 +233,15 @@ fn with_taken_replaced(ports: &[u16]) -> Option<Vec<u16>> {
     ports.filter(|_| replaced)
 }
 
+/// Binds a port without listening. The kernel then assigns it to no program that asks for any free
+/// port, while the node can still bind it with `SO_REUSEADDR`.
+fn reserve(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
+}
+
 fn own_folder(folder: &Path, number: u32) -> PathBuf {
     folder.join(format!("node{number}"))
 }
@@ -244,6 +255,8 @@ fn prepare(
     ports: Vec<u16>,
     level: &str,
 ) -> Result<ClusterProcess, String> {
+    // A port that is in use shows when the node starts.
+    let reserved = ports.iter().flat_map(|port| reserve(*port)).collect();
     let own = own_folder(folder, number);
     make_data_dir(&own, None).map_err(|error| error.to_string())?;
     let roles = match number <= arguments.nodes {
@@ -264,6 +277,7 @@ fn prepare(
         config,
         ports,
         child: None,
+        _reserved: reserved,
     })
 }
 
