@@ -122,9 +122,10 @@ impl TestDnsServer {
     async fn with_signer(signer: Arc<RootSigner>) -> io::Result<TestDnsServer> {
         let mut attempts = 0;
         let (udp, tcp) = loop {
-            let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-            match TcpListener::bind(udp.local_addr()?).await {
-                Ok(tcp) => break (udp, tcp),
+            // TCP first: binding a given TCP port also succeeds if another test has reserved it.
+            let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+            match UdpSocket::bind(tcp.local_addr()?).await {
+                Ok(udp) => break (udp, tcp),
                 Err(error) if attempts == PORT_ATTEMPTS => return Err(error),
                 Err(_) => attempts += 1,
             }
