@@ -111,9 +111,10 @@ fn every_node_knows_a_change_of_the_directory_once_it_has_returned() {
     }
 }
 
-/// Entry of a node in `node list`: its roles without a store, and its number of replicas.
-fn shown(dev: &Dev, name: &str) -> Result<(Value, u64), String> {
-    let (code, listed, said) = dev.admin_of(0, &["node", "list", "--json"]);
+/// Entry of a node in `node list` at node `asked`: its roles without a store, and its number of
+/// replicas.
+fn shown(dev: &Dev, asked: usize, name: &str) -> Result<(Value, u64), String> {
+    let (code, listed, said) = dev.admin_of(asked, &["node", "list", "--json"]);
     if code != 0 {
         return Err(said);
     }
@@ -139,24 +140,25 @@ fn a_store_is_taken_up_and_given_up_again() {
     let (user, password) = user_of(&dev);
     let (user, password) = (user.to_owned(), password.to_owned());
     deliver(dev.port_of(FRONT, "smtp"), &user, "hello");
-    assert_eq!(shown(&dev, "node4"), Ok((without.clone(), 0)));
+    assert_eq!(shown(&dev, 0, "node4"), Ok((without.clone(), 0)));
     assert_eq!(dev.end(Signal::TERM), Some(0));
 
     let dev = start("4", "0");
-    until("copies", || match shown(&dev, "node4")? {
+    until("copies", || match shown(&dev, 0, "node4")? {
         (Value::Null, 1..) => Ok(()),
         other => Err(format!("{other:?}")),
     });
     let (code, _, said) = dev.admin_of(0, &["node", "drain", "node4"]);
     assert_eq!(code, 0, "{said}");
-    until("no copies", || match shown(&dev, "node4")? {
+    // Another node also lists no replicas if this one's report is late.
+    until("no copies", || match shown(&dev, FRONT, "node4")? {
         (Value::Null, 0) => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_eq!(dev.end(Signal::TERM), Some(0));
 
     let dev = start("3", "1");
-    until("no store", || match shown(&dev, "node4")? {
+    until("no store", || match shown(&dev, 0, "node4")? {
         (roles, 0) if roles == without => Ok(()),
         other => Err(format!("{other:?}")),
     });
