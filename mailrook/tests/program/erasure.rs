@@ -100,10 +100,25 @@ fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
         assert!(!has_marker(&machines, name, DELETED), "{name}");
         assert!(has_marker(&machines, name, KEPT), "{name}");
     }
-    assert!(ok(&mut login(node), "FETCH 1 BODY[TEXT]").contains(KEPT));
+    // The body cache admits the message on its second read, and answers the third.
+    let mut imap = login(node);
+    for _ in 0..3 {
+        assert!(ok(&mut imap, "FETCH 1 BODY[TEXT]").contains(KEPT));
+    }
     let metrics = http(node.port("http"), "/metrics").1;
     assert!(
         metrics.contains("mailrook_shard_garbage_bytes{shard=\"1\"} 0\n"),
         "{metrics}"
     );
+    for name in ["hits_total", "misses_total", "bytes"] {
+        let value = |cache: &str| -> Option<u64> {
+            let series = format!("mailrook_cache_{name}{{cache=\"{cache}\"}} ");
+            let found = metrics.lines().find_map(|line| line.strip_prefix(&series));
+            found?.parse().ok()
+        };
+        assert!(value("body") > Some(0), "{name}: {metrics}");
+        for cache in ["directory", "index"] {
+            assert!(value(cache).is_some(), "{name} of {cache}: {metrics}");
+        }
+    }
 }
