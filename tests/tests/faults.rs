@@ -198,11 +198,13 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
         let named =
             format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
         for node in cluster.numbers() {
+            // A single status also calls a node unreachable whose report is two seconds late.
             until(|| {
                 let problems = problems_at(cluster, node);
-                problems.contains(&named) && problems.contains(&format!("Losing {relay} stops"))
+                problems.contains(&named)
+                    && problems.contains(&format!("Losing {relay} stops"))
+                    && !problems.contains("node replace")
             });
-            assert!(!problems_at(cluster, node).contains("node replace"));
             assert_eq!(cluster.member(node).not_ready_because(), None);
         }
         cluster.heal().unwrap();
