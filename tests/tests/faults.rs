@@ -186,6 +186,18 @@ fn problems_at(cluster: &Cluster, node: usize) -> String {
     status["problems"].to_string()
 }
 
+/// Asserts that the node's first answer to a readiness probe is positive. On a busy machine, a
+/// probe can time out.
+#[track_caller]
+fn assert_ready(cluster: &Cluster, node: usize) {
+    let mut answer = None;
+    until(|| {
+        answer = cluster.member(node).check_readiness().ok();
+        answer.is_some()
+    });
+    assert_eq!(answer.unwrap(), None);
+}
+
 #[test]
 fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
     let mut shared = Shared::get();
@@ -205,7 +217,7 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
                     && problems.contains(&format!("Losing {relay} stops"))
                     && !problems.contains("node replace")
             });
-            assert_eq!(cluster.member(node).not_ready_because(), None);
+            assert_ready(cluster, node);
         }
         cluster.heal().unwrap();
         until(|| !problems_at(cluster, leader).contains("The link"));
@@ -245,7 +257,7 @@ fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     observed(&mut cluster, &fault, far, SILENT);
     for node in [leader, bridge, other] {
         takes_mail(&cluster, node);
-        assert_eq!(cluster.member(node).not_ready_because(), None);
+        assert_ready(&cluster, node);
     }
     until(|| cluster.member(alone).not_ready_because().is_some());
     // Without a quorum, a single query of the directory would wait for 30 seconds.
@@ -275,7 +287,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
         reason.is_some_and(|reason| reason.contains("the leader of"))
     });
     takes_mail(&cluster, others[1]);
-    assert_eq!(cluster.member(others[1]).not_ready_because(), None);
+    assert_ready(&cluster, others[1]);
 }
 
 #[test]

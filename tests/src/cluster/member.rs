@@ -256,12 +256,18 @@ impl Member {
 
     /// Reason in `/readyz` why the node is not ready; `None` if it is.
     pub fn not_ready_because(&self) -> Option<String> {
-        let answer = self.space.within(|| http_get(PORTS.http, "/readyz"));
-        match answer.and_then(|answer| answer) {
-            Ok(text) if text.starts_with("HTTP/1.1 200") => None,
-            Ok(text) => Some(text.rsplit("\r\n\r\n").next().unwrap_or("").to_owned()),
-            Err(error) => Some(error.to_string()),
+        self.check_readiness()
+            .unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    /// Like [`Member::not_ready_because`], but fails if the node does not answer.
+    pub fn check_readiness(&self) -> io::Result<Option<String>> {
+        let text = self.space.within(|| http_get(PORTS.http, "/readyz"))??;
+        if text.starts_with("HTTP/1.1 200") {
+            return Ok(None);
         }
+        let reason = text.rsplit("\r\n\r\n").next().unwrap_or("");
+        Ok(Some(reason.to_owned()))
     }
 
     /// Last lines of its log.
