@@ -34,6 +34,8 @@ struct Entry {
     digest: [u8; 32],
     places: BTreeSet<Place>,
     flags: BTreeSet<FlagSet>,
+    /// True while a change of flags is unanswered, even one to the present flags.
+    is_flagging: bool,
     /// Mailbox and UID, if known.
     known: Option<(String, u32)>,
     modseq: u64,
@@ -146,6 +148,7 @@ impl Ledger {
             digest: body_digest(message),
             places: [None, Some(mailbox.to_owned())].into(),
             flags: [flags].into(),
+            is_flagging: false,
             known: None,
             modseq: 0,
         };
@@ -239,6 +242,7 @@ impl Ledger {
     pub fn flagging(&mut self, id: &str, flags: FlagSet) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.flags.insert(flags);
+            entry.is_flagging = true;
         }
     }
 
@@ -246,6 +250,7 @@ impl Ledger {
     pub fn flagged(&mut self, id: &str, flags: FlagSet, modseq: Option<u64>) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.flags = [flags].into();
+            entry.is_flagging = false;
             entry.modseq = entry.modseq.max(modseq.unwrap_or(0));
         }
     }
@@ -269,7 +274,7 @@ impl Ledger {
     /// a command may still take effect, even after later ones.
     pub fn settled(&self, mailbox: &str) -> Vec<(String, Option<u32>)> {
         let mut here = self.certain(mailbox);
-        here.retain(|(id, _)| self.entries[id].flags.len() == 1);
+        here.retain(|(id, _)| !self.entries[id].is_flagging);
         here
     }
 
@@ -452,6 +457,7 @@ fn check_one(
     }
     entry.places = [Some(mailbox.to_owned())].into();
     entry.flags = [message.flags.clone()].into();
+    entry.is_flagging = false;
     entry.known = Some((mailbox.to_owned(), message.uid));
     entry.modseq = modseq;
 }
@@ -635,6 +641,16 @@ mod tests {
             text.contains("UIDVALIDITY") && text.contains("HIGHESTMODSEQ"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn an_unanswered_store_of_the_present_flags_unsettles_a_message() {
+        let mut l = ledger(&["x"]);
+        l.arrived("x", Some(1));
+        l.flagging("x", Vec::new());
+        assert!(l.settled("INBOX").is_empty());
+        assert_eq!(complaints(&mut l, &[seen(&[(1, "x")], 2)]), "");
+        assert_eq!(l.settled("INBOX").len(), 1);
     }
 
     #[test]
