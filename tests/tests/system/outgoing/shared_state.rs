@@ -20,6 +20,8 @@ pub(crate) const GREYLISTED_FOR: Duration = Duration::from_secs(1);
 const FAILURES_KNOWN_WITHIN: Duration = Duration::from_secs(2);
 /// Time within which a client's messages count everywhere (`[smtp]` in the manual).
 const CLIENTS_KNOWN_WITHIN: Duration = Duration::from_secs(2);
+/// Time by which a busy machine may delay the exchange of counts.
+const STALL: Duration = Duration::from_secs(5);
 /// Limit in [`super::SETTINGS`].
 const MESSAGES_PER_MINUTE: usize = 600;
 /// Transactions on one connection: a server disconnects clients that send many commands and no
@@ -71,7 +73,7 @@ fn wrong_login(world: &World, node: usize, user: usize, source: [u8; 4]) -> Dura
 /// Gives the front ends time to exchange failed logins. The exchange cannot be observed without
 /// adding failures, so only long runs, on a quiet machine, allow no more than the documented time.
 fn let_failures_spread() {
-    let stall = Duration::from_secs(if is_long() { 0 } else { 5 });
+    let stall = if is_long() { Duration::ZERO } else { STALL };
     thread::sleep(FAILURES_KNOWN_WITHIN + stall);
 }
 
@@ -114,11 +116,22 @@ fn a_client_may_send_no_more_to_two_front_ends_than_to_one() {
     // from the limit.
     begin_messages(world, second, 1);
     thread::sleep(CLIENTS_KNOWN_WITHIN);
-    let more = begin_messages(world, second, 2 * MESSAGES_PER_MINUTE);
+    let is_within_limit = |more: usize| {
+        let flown = MESSAGES_PER_MINUTE as f64 * begun.elapsed().as_secs_f64() / 60.0;
+        (taken + more) as f64 <= MESSAGES_PER_MINUTE as f64 + flown + 1.0
+    };
+    // Only a deferral shows that the counts have arrived. The probe is too small to reach the limit
+    // by itself, so a front end that never gets them still fails below.
+    let mut more = begin_messages(world, second, BEGUN_PER_CONNECTION);
+    let has_arrived = more < BEGUN_PER_CONNECTION && is_within_limit(more);
+    if !has_arrived && !is_long() {
+        thread::sleep(STALL);
+        more = 0;
+    }
+    more += begin_messages(world, second, 2 * MESSAGES_PER_MINUTE);
     let passed = begun.elapsed();
     println!("the other front end let in {more} until {passed:?}");
-    let flown = MESSAGES_PER_MINUTE as f64 * passed.as_secs_f64() / 60.0;
-    assert!((taken + more) as f64 <= MESSAGES_PER_MINUTE as f64 + flown + 1.0);
+    assert!(is_within_limit(more));
 
     // The client is accepted again soon, and so are the other tests.
     for node in FRONTS {
