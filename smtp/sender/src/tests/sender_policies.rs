@@ -125,8 +125,17 @@ impl Site {
     }
 }
 
+/// Waits for the next hour if it is about to begin, because the sending counters restart then.
+async fn avoid_hour_boundary() {
+    let seconds_left = 3_600 - Timestamp::now().since_epoch().as_secs() % 3_600;
+    if seconds_left <= 15 {
+        tokio::time::sleep(Duration::from_secs(seconds_left)).await;
+    }
+}
+
 #[tokio::test]
 async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
+    avoid_hour_boundary().await;
     let site = Site::new().await;
     let spike = SendingLimit::HoldRecipients;
     site.set_limit(PolicySubject::Site, spike, 2).await;
@@ -171,6 +180,7 @@ async fn a_spike_holds_outbound_mail_and_a_release_lasts() {
 
 #[tokio::test]
 async fn counts_of_all_front_ends_add_up() {
+    avoid_hour_boundary().await;
     let site = Site::new().await;
     let owner = PolicySubject::Domain(domain("example.test"));
     site.set_limit(owner, SendingLimit::HoldRecipients, 3).await;
@@ -187,6 +197,7 @@ async fn counts_of_all_front_ends_add_up() {
 
 #[tokio::test]
 async fn bounces_of_submitted_mail_cause_a_hold() {
+    avoid_hour_boundary().await;
     let site = Site::new().await;
     site.set_limit(PolicySubject::Site, SendingLimit::HoldBounces, 1)
         .await;
