@@ -92,18 +92,17 @@ pub(super) async fn sign_in(
     }
 }
 
-/// Ends the session. The browser drops its cookie even if the store is unavailable.
+/// Ends the session. After a failure the browser keeps its cookie, which a retry needs.
 pub(super) async fn sign_out(
     State(entry_point): EntryPoint,
     SameOrigin(client): SameOrigin,
     headers: HeaderMap,
-) -> Response {
-    let ended = match cookie(&headers, CONSOLE_COOKIE) {
-        Some(cookie) => end(&entry_point, cookie, &client).await,
-        None => Ok(()),
-    };
+) -> Result<Response, HttpError> {
+    if let Some(cookie) = cookie(&headers, CONSOLE_COOKIE) {
+        end(&entry_point, cookie, &client).await?;
+    }
     let removal = [(header::SET_COOKIE, session_cookie("", Duration::ZERO))];
-    (removal, ended.map(|()| Json(DONE))).into_response()
+    Ok((removal, Json(DONE)).into_response())
 }
 
 /// Starts a session if the user is an administrator, and returns it with its `Set-Cookie` value.

@@ -54,6 +54,23 @@ async fn sign_in_needs_password_and_second_factor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failed_sign_out_keeps_the_cookie_for_a_retry() {
+    let node = Node::with_administrator().await;
+    let cookie = node.new_session().await;
+    let sign_out = || request("DELETE", "/v1/session").header(cookie.0, &cookie.1);
+
+    node.store.set_reachable(false);
+    let failed = node.send(sign_out(), "").await;
+    failed.assert_error(503, "cannot be verified");
+    assert!(!failed.headers.contains_key("set-cookie"));
+
+    node.store.set_reachable(true);
+    let (_, removal) = node.send(sign_out(), "").await.cookie();
+    assert_eq!(removal, format!("{CONSOLE_COOKIE}="));
+    assert_eq!(node.get("/v1/session", &cookie).await.status, 401);
+}
+
+#[tokio::test(start_paused = true)]
 async fn repeated_wrong_passwords_are_delayed() {
     let node = Node::with_administrator().await;
     let start = tokio::time::Instant::now();
