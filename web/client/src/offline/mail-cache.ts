@@ -8,6 +8,8 @@ import { removeSnapshot, writeSnapshot } from "./snapshot.ts";
 const ROWS_KEPT = 500;
 const ROWS_AT_ONCE = 40;
 const INTERVAL_MS = 60_000;
+/** Delay before the next attempt while the server is slow or unreachable. */
+const RETRY_DELAY_MS = 1_000;
 
 async function takeSnapshot(app: App): Promise<void> {
   const mailboxId = app.store.mailboxByRole("inbox")?.id;
@@ -33,13 +35,14 @@ async function takeSnapshot(app: App): Promise<void> {
 
 export async function syncMailCache(app: App): Promise<void> {
   let kept = -1;
-  for (;;) {
-    const revision = app.store.revision.peek();
-    const isNew = revision !== kept && unansweredSince.peek() === null;
+  while (!app.isStopped) {
+    if (settings.value.keepsMail && unansweredSince.peek() !== null) {
+      await sleep(RETRY_DELAY_MS);
+      continue;
+    }
     if (!settings.value.keepsMail) await removeSnapshot().catch(() => {});
-    else if (isNew) await takeSnapshot(app).catch(() => {});
+    else if (app.store.revision.peek() !== kept) await takeSnapshot(app).catch(() => {});
     kept = app.store.revision.peek();
     await sleep(INTERVAL_MS);
-    if (app.isStopped) return;
   }
 }
