@@ -70,10 +70,20 @@ async function newPage(locale = "en-GB"): Promise<Page> {
 
 const button = (page: Page, name: string | RegExp) => page.getByRole("button", { name });
 
+/**
+ * Runs in the provider's page. True after several polls without a request, since jQuery starts the next one in a timer.
+ * Playwright's `networkidle` would not do: it fires once, at any pause of half a second.
+ */
+function isProviderIdle(): boolean {
+  const scope = window as unknown as { jQuery: { active: number }; idlePolls?: number };
+  scope.idlePolls = scope.jQuery.active > 0 ? 0 : (scope.idlePolls ?? 0) + 1;
+  return scope.idlePolls > 3;
+}
+
 async function enterPassword(page: Page, user: string): Promise<void> {
   // The provider shows its form while it still loads, and each response resets the form.
   await page.locator("#username").waitFor();
-  await page.waitForLoadState("networkidle");
+  await page.waitForFunction(isProviderIdle, undefined, { polling: 10 });
   await page.locator("#username").fill(user);
   await page.locator("#password").fill(PROVIDER_PASSWORD);
   await page.keyboard.press("Enter");
