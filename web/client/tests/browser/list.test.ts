@@ -113,6 +113,9 @@ test("emptying the trash during an outage spares mail that is put there later", 
   await page.goto(`${page.url().split("#")[0]}#/trash`);
   await page.getByRole("heading", { name: "Trash" }).waitFor();
   await row(1).getByText("Early").waitFor();
+  // The code of dialogs is loaded after the rows, and the outage must not cut it off.
+  await button("New folder").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Cancel" }).click();
   server.isDown = true;
   await button("More").click();
   await button("Delete all for good").click();
