@@ -48,6 +48,8 @@ afterEach(() => page.context().close());
 
 const subjects = () => page.locator(".row-subject").allTextContents();
 const button = (name: string) => page.getByRole("button", { name, exact: true });
+const outboxEmptied = () =>
+  page.waitForFunction(() => !Object.keys(localStorage).some((key) => key.includes("outbox")));
 
 async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
   for (let wait = 0; !(await condition()); wait += 20) {
@@ -71,6 +73,8 @@ test("reading marks as read; archiving goes on to the next message, and can be u
   await page.keyboard.press("z");
   await page.getByRole("heading", { name: first.replace("Re: ", "") }).waitFor();
   assert.equal((await subjects())[0], first);
+  // The next test needs this conversation in the server's inbox.
+  await outboxEmptied();
 });
 
 test("keys lead through a conversation, and select all rows", async () => {
@@ -240,7 +244,7 @@ test("an invitation is answered once, though the page is closed at once and the 
   jmap.forgetAnswers();
   await page.goto(address);
   await page.locator(".row time").first().waitFor();
-  await page.waitForFunction(() => !Object.keys(localStorage).some((key) => key.includes("outbox")));
+  await outboxEmptied();
   assert.equal(jmap.sent.length, sent + 1);
 });
 
