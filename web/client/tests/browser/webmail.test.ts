@@ -477,7 +477,8 @@ test("without any server, the page opens with the latest mail, and changes wait"
   await page.locator(".answers").waitFor();
   await page.keyboard.press("e");
   await page.locator(".notice").getByText("Archived").waitFor();
+  jmap.requests.length = 0;
   server.isDown = false;
-  await until(() => jmap.requests.at(-1)?.includes("Email/query") ?? false);
+  await until(() => /Email\/set.*Email\/query/.test(jmap.requests.join()));
   assert.ok(!(await subjects()).includes(first));
 });
