@@ -8,6 +8,7 @@ import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { DOT } from "../server/mail.ts";
+import { typeSequence } from "./key-sequence.ts";
 
 let server: WebServer;
 let browser: Browser;
@@ -295,7 +296,7 @@ test("a selection takes the rows that were never loaded", async () => {
 
   await page.getByRole("link", { name: "Archive" }).click();
   await page.locator(".row time").first().waitFor();
-  await page.keyboard.type("*a");
+  await typeSequence(page, "*a");
   await page.getByText(/^2,\d+ selected/).waitFor();
   await page.keyboard.press("#");
   await until(() => total("archive") === 0);

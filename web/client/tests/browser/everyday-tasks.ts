@@ -4,6 +4,7 @@ import { readFile } from "node:fs/promises";
 import type { Page } from "playwright-core";
 import type { Mailbox } from "../../src/jmap/types.ts";
 import type { Account, Cluster } from "../server/cluster.ts";
+import { typeSequence } from "./key-sequence.ts";
 
 export interface Place {
   page: Page;
@@ -148,8 +149,7 @@ export const TASKS: Record<string, (place: Place) => Promise<void>> = {
     await page.keyboard.press("Enter");
     await page.getByRole("heading", { name: /^Results/ }).waitFor();
     await open(place, "Summer");
-    await page.keyboard.press("g");
-    await page.keyboard.press("i");
+    await typeSequence(page, "gi");
     await page.getByRole("heading", { name: "Inbox" }).waitFor();
   },
 

@@ -7,6 +7,7 @@ import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { expectAccessible } from "./accessibility.ts";
+import { typeSequence } from "./key-sequence.ts";
 
 let server: WebServer;
 let browser: Browser;
@@ -85,14 +86,14 @@ test("a deselected row stays, and emptying the trash asks first", async () => {
   server.jmap.deliver("Keep me", "Two");
   await row(1).locator(".row-members", { hasText: "2" }).waitFor();
   await row(1).getByText("Keep me").waitFor();
-  await page.keyboard.type("*a");
+  await typeSequence(page, "*a");
   await row(1).getByRole("checkbox").uncheck();
   await page.keyboard.press("#");
   await notice("Moved to trash");
   assert.equal(folder("Inbox").totalEmails, 2);
   await link("Trash").click();
   await page.getByText(/^[\d,]{3,} conversations/).waitFor();
-  await page.keyboard.type("*a#");
+  await typeSequence(page, "*a#");
   await page.getByRole("dialog").waitFor();
   await expectAccessible(page);
   // Cancel has the focus.

@@ -8,6 +8,7 @@ import { launchChromium } from "../server/chromium.ts";
 import { WebServer } from "../server/http.ts";
 import { JmapServer } from "../server/jmap.ts";
 import { allTricks, hostileHtml } from "./hostile-html.ts";
+import { typeSequence } from "./key-sequence.ts";
 
 /** Those that are read one by one; `hostile.test.ts` has many more. */
 const HOSTILE_MESSAGES = process.env.MAILROOK_LONG ? 25 : 8;
@@ -90,10 +91,10 @@ test("keys lead through a conversation, and select all rows", async () => {
   assert.equal(await folded.count(), count - 1);
   await page.keyboard.press("n");
   assert.equal(await focused.textContent(), await page.locator(".message").nth(1).textContent());
-  await page.keyboard.type("u*a");
+  await typeSequence(page, "u*a");
   const selected = page.getByText(`${await page.locator(".row").first().getAttribute("aria-setsize")} selected`);
   await selected.waitFor();
-  await page.keyboard.type("*n");
+  await typeSequence(page, "*n");
   await selected.waitFor({ state: "detached" });
 });
 
@@ -145,7 +146,7 @@ test("selected mail that was taken out of the trash elsewhere is not deleted for
   await page.goto(`${address}#/trash`);
   await page.reload();
   await page.getByText("Rescued").waitFor();
-  await page.keyboard.type("*a");
+  await typeSequence(page, "*a");
   call("Email/set", { update: { [rescued]: into("archive") } });
   await page.keyboard.press("#");
   await page.getByText("Deleted for good").waitFor();
