@@ -103,7 +103,7 @@ async function download({ blobId }: Pick<BodyPart, "blobId">): Promise<Buffer> {
   const { accountId } = await cluster.call<{ accountId: Id }>(account, "Email/query", { limit: 1 });
   const bytes = await page.evaluate(async (url) => {
     const response = await fetch(url, { headers: { "X-Mailrook": "1" } });
-    return [...new Uint8Array(await response.arrayBuffer())];
+    return new Uint8Array(await response.arrayBuffer());
   }, `/jmap/download/${accountId}/${blobId}/part`);
   return Buffer.from(bytes);
 }
