@@ -2,11 +2,16 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::client::rig::{add_account, closing::wait_for_close_at_end, message, raise_level};
+use crate::client::rig::{
+    add_account,
+    closing::{remove_after_close, wait_for_close_at_end},
+    message, raise_level,
+};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{CommitPosition, ConsensusGroup, Node, NodeOptions, RaftRole};
@@ -75,6 +80,7 @@ impl Drop for Cluster {
     /// After a failed test, the hub's handlers would keep the nodes alive.
     fn drop(&mut self) {
         self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
+        remove_after_close(mem::take(&mut self.dirs).into_values());
     }
 }
 

@@ -8,6 +8,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tempfile::TempDir;
+
 /// Longest wait for one node to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -23,13 +25,25 @@ impl Drop for DataDirLock {
     }
 }
 
+/// Nodes that a test has opened. The directories are dropped after the locks.
+#[derive(Default)]
+struct OpenedNodes {
+    locks: Vec<DataDirLock>,
+    dirs: Vec<TempDir>,
+}
+
 thread_local! {
     /// Dropped with the test's thread: after its runtime, whose tasks may hold a node's stores.
-    static LOCKS: RefCell<Vec<DataDirLock>> = RefCell::default();
+    static OPENED: RefCell<OpenedNodes> = RefCell::default();
 }
 
 /// Delays the end of this test's thread until the node in `dir` has closed.
 pub(crate) fn wait_for_close_at_end(dir: &Path) {
     let lock = DataDirLock(File::open(dir.join("LOCK")).unwrap());
-    LOCKS.with_borrow_mut(|locks| locks.push(lock));
+    OPENED.with_borrow_mut(|opened| opened.locks.push(lock));
+}
+
+/// Delays the removal of `dirs` until the nodes given to [`wait_for_close_at_end`] have closed.
+pub(crate) fn remove_after_close(dirs: impl IntoIterator<Item = TempDir>) {
+    OPENED.with_borrow_mut(|opened| opened.dirs.extend(dirs));
 }

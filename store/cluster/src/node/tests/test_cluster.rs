@@ -1,9 +1,7 @@
 //! Cluster of nodes for tests, connected in memory, with simulated faults of disks and connections.
 
 use std::{
-    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    fs::File,
     mem,
     path::PathBuf,
     sync::{
@@ -18,10 +16,10 @@ use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::{FlockOperation, flock};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 use super::{
+    closing::remove_after_close,
     log::open_watched,
     machine::{command, machines, value},
     opening, options, parts,
@@ -241,36 +239,12 @@ pub(super) struct Cluster {
     garbage: GarbagePolicy,
 }
 
-/// Data directory of a dropped node, which its threads may still be closing.
-struct ClosingDir(tempfile::TempDir);
-
-impl Drop for ClosingDir {
-    /// Waits for the directory's lock. RocksDB aborts a process that exits while a store closes.
-    fn drop(&mut self) {
-        let Ok(lock) = File::open(self.0.path().join("LOCK")) else {
-            return;
-        };
-        let started_at = Instant::now();
-        while flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err()
-            && started_at.elapsed() < TIMEOUT
-        {
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-}
-
-thread_local! {
-    /// Dropped with the test's thread: after its runtime, whose tasks may hold a node's stores.
-    static CLOSING: RefCell<Vec<ClosingDir>> = RefCell::default();
-}
-
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.disks.values().for_each(|disk| disk.stall(false));
         self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
         self.nodes.clear();
-        let dirs = mem::take(&mut self.dirs).into_values().map(ClosingDir);
-        CLOSING.with_borrow_mut(|closing| closing.extend(dirs));
+        remove_after_close(mem::take(&mut self.dirs).into_values());
     }
 }
 

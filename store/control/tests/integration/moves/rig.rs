@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -80,6 +81,7 @@ impl Drop for Cluster {
     /// After a failed test, the hub's handlers would keep the nodes alive.
     fn drop(&mut self) {
         self.dirs.keys().for_each(|id| self.hub.stop_node(*id));
+        super::closing::remove_after_close(mem::take(&mut self.dirs).into_values());
     }
 }
 
