@@ -52,6 +52,8 @@ async fn dead_leader_is_replaced_before_its_lease_ends() {
     let mut times = Vec::new();
     for round in 0..5 {
         cluster.put(ONE, round, b"before").await;
+        // A follower that still waits for its first snapshot reports no failed leader.
+        cluster.wait_for_value(ONE, round, b"before").await;
         let leader = cluster.leader(ONE).await;
         let started_at = Instant::now();
         cluster.crash(leader);
