@@ -347,21 +347,26 @@ async fn replica_changes_complete_without_their_caller() {
     };
     let before = vote();
     assert!(before.is_some());
-    // The caller gives up at once.
+    // The caller gives up at once. The lock keeps the change from completing before that.
+    let replica_changes = &cluster.nodes[&removed].inner.replica_changes;
     for _ in 0..3 {
+        let held = replica_changes.lock().await;
         assert!(
             cluster.nodes[&removed]
                 .quarantine_replica(ONE)
                 .now_or_never()
                 .is_none()
         );
+        drop(held);
         cluster.nodes[&removed]
             .quarantine_replica(ONE)
             .await
             .unwrap();
         assert!(cluster.nodes[&removed].group(ONE).is_none());
+        let held = replica_changes.lock().await;
         let added = cluster.nodes[&removed].add_replica(ONE, commit_position);
         assert!(added.now_or_never().is_none());
+        drop(held);
         cluster.nodes[&removed]
             .add_replica(ONE, commit_position)
             .await
