@@ -13,7 +13,7 @@ use mailrook_mailbox::{
     AccountMoveStep, AccountOperation, DeduplicationKey, DeliveryOutcome, ShardAnswer,
     ShardCommand, ShardQuery, ShardReply,
 };
-use mailrook_meta::{AccountMove, AccountMoveState, MetaCommand, MetaReply};
+use mailrook_meta::{AccountMove, AccountMoveState, MetaAnswer, MetaCommand, MetaQuery, MetaReply};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, DeliveryRequest, MailboxRecipient, Mailstore, StoreError,
     StoreFuture,
@@ -171,6 +171,15 @@ async fn an_account_is_removed_while_it_moves() {
         tokio::spawn(async move { AccountDirectory::command(&client, remove).await })
     };
     let begun = Instant::now();
+    // The removal must reach the directory before the next mover commits the move.
+    loop {
+        let found = AccountDirectory::query(&client, MetaQuery::AccountById(account)).await;
+        if matches!(found, Ok(MetaAnswer::Account(None))) {
+            break;
+        }
+        assert!(begun.elapsed() < PATIENCE, "not removed: {found:?}");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     let mut last = None;
     while !matches!(last, Some(AccountMoveState::Failed(_))) {
         if let Some(of) = control(client.clone(), i64::MAX, false, &mut held).await {
