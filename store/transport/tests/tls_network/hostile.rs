@@ -164,6 +164,7 @@ async fn requests_beyond_the_agreed_limit_are_refused() {
     }
     let two = Node::start(options(credentials(&ca, 3, &[&ca]))).await;
     two.knows(&one);
+    two.until(one.id, LinkState::Up).await;
     assert_eq!(
         two.ask(&one, TrafficClass::Store, "echo x").await,
         Ok("x".into())

@@ -14,6 +14,7 @@ use mailrook_types::{NodeId, Timestamp};
 use crate::{
     raw::{HELLO, JOIN, PING, PONG, REPLY, REQUEST, Raw, Said},
     rig::{CLUSTER, Guard, Node, PATIENCE, certificate, credentials, options},
+    slow_clock::SlowClock,
 };
 
 async fn node(ca: &ClusterCa, id: u64) -> Node {
@@ -357,13 +358,15 @@ async fn removing_a_ca_closes_its_connections() {
     assert!(one.ask(&two, TrafficClass::Store, "echo x").await.is_err());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn ca_rotation_does_not_interrupt_calls() {
     let (old, new) = (
         ClusterCa::generate(CLUSTER).unwrap(),
         ClusterCa::generate(CLUSTER).unwrap(),
     );
     let (one, two) = two_of(&old).await;
+    // Calls fail while a redial takes more than a quarter of a second.
+    let _clock = SlowClock::start();
     let ask = async |class| one.ask(&two, class, "echo x").await;
     // Each step happens on one node while the other is a step behind, and each uses a class without a
     // connection.

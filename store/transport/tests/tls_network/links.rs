@@ -96,12 +96,14 @@ async fn restarted_peer_is_up_again() {
     assert_eq!(after, Some(again.network.incarnation()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn call_waits_for_the_first_connection() {
     let ca = ClusterCa::generate(CLUSTER).unwrap();
     let one = Node::start(options(credentials(&ca, 1, &[&ca]))).await;
     let two = Node::start(options(credentials(&ca, 2, &[&ca]))).await;
     assert_eq!(one.network.link_state(two.id), LinkState::Down);
+    // A call waits only a quarter of a second for the dial.
+    let _clock = SlowClock::start();
     one.knows(&two);
     assert_eq!(
         one.ask(&two, TrafficClass::Bulk, "echo x").await,
