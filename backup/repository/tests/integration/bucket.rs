@@ -179,7 +179,9 @@ fn failures_are_repeated_within_a_bound_and_explained() {
         1 => BROKEN,
         _ => MISSING,
     });
-    let error = open(&endpoint);
+    let mut recovering = bucket(&endpoint, "key", "secret");
+    recovering.retry_for = Duration::from_secs(60);
+    let error = site(recovering).open().err().unwrap();
     assert!(matches!(error, BackupError::NoRepository { .. }), "{error}");
     // The third finds no file "format", and the fourth no copy of it.
     assert_eq!(requests.load(Ordering::SeqCst), 4);
