@@ -104,14 +104,14 @@ impl GroupStateStore {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        sync::atomic::{AtomicBool, Ordering},
-        time::Duration,
-    };
+    use std::time::{Duration, Instant};
 
     use mailrook_kv::{KeySpace, KvWriteBatch};
 
-    use super::super::{AppliedState, tests::fresh};
+    use super::{
+        super::{AppliedState, tests::fresh},
+        APPLY_PAUSE_MAX,
+    };
     use crate::log::log_id;
 
     fn write(state: &super::GroupStateStore, index: u64) {
@@ -143,23 +143,26 @@ mod tests {
     fn reader_sees_the_requested_entry_during_writes() {
         let dir = tempfile::tempdir().unwrap();
         let state = fresh(dir.path());
-        write(&state, 1);
-        let done = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                let mut index = 1;
-                while !done.load(Ordering::Relaxed) {
-                    index += 1;
-                    write(&state, index);
+        for first in (1..10_000).step_by(500) {
+            let wanted = first + 250;
+            std::thread::scope(|scope| {
+                let reader = scope.spawn(|| seen(&state, wanted, Duration::from_secs(60)));
+                while !state.is_awaited(wanted) {
+                    std::thread::yield_now();
                 }
+                (first..wanted).for_each(|index| write(&state, index));
+                let started_at = Instant::now();
+                write(&state, wanted);
+                let is_reader_late = started_at.elapsed() >= APPLY_PAUSE_MAX;
+                (wanted + 1..first + 500).for_each(|index| write(&state, index));
+                let (index, value) = reader.join().unwrap();
+                assert_eq!(value, index.to_string());
+                assert!(
+                    index == wanted || (is_reader_late && index > wanted),
+                    "{index} instead of {wanted}"
+                );
             });
-            for _ in 0..20 {
-                let wanted = state.applied_index() + 500;
-                let found = seen(&state, wanted, Duration::from_secs(60));
-                assert_eq!(found, (wanted, wanted.to_string()));
-            }
-            done.store(true, Ordering::Relaxed);
-        });
+        }
     }
 
     #[test]
