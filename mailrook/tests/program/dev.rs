@@ -84,7 +84,7 @@ fn a_second_start_finds_everything_also_after_a_kill() {
     // A folder that does not exist yet, given as a relative path.
     let data = folder.path().join("data");
     let data = data.to_str().unwrap();
-    let ports = HeldPorts::take(9);
+    let ports = HeldPorts::take(10);
     let base = ports.base.to_string();
     let first = Dev::start(&["--data", data, "--base-port", &base], &[]);
     let accounts = first.info["accounts"].clone();
