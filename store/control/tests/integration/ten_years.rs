@@ -3,7 +3,7 @@
 //!
 //! Time passes between restarts, each of which flushes. `MAILROOK_LONG=1` restarts twice a week instead of four times a
 //! year, which takes more flushes than a shard may have blob files. The test sets the time of the whole process, so it
-//! has a binary of its own.
+//! needs one of its own, which `./mailrook-dev test` gives each top-level module.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
