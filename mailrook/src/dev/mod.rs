@@ -340,8 +340,8 @@ fn config_text(
     let socket = folder.join("admin.sock");
     if socket.as_os_str().len() > 100 {
         // The kernel limits the length of socket paths, so a deeply nested directory gets its
-        // socket in /tmp.
-        let name = format!("mailrook-dev-{}.sock", std::process::id());
+        // socket in /tmp. The port tells the nodes of a cluster apart.
+        let name = format!("mailrook-dev-{}-{console}.sock", std::process::id());
         text += &format!("socket = {}\n", quoted(&std::env::temp_dir().join(name)));
     }
     text
@@ -390,6 +390,24 @@ pub fn levels() -> Result<FeatureLevels, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nodes_in_a_deep_directory_get_different_short_sockets() {
+        let folder = Path::new("/").join("deep/".repeat(30));
+        let certificates = SelfSignedCertificateFiles {
+            ca: folder.join("ca.pem"),
+            chain: folder.join("s.pem"),
+            key: folder.join("s.key"),
+        };
+        let sockets = [10_000, 10_020].map(|base| {
+            let ports: Vec<u16> = (base..base + 20).collect();
+            let text = config_text(&folder, &certificates, &ports, &DevArgs::default(), "info");
+            let socket = text.lines().find(|line| line.starts_with("socket = "));
+            socket.unwrap().to_owned()
+        });
+        assert_ne!(sockets[0], sockets[1]);
+        assert!(!sockets[0].contains("deep"), "{}", sockets[0]);
+    }
 
     #[test]
     fn the_configuration_it_writes_is_right() {
