@@ -349,6 +349,13 @@ async fn replica_changes_complete_without_their_caller() {
     assert!(before.is_some());
     // The caller gives up at once. The lock keeps the change from completing before that.
     let replica_changes = &cluster.nodes[&removed].inner.replica_changes;
+    let wait_for_replica = async |is_present: bool| {
+        let started_at = Instant::now();
+        while cluster.nodes[&removed].group(ONE).is_some() != is_present {
+            assert!(started_at.elapsed() < TIMEOUT, "the change was cancelled");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
     for _ in 0..3 {
         let held = replica_changes.lock().await;
         assert!(
@@ -358,6 +365,7 @@ async fn replica_changes_complete_without_their_caller() {
                 .is_none()
         );
         drop(held);
+        wait_for_replica(false).await;
         cluster.nodes[&removed]
             .quarantine_replica(ONE)
             .await
@@ -367,6 +375,7 @@ async fn replica_changes_complete_without_their_caller() {
         let added = cluster.nodes[&removed].add_replica(ONE, commit_position);
         assert!(added.now_or_never().is_none());
         drop(held);
+        wait_for_replica(true).await;
         cluster.nodes[&removed]
             .add_replica(ONE, commit_position)
             .await
