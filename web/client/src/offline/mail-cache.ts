@@ -34,15 +34,22 @@ async function takeSnapshot(app: App): Promise<void> {
 }
 
 export async function syncMailCache(app: App): Promise<void> {
-  let kept = -1;
+  /** Store revision of the snapshot, if there is one. */
+  let kept: number | null = null;
   while (!app.isStopped) {
     if (settings.value.keepsMail && unansweredSince.peek() !== null) {
       await sleep(RETRY_DELAY_MS);
       continue;
     }
-    if (!settings.value.keepsMail) await removeSnapshot().catch(() => {});
-    else if (app.store.revision.peek() !== kept) await takeSnapshot(app).catch(() => {});
-    kept = app.store.revision.peek();
+    if (!settings.value.keepsMail) {
+      kept = null;
+      await removeSnapshot().catch(() => {});
+    } else if (app.store.revision.peek() !== kept) {
+      kept = await takeSnapshot(app).then(
+        () => app.store.revision.peek(),
+        () => null,
+      );
+    }
     await sleep(INTERVAL_MS);
   }
 }
