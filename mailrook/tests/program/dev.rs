@@ -202,8 +202,9 @@ fn nodes_that_were_started_by_hand_belong_to_it() {
         }
     };
     dev.kill_node(2);
-    // Its ports and locks are free by then.
+    // Its locks are free by then, and its ports are reserved for it.
     until(&|| dev.admin_of(2, &["status"]).0 != 0);
+    assert!(hold(dev.port_of(2, "pop3s")).is_none(), "not reserved");
     let mut command = mailrook(&["--config", dev.config_of(2).to_str().unwrap()]);
     let serve = command.args(["serve", "--keep-root"]);
     let mut by_hand = serve.stderr(Stdio::null()).spawn().unwrap();
