@@ -100,7 +100,7 @@ pub async fn examine_host(
     };
     let out = async {
         match try_out {
-            Some(host) => outbound::examine(host).await,
+            Some(host) => outbound::examine(&*site.dns, host).await,
             None => Vec::new(),
         }
     };
