@@ -112,6 +112,29 @@ fn parameters_become_settings_or_notes() {
 }
 
 #[test]
+fn untranslated_parameters_name_their_replacement() {
+    for (line, advice) in [
+        ("header_checks = pcre:/headers", "mailrook rule add"),
+        (
+            "smtpd_sender_restrictions = check_sender_access hash:/senders",
+            "mailrook rule add",
+        ),
+        (
+            "sender_dependent_relayhost_maps = hash:/relays",
+            "mailrook sending relay set",
+        ),
+        ("masquerade_domains = example.org", "of = [\"senders\"]"),
+        ("default_process_limit = 50", "connections.max"),
+        ("virtual_alias_maps = regexp:/virtual", "list each entry"),
+    ] {
+        let notes = postfix(&format!("{line}\n"), &[]).not_translated;
+        let note = notes.iter().find(|note| line.starts_with(&note.name));
+        let has_advice = note.is_some_and(|note| note.reason.contains(advice));
+        assert!(has_advice, "{line}: {notes:#?}");
+    }
+}
+
+#[test]
 fn tables_become_commands_in_a_workable_order() {
     let translation = postfix(
         "mydestination = $myhostname, localhost\nmyorigin = $mydomain\n\

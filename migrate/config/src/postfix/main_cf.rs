@@ -129,6 +129,12 @@ impl<'a> MainCf<'a> {
             plan.note(list, crate::plan::USE_LDAP);
             return Vec::new();
         }
+        if matches!(kind, "regexp" | "pcre") {
+            let reason = "patterns are not translated: list each entry in a text file, and specify \
+                          that file as hash:FILE";
+            plan.note(list, reason);
+            return Vec::new();
+        }
         if !TEXT_TABLES.contains(&kind) || !path.starts_with('/') {
             let kind = kind.split(|c: char| !c.is_ascii_alphabetic()).next();
             let reason = format!(

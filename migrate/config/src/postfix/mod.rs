@@ -29,13 +29,35 @@ const ADVICE: &[(&str, &str)] = &[
         "copy the mail with `mailrook migrate start` or `mailrook import`",
     ),
     (
-        "content_filter *_header_checks header_checks body_checks",
+        "header_checks",
+        "use `mailrook rule add` for simple checks, or a milter or rspamd as a [[hook]]",
+    ),
+    (
+        "content_filter *_header_checks body_checks",
         "no equivalent; use a milter or rspamd as a [[hook]]",
     ),
     (
-        "*canonical_maps masquerade_domains smtp_generic_maps",
+        "*canonical_maps smtp_generic_maps",
         "write [[rewrite]] rules",
     ),
+    (
+        "masquerade_domains",
+        "write [[rewrite]] rules with of = [\"senders\"]",
+    ),
+    (
+        "sender_dependent_relayhost_maps smtp_sender_dependent_authentication",
+        "use `mailrook sending relay set`",
+    ),
+    (
+        "proxy_interfaces",
+        "list the host names of these addresses in outgoing.own_names",
+    ),
+    ("smtpd_forbid_bare_newline", "see smtp.bare_newlines"),
+    (
+        "smtpd_client_event_limit_exceptions",
+        "see connections.exempt",
+    ),
+    ("default_process_limit", "see connections.max"),
     (
         "*_protocols *_ciphers *_cipherlist",
         "not configurable: TLS 1.2 and 1.3 with modern ciphers",

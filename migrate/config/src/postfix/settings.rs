@@ -259,6 +259,12 @@ fn restrictions(list: &Setting, plan: &mut Plan) {
     if is_built_in {
         plan.not_needed(list);
     } else if !unknown.is_empty() {
-        plan.note(list, format!("no equivalent of {}", unknown.join(" ")));
+        let is_access_table = |item: &&str| item.starts_with("check_") && item.ends_with("_access");
+        let advice = match unknown.iter().any(is_access_table) {
+            true => "; replace access tables with `mailrook rule add`",
+            false => "",
+        };
+        let unknown = unknown.join(" ");
+        plan.note(list, format!("did not translate {unknown}{advice}"));
     }
 }
