@@ -24,7 +24,7 @@ pub enum Command {
     /// Print a commented example with every key and its default
     #[command(after_help = "Example:\n  mailrook config example > mailrook.toml")]
     Example,
-    /// Print the effective configuration, including defaults
+    /// Print the configuration file with defaults; a running server may still use older values
     #[command(after_help = "Examples:\n  mailrook config show\n  mailrook config show --json")]
     Show,
 }

@@ -93,7 +93,7 @@ pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
         SendingReply::Relay { changed: false, .. } => "Nothing changed.".to_owned(),
         SendingReply::Relay { relay, .. } => format!(
             "{verb} the relay host {}:{} for the {}. The change applies to queued mail at its \
-             next attempt; `mailrook queue retry` starts that now.",
+             next attempt; `mailrook queue retry --all` starts that now.",
             relay.host, relay.port, relay.sender
         ),
         SendingReply::RelayList { relays, omitted } => {
