@@ -7,6 +7,7 @@
 use std::{
     env,
     error::Error as _,
+    iter,
     ops::Range,
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -120,15 +121,14 @@ impl BucketStorage {
     fn explain(&self, name: &str, error: &Error) -> BackupError {
         let target = self.target.clone();
         let mut text = error.to_string();
-        let mut source = error.source();
-        while let Some(inner) = source {
-            let inner_text = inner.to_string();
-            if !text.contains(&inner_text) {
-                text = format!("{text}: {inner_text}");
+        for cause in causes(error) {
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
             }
-            source = inner.source();
         }
-        let says = |codes: &[&str]| codes.iter().any(|code| text.contains(code));
+        let ErrorResponse { status, code } = ErrorResponse::of(error).unwrap_or_default();
+        // Some stores add a prefix, as in `XMinioStorageFull`.
+        let says = |codes: &[&str]| codes.iter().any(|known| code.contains(known));
         let refused = |reason: &str| BackupError::Refused {
             target: target.clone(),
             reason: reason.to_owned(),
@@ -153,19 +153,10 @@ impl BucketStorage {
         if says(&["NoSuchBucket"]) {
             return refused("there is no such bucket: create it first");
         }
-        if says(&[
-            "AuthorizationHeaderMalformed",
-            "PermanentRedirect",
-            "without LOCATION",
-        ]) {
+        if status == 301 || says(&["AuthorizationHeaderMalformed", "PermanentRedirect"]) {
             return refused("the bucket is in another region: configure the correct region");
         }
-        if says(&[
-            "QuotaExceeded",
-            "InsufficientStorage",
-            "status code: 507 ",
-            "StorageFull",
-        ]) {
+        if status == 507 || says(&["QuotaExceeded", "InsufficientStorage", "StorageFull"]) {
             return BackupError::Full { target };
         }
         match error {
@@ -191,6 +182,45 @@ impl BucketStorage {
             modified_ms: object.last_modified.timestamp_millis(),
         })
     }
+}
+
+/// HTTP status and S3 error code of a failed request.
+#[derive(Default)]
+struct ErrorResponse {
+    status: u16,
+    /// Content of the body's `Code` element; empty if there is none.
+    code: String,
+}
+
+impl ErrorResponse {
+    /// Returns the response that caused `error`; `None` if the store did not respond.
+    ///
+    /// `object_store` does not export the type that holds the response, so this parses that one
+    /// cause. The other causes, and the rest of the body, contain the URL or the object's key.
+    fn of(error: &Error) -> Option<ErrorResponse> {
+        causes(error).find_map(|cause| {
+            // S3 redirects in this way to a bucket in another region.
+            if cause.starts_with("Received redirect without LOCATION") {
+                return Some(ErrorResponse {
+                    status: 301,
+                    code: String::new(),
+                });
+            }
+            let response = cause.strip_prefix("Server returned non-2xx status code: ")?;
+            let (status, rest) = response.split_once(' ')?;
+            let element = rest.split_once("<Code>");
+            let code = element.and_then(|(_, content)| content.split_once("</Code>"));
+            Some(ErrorResponse {
+                status: status.parse().ok()?,
+                code: code.map_or("", |(code, _)| code).to_owned(),
+            })
+        })
+    }
+}
+
+/// Messages of an error's causes, outermost first.
+fn causes(error: &Error) -> impl Iterator<Item = String> {
+    iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string)
 }
 
 /// Builds the endpoint for `object_store`, which appends the bucket to the path itself but does not
@@ -243,8 +273,7 @@ fn with_login(store: AmazonS3Builder, target: &BucketTarget) -> Option<AmazonS3B
 
 /// True for the HTTP statuses that S3 stores return for an unsupported header.
 fn may_be_about_checksum(error: &Error) -> bool {
-    let text = error.to_string();
-    text.contains("400 Bad Request") || text.contains("501 Not Implemented")
+    ErrorResponse::of(error).is_some_and(|response| matches!(response.status, 400 | 501))
 }
 
 impl Drop for BucketStorage {

@@ -200,6 +200,28 @@ fn failures_are_repeated_within_a_bound_and_explained() {
     assert!(matches!(error, BackupError::Unreachable { .. }), "{error}");
 }
 
+#[test]
+fn errors_are_classified_by_status_and_code_alone() {
+    const PREFIX: &str = "403/404/NoSuchBucket/InvalidToken/QuotaExceeded";
+    let open = |answer: fn(usize, &str) -> &'static str| {
+        let (endpoint, _) = failing_store(answer);
+        let mut target = bucket(&endpoint, "key", "secret");
+        target.prefix = PREFIX.to_owned();
+        site(target).open().err().unwrap()
+    };
+    let error = open(|_, _| {
+        let body = format!("<Error><Code>NoSuchKey</Code><Key>{PREFIX}/format</Key></Error>");
+        response("404 Not Found", &body)
+    });
+    assert!(matches!(error, BackupError::NoRepository { .. }), "{error}");
+    let error = open(|_, _| response("400 Bad Request", "status code: 507 in a proxy's page"));
+    assert!(matches!(error, BackupError::Unreachable { .. }), "{error}");
+    let error = open(|_, _| response("400 Bad Request", "<Code>XMinioStorageFull</Code>"));
+    assert!(matches!(error, BackupError::Full { .. }), "{error}");
+    let error = open(|_, _| response("301 Moved Permanently", "")).to_string();
+    assert!(error.contains("another region"), "{error}");
+}
+
 fn response(status: &str, body: &str) -> &'static str {
     let length = body.len();
     format!("HTTP/1.1 {status}\r\netag: \"1\"\r\ncontent-length: {length}\r\n\r\n{body}").leak()
