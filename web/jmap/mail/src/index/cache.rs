@@ -8,6 +8,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{EmailLocation, EmailRecord, MessageIndexEntry},
@@ -27,6 +28,12 @@ const CACHE_IDLE: Duration = Duration::from_secs(30 * 60);
 
 /// Number of changed emails read in one batch.
 const CHANGES_PAGE: u32 = 1_000;
+
+/// Number of mailboxes that are read concurrently while an index is loaded.
+const MAILBOX_READS_MAX: usize = 4;
+
+/// A mailbox and its index entries.
+type MailboxEntries = (MailboxId, Vec<MessageIndexEntry>);
 
 /// Process-wide cache of account indexes.
 #[derive(Debug)]
@@ -144,7 +151,7 @@ impl CurrentIndex {
     }
 }
 
-/// Reads all emails of an account, one mailbox at a time. The next update picks up concurrent
+/// Reads all emails of an account, mailbox by mailbox. The next update picks up concurrent
 /// changes, including the removal of an email newer than the index's MODSEQ.
 async fn load(
     store: &dyn Mailstore,
@@ -157,50 +164,67 @@ async fn load(
     let Some(list) = store.mailboxes(account).await? else {
         return Ok(None);
     };
-    let copies = async {
-        let mut copies = Vec::new();
-        for mailbox in &list.mailboxes {
-            let id = mailbox.status.id;
-            if readable.is_some_and(|readable| !readable.contains(id)) {
-                continue;
-            }
-            let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
-            let entries = store.index(account, id, all, u32::MAX).await?;
-            copies.extend(
-                entries
-                    .unwrap_or_default()
-                    .into_iter()
-                    .map(|entry| (id, entry)),
-            );
-        }
-        copies.sort_by_key(|(mailbox, entry)| (entry.message, *mailbox, entry.uid));
-        Ok::<_, StoreError>(copies)
-    };
-    let (copies, threads) = futures::try_join!(copies, read_threads(store, account))?;
-    let same_email = |(_, one): &(_, MessageIndexEntry), (_, other): &(_, MessageIndexEntry)| {
-        one.message == other.message
-    };
-    let email = |copies: &[(MailboxId, MessageIndexEntry)]| {
+    // Collect first, because the compiler cannot infer the closure's lifetime through the stream.
+    let reads: Vec<_> = (list.mailboxes.iter())
+        .map(|mailbox| mailbox.status.id)
+        .filter(|id| readable.is_none_or(|readable| readable.contains(*id)))
+        .map(|id| read_entries(store, account, id))
+        .collect();
+    let entries = stream::iter(reads)
+        .buffer_unordered(MAILBOX_READS_MAX)
+        .try_collect::<Vec<MailboxEntries>>();
+    let (entries, threads) = futures::try_join!(entries, read_threads(store, account))?;
+    Ok(Some(build(changes.modseq, &entries, &threads)))
+}
+
+/// Joins the index entries of mailboxes with `threads`, which is sorted by message.
+fn build(
+    modseq: ModSeq,
+    mailboxes: &[MailboxEntries],
+    threads: &[(MessageId, ThreadId)],
+) -> AccountIndex {
+    let count = mailboxes.iter().map(|(_, entries)| entries.len()).sum();
+    let mut copies: Vec<(MailboxId, &MessageIndexEntry)> = Vec::with_capacity(count);
+    for (mailbox, entries) in mailboxes {
+        copies.extend(entries.iter().map(|entry| (*mailbox, entry)));
+    }
+    copies.sort_by_key(|(mailbox, entry)| (entry.message, *mailbox, entry.uid));
+    let mut threads = threads.iter();
+    let by_email = copies.chunk_by(|(_, one), (_, other)| one.message == other.message);
+    let emails = by_email.filter_map(|copies| {
         let (_, first) = copies.first()?;
-        let thread = threads.binary_search_by_key(&first.message, |(message, _)| *message);
-        let location = |(mailbox, entry): &(MailboxId, MessageIndexEntry)| EmailLocation {
+        while threads.as_slice().first()?.0 < first.message {
+            threads.next();
+        }
+        // An email that arrived during the load is picked up by the next update.
+        let (message, thread) = *threads.as_slice().first()?;
+        let locations = copies.iter().map(|(mailbox, entry)| EmailLocation {
             mailbox: *mailbox,
             uid: entry.uid,
             flags: entry.flags.clone(),
-        };
-        Some(EmailRecord {
-            message: first.message,
-            // An email that arrived during the load is picked up by the next update.
-            thread: threads[thread.ok()?].1,
+        });
+        (message == first.message).then(|| EmailRecord {
+            message,
+            thread,
             received: first.internal_date,
             size: first.size,
             crlf_growth: first.crlf_growth,
-            locations: copies.iter().map(location).collect(),
+            locations: locations.collect(),
             detail: None,
         })
-    };
-    let emails = copies.chunk_by(same_email).filter_map(email);
-    Ok(Some(AccountIndex::new(changes.modseq, emails)))
+    });
+    AccountIndex::new(modseq, emails)
+}
+
+/// Reads all index entries of a mailbox; none if it was deleted.
+async fn read_entries(
+    store: &dyn Mailstore,
+    account: AccountId,
+    mailbox: MailboxId,
+) -> Result<MailboxEntries, StoreError> {
+    let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
+    let entries = store.index(account, mailbox, all, u32::MAX).await?;
+    Ok((mailbox, entries.unwrap_or_default()))
 }
 
 /// Reads the threads of all messages, ascending by message.
@@ -217,5 +241,42 @@ async fn read_threads(
             return Ok(threads);
         }
         threads.extend(page);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_types::{Flags, Timestamp};
+
+    use super::*;
+
+    fn entries(mailbox: u64, messages: &[u64]) -> MailboxEntries {
+        let entry = |message: &u64| MessageIndexEntry {
+            uid: Uid::MIN,
+            modseq: ModSeq(1),
+            flags: Flags::default(),
+            internal_date: Timestamp(0),
+            saved: Timestamp(0),
+            size: 1,
+            crlf_growth: 0,
+            message: MessageId(*message),
+        };
+        (MailboxId(mailbox), messages.iter().map(entry).collect())
+    }
+
+    #[test]
+    fn build_keeps_the_emails_that_have_a_copy_and_a_thread() {
+        let mailboxes = [entries(2, &[5, 2, 7]), entries(1, &[3, 5, 6])];
+        let threads = [1, 2, 4, 5, 6].map(|id| (MessageId(id), ThreadId(id * 10)));
+        let index = build(ModSeq(1), &mailboxes, &threads);
+        let rows: Vec<_> = (index.by_received())
+            .map(|row| (row.message.0, row.thread.0, index.mailboxes(row).to_vec()))
+            .collect();
+        let expected = [
+            (2, 20, vec![MailboxId(2)]),
+            (5, 50, vec![MailboxId(1), MailboxId(2)]),
+            (6, 60, vec![MailboxId(1)]),
+        ];
+        assert_eq!(rows, expected);
     }
 }
