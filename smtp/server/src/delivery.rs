@@ -43,7 +43,7 @@ pub(crate) use self::{
     replies::reply_to_error,
 };
 use self::{
-    copies::{count_copies, deliver_locally, hold},
+    copies::{count_copies, deliver_locally, hold, reject_larger_than_quota},
     decision::{DeliveryConditions, DeliveryDecision, is_delivered, remote_parts},
     preparation::{judge, prepare, take_body},
     replies::stored_reply,
@@ -205,6 +205,7 @@ async fn try_deliver(
     count_copies(shared, &outcomes);
 
     let mut decision = DeliveryDecision::new(conditions, &prepared.rcpts, &plan, &outcomes);
+    reject_larger_than_quota(mailstore, &prepared, &outcomes, &mut decision.replies).await;
     if queues_first {
         decision
             .queued

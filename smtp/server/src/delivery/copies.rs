@@ -9,15 +9,16 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use mailrook_sieve_delivery::{IncomingMail, IncomingRecipient};
+use mailrook_smtp_proto::SmtpReply;
 use mailrook_store_api::{
-    DeliveryRequest, MailboxRecipient, OperationTracker, StoreError,
-    shard::{DeliveryAckConfirmation, DeliveryOutcome},
+    DeliveryRequest, MailboxRecipient, Mailstore, OperationTracker, StoreError,
+    shard::{CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome},
 };
 use mailrook_types::{AccountId, Flags, MailboxName, ReversePath};
 
 use super::{DeliveryContext, preparation::PreparedDelivery, sieve};
 use crate::{
-    junk_mailbox, metrics::count, server::SmtpServerState, trace::TraceInfo,
+    junk_mailbox, metrics::count, policy, server::SmtpServerState, trace::TraceInfo,
     transaction::AcceptedRecipient,
 };
 
@@ -117,6 +118,35 @@ pub(super) async fn deliver_locally(
             accounts
         ],
         Err(error) => vec![Err(error); accounts],
+    }
+}
+
+/// Turns the deferral of a message's only copy into a rejection if the message is larger than the
+/// account's entire quota. The store reports both cases as over quota.
+pub(super) async fn reject_larger_than_quota(
+    mailstore: &dyn Mailstore,
+    prepared: &PreparedDelivery,
+    outcomes: &CopyOutcomes,
+    replies: &mut [SmtpReply],
+) {
+    let [Ok(DeliveryOutcome::Refused(CommandRefusal::OverQuota))] = outcomes.as_slice() else {
+        return;
+    };
+    // A copy that is left to the queue has a positive reply.
+    let Some(at) = (0..replies.len()).find(|at| {
+        replies[*at].code.is_temporary() && !prepared.rcpts[*at].resolved.targets.is_empty()
+    }) else {
+        return;
+    };
+    let route = &prepared.rcpts[at].resolved;
+    let size = u64::from(prepared.message.prepared.size());
+    // The deferral stands if the quota cannot be read.
+    if let Err(rejection) = policy::quota::check_address(mailstore, route, size, false).await
+        && !rejection.code.is_temporary()
+    {
+        for reply in replies.iter_mut().filter(|reply| reply.code.is_temporary()) {
+            *reply = rejection.clone();
+        }
     }
 }
 

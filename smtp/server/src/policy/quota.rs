@@ -10,7 +10,8 @@
 //! per-recipient replies, the store's response at delivery has the same effect at lower cost.
 //!
 //! The reply is 452, not 552, because the owner can free space by deleting mail. Only a message
-//! larger than the account's entire quota is rejected permanently.
+//! larger than the account's entire quota is rejected permanently: at RCPT by its announced size,
+//! or, for a single mailbox, after the store has refused it.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use mailrook_store_api::{Mailstore, meta::LocalRecipient, shard::QuotaUsage};

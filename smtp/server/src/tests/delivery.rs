@@ -341,6 +341,21 @@ async fn a_full_mailbox_puts_off_only_itself() {
 }
 
 #[tokio::test]
+async fn a_message_larger_than_the_entire_quota_is_rejected() {
+    let small = "small@example.test";
+    let large = format!("{0}\n{0}", "x".repeat(600));
+    for service in [SmtpServiceKind::Mx, SmtpServiceKind::Lmtp] {
+        let rig = Rig::open().await;
+        let mut client = rig.connect(service);
+        client.hello().await;
+        client.message(small, &"y".repeat(500), "250").await;
+        client.message(small, &"z".repeat(500), "452 4.2.2").await;
+        client.message(small, &large, "552 5.2.2").await;
+        assert_eq!((rig.count(small).await, rig.jobs().await), (1, 0));
+    }
+}
+
+#[tokio::test]
 async fn chunks_and_binary() {
     let rig = Rig::new().await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
