@@ -1,6 +1,6 @@
 //! `mailrook config check`: validates the configuration as the user that the server runs as.
 
-use std::{fs::File, path::Path};
+use std::{fs::File, net::IpAddr, path::Path};
 
 use mailrook_admin_cli::list_domains;
 use mailrook_config::{Config, MailRouteDomain};
@@ -13,6 +13,10 @@ use crate::tls;
 
 /// Hint for files that the server's user cannot read, such as certbot's.
 const HELP: &str = "see docs/certificates.md";
+
+/// Warning for root if neither the configuration nor the data directory's owner names a user.
+const NO_USER: &str = "`user` is not set, so the server refuses to start as root; set it, unless \
+     systemd or a container starts the server as another user";
 
 /// Checks the files needed at startup. When run as root, switches to the server's user first.
 pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliError> {
@@ -31,9 +35,18 @@ pub fn check(file: &Path, config: &Config, context: &Context) -> Result<(), CliE
         can_read(file).map_err(fails)?;
         check_files(config).map_err(|why| fails(format!("{why}; {HELP}")))?;
         privileges::check_data_dir(&config.data_dir).map_err(CliError::Refused)?;
+    } else if privileges::is_root() {
+        context.output.warn(NO_USER);
     }
     for doubt in config.warnings() {
         context.output.warn(&doubt);
+    }
+    for name in &config.outgoing.own_names {
+        if name.as_str().parse::<IpAddr>().is_ok() {
+            context.output.warn(&format!(
+                "outgoing.own_names has the IP address {name}, which has no effect: list host names"
+            ));
+        }
     }
     if !config.tls.certificate.is_empty() {
         let certificates =

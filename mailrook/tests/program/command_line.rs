@@ -6,7 +6,10 @@ use std::{
     process::Stdio,
 };
 
-use crate::harness::{Dev, mailrook, outcome, wait};
+use crate::{
+    by_hand::Machines,
+    harness::{Dev, mailrook, outcome, wait},
+};
 
 #[test]
 fn exit_status_tells_what_happened() {
@@ -114,6 +117,27 @@ fn the_configuration_is_checked_and_shown() {
     );
     let (code, script, _) = outcome(&mailrook(&["completion", "bash"]).output().unwrap());
     assert!(code == 0 && script.contains("_mailrook"));
+}
+
+#[test]
+fn config_check_warns_of_a_missing_user_and_of_addresses_in_own_names() {
+    let machines = Machines::new(1);
+    let node = &machines.nodes[0];
+    let warnings = || {
+        let (code, _, said) = node.run(&["config", "check"]);
+        assert_eq!(code, 0, "{said}");
+        said
+    };
+    node.configure("[outgoing]\nown_names = [\"mx.example.test\", \"192.0.2.1\"]\n");
+    let said = warnings();
+    assert!(said.contains("has the IP address 192.0.2.1"), "{said}");
+    assert!(!said.contains("mx.example.test"), "{said}");
+    assert!(!said.contains("`user` is not set"), "{said}");
+
+    let text = fs::read_to_string(node.config()).unwrap();
+    fs::write(node.config(), text.replace("user = \"nobody\"\n", "")).unwrap();
+    let (said, is_root) = (warnings(), rustix::process::geteuid().is_root());
+    assert_eq!(said.contains("`user` is not set"), is_root, "{said}");
 }
 
 /// After a mistake in the file, an administrator must still be able to inspect the server and to
