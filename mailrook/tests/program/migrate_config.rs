@@ -12,7 +12,7 @@ const SITE: &str = "
 myhostname = mail.a.test
 relay_domains = office.test backup.test
 transport_maps = hash:/etc/postfix/transport
-virtual_mailbox_domains = a.test
+virtual_mailbox_domains = a.test old.test
 virtual_mailbox_maps = hash:/etc/postfix/boxes
 virtual_alias_maps = hash:/etc/postfix/virtual
 ";
@@ -37,7 +37,8 @@ fn translation_of_debians_files_runs_against_a_server() {
         ("boxes", "ann@a.test ann/\nbob@a.test bob/\n"),
         (
             "virtual",
-            "all@a.test o'team@a.test\no'team@a.test ann@a.test bob@a.test\n@a.test bob@a.test\n",
+            "all@a.test o'team@a.test\no'team@a.test ann@a.test bob@a.test\n@a.test bob@a.test\n\
+             @old.test @a.test\nboss@a.test ann@old.test\n",
         ),
         ("users", "ann@a.test:{PLAIN}a long secret::::::\n"),
         (
@@ -73,6 +74,7 @@ fn translation_of_debians_files_runs_against_a_server() {
     );
     assert_eq!(code, 0, "{said}\n{script}");
     assert!(node.done(&["alias", "list"]).contains("o'team@a.test"));
+    assert!(node.done(&["domain", "alias", "list"]).contains("old.test"));
     let backends = node.done(&["backend", "list"]);
     assert!(backends.contains("backup MX for backup.test"), "{backends}");
     let settings = fs::read_to_string(dir.join("mailrook-migrated.toml")).unwrap();

@@ -17,6 +17,9 @@ use crate::{Note, Translation, config_dir::Setting};
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
 pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
 
+/// Maximum number of alias domains of one domain, as the directory enforces it.
+const ALIAS_DOMAINS_MAX: usize = 50;
+
 /// Settings without which no configuration is valid.
 const MINIMAL_CONFIG: &str = r#"
 hostname = "mail.example.org"
@@ -27,6 +30,7 @@ tls.certificate = [{ chain = "chain.pem", key = "key.pem" }]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     Domains,
+    AliasDomains,
     Backends,
     Accounts,
     Homes,
@@ -92,6 +96,38 @@ impl Plan {
         if self.domains.insert(domain.clone()) {
             self.command(Step::Domains, &["domain", "add"], &[domain]);
         }
+    }
+
+    /// Adds a local domain as an alias domain of `primary`, instead of as a domain of its own.
+    pub(crate) fn make_alias_domain(
+        &mut self,
+        alias: &Domain,
+        primary: &Domain,
+    ) -> Result<(), String> {
+        let is_for = |command: &[String], domain: &Domain| {
+            let last = command.last();
+            last.is_some_and(|last| last.eq_ignore_ascii_case(domain.as_str()))
+        };
+        let count = |step: Step, domain: &Domain| {
+            let commands = self.commands.get(&step).into_iter().flatten();
+            commands.filter(|command| is_for(command, domain)).count()
+        };
+        if count(Step::Domains, alias) == 0 {
+            return Err(format!("{alias} is already an alias domain"));
+        }
+        if count(Step::Homes, alias) > 0 {
+            return Err("an alias domain cannot have its own back end".to_owned());
+        }
+        if count(Step::AliasDomains, primary) >= ALIAS_DOMAINS_MAX {
+            return Err(format!(
+                "a domain has at most {ALIAS_DOMAINS_MAX} alias domains: write a [[rewrite]]"
+            ));
+        }
+        let domains = self.commands.entry(Step::Domains).or_default();
+        domains.retain(|command| !is_for(command, alias));
+        let words = ["domain", "alias", "add"];
+        self.command(Step::AliasDomains, &words, &[alias, primary]);
+        Ok(())
     }
 
     pub(crate) fn has_domain(&self, domain: &Domain) -> bool {

@@ -163,7 +163,7 @@ fn tables_become_commands_in_a_workable_order() {
     let expected = [
         "domain add mail.example.org",
         "domain add example.org",
-        "domain add example.net",
+        "domain alias add example.net example.org",
         "account add --no-password ann@example.org",
         "account add --no-password bob@example.org",
         "account forward set --keep-copy ann@example.org ann@home.test",
@@ -178,11 +178,8 @@ fn tables_become_commands_in_a_workable_order() {
         noted(&translation),
         ["virtual_alias_maps", "x@other.test", "list"]
     );
-    assert_settings(
-        &translation,
-        r#"local.mail_to = "ann@example.org"
-        rewrite = [{ from = "@example.net", to = "@example.org", of = ["recipients"] }]"#,
-    );
+    assert_settings(&translation, r#"local.mail_to = "ann@example.org""#);
+    assert!(!translation.settings.contains("rewrite"));
 }
 
 #[test]
@@ -251,16 +248,40 @@ fn routes_to_one_next_hop_share_its_login() {
 }
 
 #[test]
-fn a_domain_alias_does_not_override_single_aliases() {
+fn domain_aliases_that_the_server_would_refuse_get_a_note() {
     let translation = postfix(
-        "virtual_alias_domains = example.net\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
+        "virtual_alias_domains = main.test a.test own.test chain.test away.test\n\
+         relay_domains = relayed.test\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
         &[(
             "virtual",
-            "@example.net @example.org\ninfo@example.net ann@a.test\n",
+            "@a.test @main.test\n@own.test @main.test\ninfo@own.test ann@remote.test\n\
+             @chain.test @a.test\n@away.test @remote.test\n@foreign.test @main.test\n\
+             @relayed.test @main.test\n",
         )],
     );
-    assert!(!translation.settings.contains("rewrite"));
-    assert_eq!(noted(&translation), ["@example.net"]);
+    let mut added = commands(&translation);
+    added.retain(|command| command.starts_with("domain alias add"));
+    assert_eq!(added, ["domain alias add a.test main.test"]);
+    let expected = [
+        "@own.test",
+        "@chain.test",
+        "@away.test",
+        "@foreign.test",
+        "@relayed.test",
+    ];
+    assert_eq!(noted(&translation), expected);
+}
+
+#[test]
+fn alias_domains_beyond_the_limit_get_a_note() {
+    let entries: String = (0..=50)
+        .map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n"))
+        .collect();
+    let translation = postfix(
+        "virtual_alias_maps = hash:/etc/postfix/virtual\n",
+        &[("virtual", &*format!("main.test x\n{entries}"))],
+    );
+    assert_eq!(noted(&translation), ["@d50.test"]);
 }
 
 #[test]

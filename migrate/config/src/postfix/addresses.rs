@@ -96,17 +96,11 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
     }
     let origin = origin(main);
     let (mut aliases, mut catch_alls) = (Aliases::new(), Vec::new());
-    let with_aliases: HashSet<String> = (hosted.virtual_aliases.iter())
-        .flat_map(|entry| Address::parse(&entry.name))
-        .map(|address| address.domain.to_string())
-        .collect();
-    for entry in &hosted.virtual_aliases {
+    let (domain_aliases, others): (Vec<&Setting>, Vec<&Setting>) = (hosted.virtual_aliases.iter())
+        .partition(|entry| entry.name.starts_with('@') && entry.value.starts_with('@'));
+    for &entry in &others {
         let added = match entry.name.strip_prefix('@') {
-            // Postfix prefers the entry for a single address, but a rewrite rule would hide it.
-            Some(domain) if entry.value.starts_with('@') && with_aliases.contains(&domain.to_lowercase()) => {
-                Err("a [[rewrite]] would override this domain's own aliases: add an alias for each user".to_owned())
-            }
-            Some(domain) => catch_all(entry, domain, &origin, plan).map(|c| catch_alls.extend(c)),
+            Some(domain) => catch_all(entry, domain, &origin, plan).map(|c| catch_alls.push(c)),
             None => hosted_address(&entry.name, plan).and_then(|address| {
                 aliases.insert(address, targets(entry, &origin)?);
                 Ok(())
@@ -121,6 +115,44 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
     for operands in catch_alls {
         plan.command(Step::Aliases, &["domain", "catch-all"], &operands);
     }
+    let named = others.iter().filter_map(|entry| domain_of(&entry.name));
+    let addresses = plan.accounts.iter().chain(aliases.keys());
+    let in_use: HashSet<Domain> = addresses
+        .map(|address| address.domain.clone())
+        .chain(named)
+        .collect();
+    add_alias_domains(&domain_aliases, &in_use, plan);
+}
+
+/// Translates entries such as `@example.net @example.org`. `in_use` has the domains with addresses
+/// of their own.
+fn add_alias_domains(entries: &[&Setting], in_use: &HashSet<Domain>, plan: &mut Plan) {
+    let mapped: HashSet<Domain> = (entries.iter())
+        .filter_map(|entry| domain_of(&entry.name))
+        .collect();
+    for entry in entries {
+        let local = |text: &str| {
+            let domain = Domain::parse(text.trim_start_matches('@')).ok();
+            domain.filter(|domain| plan.has_domain(domain))
+        };
+        let added = match (local(&entry.name), local(&entry.value)) {
+            (Some(alias), Some(_)) if in_use.contains(&alias) => Err(
+                "an alias domain cannot have its own addresses: add an alias for each user"
+                    .to_owned(),
+            ),
+            (Some(_), Some(primary)) if mapped.contains(&primary) => Err(format!(
+                "{primary} is itself mapped to a domain: run `mailrook domain alias add` with the final one"
+            )),
+            (Some(alias), Some(primary)) => plan.make_alias_domain(&alias, &primary),
+            _ => Err("both domains must be local: add an alias for each user".to_owned()),
+        };
+        added.unwrap_or_else(|reason| plan.note(entry, reason));
+    }
+}
+
+/// Returns the domain of `user@domain` or `@domain`.
+fn domain_of(key: &str) -> Option<Domain> {
+    Domain::parse(key.rsplit_once('@')?.1).ok()
 }
 
 /// Returns `myorigin`, the domain appended to unqualified addresses. Debian keeps it in a file.
@@ -161,26 +193,16 @@ fn targets(entry: &Setting, origin: &str) -> Result<Vec<Address>, String> {
     }
 }
 
-/// Translates an entry for a whole domain. Returns the operands of `domain catch-all`, or `None`
-/// for a domain alias, which becomes a rewrite rule.
+/// Translates an entry for a whole domain. Returns the operands of `domain catch-all`.
 fn catch_all(
     entry: &Setting,
     domain: &str,
     origin: &str,
-    plan: &mut Plan,
-) -> Result<Option<[String; 2]>, String> {
-    if entry.value.starts_with('@') {
-        let fields = vec![
-            ("from", entry.name.as_str().into()),
-            ("to", entry.value.as_str().into()),
-            ("of", vec!["recipients"].into()),
-        ];
-        plan.append(entry, "rewrite", fields);
-        return Ok(None);
-    }
+    plan: &Plan,
+) -> Result<[String; 2], String> {
     let domain = hosted_address(&format!("postmaster@{domain}"), plan)?.domain;
     match &targets(entry, origin)?[..] {
-        [target] => Ok(Some([domain.to_string(), target.to_string()])),
+        [target] => Ok([domain.to_string(), target.to_string()]),
         _ => Err("a catch-all can have only one target: create an alias for these addresses, and use it as the target".to_owned()),
     }
 }
