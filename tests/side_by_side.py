@@ -36,6 +36,8 @@ SLOWEST_SHOWN = 20
 CAUSE_CHARS_MAX = 600
 # A suite that prints nothing for this long is killed, so that one hang cannot hide all results.
 SILENCE_MAX_SECONDS = 6 * 3600 if os.environ.get("MAILROOK_LONG") else 20 * 60
+# Exit status of a Rust test binary in which a test failed.
+HARNESS_FAILURE_STATUS = 101
 
 # Reasons of `#[ignore]` with a meaning: run with MAILROOK_LONG, and not a test by itself.
 LONG_ONLY = "needs --long"
@@ -46,6 +48,7 @@ FAILURE_HEADING = re.compile(r"^---- (\S+) stdout ----$", re.MULTILINE)
 SUMMARY_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed;", re.MULTILINE)
 SKIP_MARK = re.compile(r"\[skip: ([^\]]+)\]")
 NODE_COUNT = re.compile(r"^\S (pass|fail|cancelled|skipped) (\d+)$", re.MULTILINE)
+NODE_NESTED_SKIP = re.compile(r"^ +ok \d+ - ([^\n]*?) # SKIP ?([^\n]*)$", re.MULTILINE)
 NODE_RESULT = re.compile(
     r"^(ok|not ok) \d+ - ([^\n]*)\n  ---\n  duration_ms: ([\d.]+)\n(.*?)^  \.\.\.$",
     re.MULTILINE | re.DOTALL,
@@ -143,7 +146,9 @@ class RustSuite:
 
         # Every test must be accounted for, also if the process crashed or exited early.
         is_complete = bool(summaries) and passed + failed + ignored == len(tests)
-        if not is_complete or failed != len(failures) or (code != 0 and not failed):
+        # A skip is a failure to the harness, and must not hide a crash at exit.
+        expected_code = HARNESS_FAILURE_STATUS if failed else 0
+        if not is_complete or failed != len(failures) or code != expected_code:
             started = [m[1] for _, line in lines if (m := RESULT_LINE.match(line))]
             last = started[-1] if started else tests[0]
             report.failed[self.label(f"{last}, or its suite")] = f"exit status {code}"
@@ -183,6 +188,8 @@ class NodeSuite:
             report.seconds[self.label(test)] = round(float(milliseconds) / 1000, 2)
             if result != "ok":
                 report.failed[self.label(test)] = cause(details, "error:")
+        for test, reason in NODE_NESTED_SKIP.findall(text):
+            report.skipped[self.label(test)] = reason
         has_failed = code != 0 or not counts["pass"] or counts["fail"] or counts["cancelled"]
         if has_failed and not report.failed:
             report.failed[self.command] = f"exit status {code}"
