@@ -36,6 +36,8 @@ impl Gauge {
     }
 
     /// Runs `step` several times, and returns the time of the first run and the medians of the others.
+    ///
+    /// A step that times nothing ends the runs: its command cannot be repeated.
     pub(super) fn measure(
         &self,
         mut step: impl FnMut(&mut Lap) -> io::Result<()>,
@@ -53,14 +55,22 @@ impl Gauge {
             if enough || elapsed > TOO_LONG && lap.runs_ms.len() > 1 {
                 break;
             }
+            let runs = lap.runs_ms.len();
             step(&mut lap)?;
+            if lap.runs_ms.len() == runs {
+                break;
+            }
         }
         let peak_kib = self.resident_kib("VmHWM:").saturating_sub(before_kib);
         let (times, cpu): (Vec<f64>, Vec<f64>) = lap.runs_ms.into_iter().unzip();
+        let first_ms = *times
+            .first()
+            .ok_or_else(|| io::Error::other("no run was timed"))?;
+        let skipped = usize::from(times.len() > 1);
         Ok(Cost {
-            first_ms: times[0],
-            ms: median(&times[1..]).0,
-            cpu_ms: median(&cpu[1..]).0,
+            first_ms,
+            ms: median(&times[skipped..]).0,
+            cpu_ms: median(&cpu[skipped..]).0,
             peak_kib,
         })
     }
@@ -94,5 +104,27 @@ impl Lap {
         self.runs_ms
             .push((elapsed.as_secs_f64() * 1e3, cpu_ns as f64 / 1e6));
         Ok(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_cannot_be_repeated_is_measured_once() {
+        let gauge = Gauge { pids: Vec::new() };
+        let mut steps = 0;
+        let once = gauge.measure(|lap| {
+            steps += 1;
+            match steps {
+                1 => lap.time(|| Ok(())),
+                2 => Ok(()),
+                _ => Err(io::Error::other("repeated without end")),
+            }
+        });
+        let cost = once.unwrap();
+        assert_eq!(cost.ms.to_bits(), cost.first_ms.to_bits());
+        assert!(gauge.measure(|_| Ok(())).is_err());
     }
 }
