@@ -205,7 +205,8 @@ async fn try_deliver(
     count_copies(shared, &outcomes);
 
     let mut decision = DeliveryDecision::new(conditions, &prepared.rcpts, &plan, &outcomes);
-    reject_larger_than_quota(mailstore, &prepared, &outcomes, &mut decision.replies).await;
+    let replies = &mut decision.replies;
+    reject_larger_than_quota(mailstore, &prepared, &plan, &outcomes, replies).await;
     if queues_first {
         decision
             .queued

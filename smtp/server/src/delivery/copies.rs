@@ -126,6 +126,7 @@ pub(super) async fn deliver_locally(
 pub(super) async fn reject_larger_than_quota(
     mailstore: &dyn Mailstore,
     prepared: &PreparedDelivery,
+    plan: &DeliveryPlan,
     outcomes: &CopyOutcomes,
     replies: &mut [SmtpReply],
 ) {
@@ -139,7 +140,8 @@ pub(super) async fn reject_larger_than_quota(
         return;
     };
     let route = &prepared.rcpts[at].resolved;
-    let size = u64::from(prepared.message.prepared.size());
+    let prefixes = plan.recipients.iter().map(|copy| copy.prefix.len() as u64);
+    let size = u64::from(prepared.message.prepared.size()) + prefixes.sum::<u64>();
     // The deferral stands if the quota cannot be read.
     if let Err(rejection) = policy::quota::check_address(mailstore, route, size, false).await
         && !rejection.code.is_temporary()

@@ -351,6 +351,8 @@ async fn a_message_larger_than_the_entire_quota_is_rejected() {
         client.message(small, &"y".repeat(500), "250").await;
         client.message(small, &"z".repeat(500), "452 4.2.2").await;
         client.message(small, &large, "552 5.2.2").await;
+        // This one exceeds the quota only with its trace fields.
+        client.message(small, &"w".repeat(900), "552 5.2.2").await;
         assert_eq!((rig.count(small).await, rig.jobs().await), (1, 0));
     }
 }
