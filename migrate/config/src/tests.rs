@@ -273,6 +273,24 @@ fn domain_aliases_that_the_server_would_refuse_get_a_note() {
 }
 
 #[test]
+fn an_alias_follows_its_target_in_an_alias_domain() {
+    let translation = postfix(
+        "virtual_alias_domains = a.test old.test\nvirtual_alias_maps = hash:/etc/postfix/virtual\n",
+        &[(
+            "virtual",
+            "@old.test @a.test\nall@a.test team@old.test\nteam@a.test ann@remote.test\n",
+        )],
+    );
+    let mut added = commands(&translation);
+    added.retain(|command| command.starts_with("alias add"));
+    let expected = [
+        "alias add team@a.test ann@remote.test",
+        "alias add all@a.test team@a.test",
+    ];
+    assert_eq!(added, expected);
+}
+
+#[test]
 fn alias_domains_beyond_the_limit_get_a_note() {
     let entries: String = (0..=50)
         .map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n"))

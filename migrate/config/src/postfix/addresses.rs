@@ -1,6 +1,6 @@
 //! Translates domains, mailboxes and aliases: see virtual(5) and aliases(5).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_types::{Address, Domain};
 
@@ -111,22 +111,33 @@ pub(super) fn translate(main: &mut MainCf<'_>, hosted: &HostedDomains, plan: &mu
     if let Some(list) = main.take("alias_maps", plan) {
         local_aliases(&main.tables(&list, plan), &hosted.local, &mut aliases, plan);
     }
-    add_aliases(&aliases, plan);
-    for operands in catch_alls {
-        plan.command(Step::Aliases, &["domain", "catch-all"], &operands);
-    }
     let named = others.iter().filter_map(|entry| domain_of(&entry.name));
     let addresses = plan.accounts.iter().chain(aliases.keys());
     let in_use: HashSet<Domain> = addresses
         .map(|address| address.domain.clone())
         .chain(named)
         .collect();
-    add_alias_domains(&domain_aliases, &in_use, plan);
+    let primaries = add_alias_domains(&domain_aliases, &in_use, plan);
+    // A target in an alias domain may be another alias, which must be created first.
+    for target in aliases.values_mut().flatten() {
+        if let Some(primary) = primaries.get(&target.domain) {
+            target.domain = primary.clone();
+        }
+    }
+    add_aliases(&aliases, plan);
+    for operands in catch_alls {
+        plan.command(Step::Aliases, &["domain", "catch-all"], &operands);
+    }
 }
 
 /// Translates entries such as `@example.net @example.org`. `in_use` has the domains with addresses
-/// of their own.
-fn add_alias_domains(entries: &[&Setting], in_use: &HashSet<Domain>, plan: &mut Plan) {
+/// of their own. Returns the primary domain of each alias domain.
+fn add_alias_domains(
+    entries: &[&Setting],
+    in_use: &HashSet<Domain>,
+    plan: &mut Plan,
+) -> HashMap<Domain, Domain> {
+    let mut primaries = HashMap::new();
     let mapped: HashSet<Domain> = (entries.iter())
         .filter_map(|entry| domain_of(&entry.name))
         .collect();
@@ -143,11 +154,14 @@ fn add_alias_domains(entries: &[&Setting], in_use: &HashSet<Domain>, plan: &mut 
             (Some(_), Some(primary)) if mapped.contains(&primary) => Err(format!(
                 "{primary} is itself mapped to a domain: run `mailrook domain alias add` with the final one"
             )),
-            (Some(alias), Some(primary)) => plan.make_alias_domain(&alias, &primary),
+            (Some(alias), Some(primary)) => plan.make_alias_domain(&alias, &primary).map(|()| {
+                primaries.insert(alias, primary);
+            }),
             _ => Err("both domains must be local: add an alias for each user".to_owned()),
         };
         added.unwrap_or_else(|reason| plan.note(entry, reason));
     }
+    primaries
 }
 
 /// Returns the domain of `user@domain` or `@domain`.
