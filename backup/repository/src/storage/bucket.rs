@@ -153,7 +153,7 @@ impl BucketStorage {
         if says(&["NoSuchBucket"]) {
             return refused("there is no such bucket: create it first");
         }
-        if status == 301 || says(&["AuthorizationHeaderMalformed", "PermanentRedirect"]) {
+        if says(&["AuthorizationHeaderMalformed", "PermanentRedirect"]) {
             return refused("the bucket is in another region: configure the correct region");
         }
         if status == 507 || says(&["QuotaExceeded", "InsufficientStorage", "StorageFull"]) {
@@ -203,7 +203,7 @@ impl ErrorResponse {
             if cause.starts_with("Received redirect without LOCATION") {
                 return Some(ErrorResponse {
                     status: 301,
-                    code: String::new(),
+                    code: "PermanentRedirect".to_owned(),
                 });
             }
             let response = cause.strip_prefix("Server returned non-2xx status code: ")?;

@@ -220,6 +220,8 @@ fn errors_are_classified_by_status_and_code_alone() {
     assert!(matches!(error, BackupError::Full { .. }), "{error}");
     let error = open(|_, _| response("301 Moved Permanently", "")).to_string();
     assert!(error.contains("another region"), "{error}");
+    let error = open(|_, _| response("301 Moved Permanently\r\nlocation: https://s3.test/", ""));
+    assert!(matches!(error, BackupError::Unreachable { .. }), "{error}");
 }
 
 fn response(status: &str, body: &str) -> &'static str {
