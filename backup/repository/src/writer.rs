@@ -172,12 +172,6 @@ impl BackupWriter {
         }
     }
 
-    /// Syncs packs in small steps if the repository is on the file system of `folder`, so that
-    /// other writers' fsyncs do not wait for entire packs.
-    pub fn share_disk_with(&self, folder: &Path) {
-        self.shared.repository.storage.share_disk_with(folder);
-    }
-
     /// Starts writing `group`, with its state at `position`, for a new snapshot.
     pub fn begin_group(
         &self,

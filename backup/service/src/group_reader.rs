@@ -8,10 +8,7 @@ use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{message_chunk_key, visit_chunk_keys};
 use mailrook_types::ShardId;
 
-use super::{
-    pacer::ReadPacer,
-    progress::{Cancelled, ReadProgress},
-};
+use super::progress::{Cancelled, ReadProgress};
 
 /// Upper bound of all keys, which start with a table tag.
 const KEYS_END: [u8; 1] = [0xff];
@@ -19,9 +16,6 @@ const KEYS_END: [u8; 1] = [0xff];
 /// Number of new message keys collected before their bodies are read, so that the records in
 /// between stay contiguous in the packs.
 const TEXTS_AT_A_TIME: usize = 20_000;
-
-/// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
-type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
 
 /// Reason why a group could not be backed up.
 #[derive(Debug)]
@@ -60,16 +54,11 @@ pub fn back_up_group(
     progress: &ReadProgress,
     begins: &dyn Fn(u64),
 ) -> Result<GroupManifest, String> {
-    let pacer = ReadPacer::new(node);
-    let count = |bytes: usize| {
-        pacer.pace();
-        progress.count(bytes)
-    };
     let mut written = None;
     node.export_state(shard, &mut |state, position| {
         begins(position.index);
         let group = writer.begin_group(shard.0, group_position(position));
-        let write = |group| write_group(state, group, shard, &count);
+        let write = |group| write_group(state, group, shard, progress);
         written = Some(group.map_err(ReadFailure::from).and_then(write));
     })
     .map_err(|error| error.to_string())?;
@@ -93,7 +82,7 @@ fn write_group(
     state: &dyn ReadView,
     mut group: GroupWriter,
     shard: ShardId,
-    count: ByteCounter<'_>,
+    progress: &ReadProgress,
 ) -> Result<GroupManifest, ReadFailure> {
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
@@ -103,7 +92,7 @@ fn write_group(
         let mut new_texts = Vec::new();
         let mut write = |key: &[u8], value: &[u8]| -> Result<(), ReadFailure> {
             group.record(space, key, value)?;
-            count(key.len() + value.len())?;
+            progress.count(key.len() + value.len())?;
             if space == KeySpace::Detail
                 && let Some(text) = message_chunk_key(key, value)
                 && !group.has_large_value(&text)
@@ -111,7 +100,7 @@ fn write_group(
                 new_texts.push(text);
             }
             if new_texts.len() >= TEXTS_AT_A_TIME {
-                write_texts(state, &mut group, &mut new_texts, count)?;
+                write_texts(state, &mut group, &mut new_texts, progress)?;
             }
             Ok(())
         };
@@ -122,11 +111,11 @@ fn write_group(
         };
         state.scan(space, &[], &KEYS_END, ScanDirection::Forward, &mut visit)?;
         result?;
-        write_texts(state, &mut group, &mut new_texts, count)?;
+        write_texts(state, &mut group, &mut new_texts, progress)?;
     }
     // The directory has no bodies, and its records have a different layout.
     if shard != ShardId::META {
-        write_chunks(state, &mut group, count)?;
+        write_chunks(state, &mut group, progress)?;
     }
     Ok(group.finish()?)
 }
@@ -137,13 +126,13 @@ fn write_texts(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     keys: &mut Vec<Vec<u8>>,
-    count: ByteCounter<'_>,
+    progress: &ReadProgress,
 ) -> Result<(), ReadFailure> {
     for key in keys.drain(..) {
         // An uploaded body has a different key, and is written with the remaining chunks.
         if let Some(text) = state.get(KeySpace::Body, &key)? {
             group.store_ahead(&key, &text)?;
-            count(text.len())?;
+            progress.count(text.len())?;
         }
     }
     Ok(())
@@ -153,7 +142,7 @@ fn write_texts(
 fn write_chunks(
     state: &dyn ReadView,
     group: &mut GroupWriter,
-    count: ByteCounter<'_>,
+    progress: &ReadProgress,
 ) -> Result<(), ReadFailure> {
     let mut result = Ok(());
     let mut write = |key: &[u8]| -> Result<(), ReadFailure> {
@@ -164,7 +153,7 @@ fn write_chunks(
             bytes = chunk.len();
             Ok(chunk)
         })?;
-        count(bytes)?;
+        progress.count(bytes)?;
         Ok(())
     };
     visit_chunk_keys(state, &mut |key| {

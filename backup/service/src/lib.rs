@@ -14,7 +14,6 @@ mod error;
 mod group_reader;
 mod job;
 mod metrics;
-mod pacer;
 mod peers;
 mod progress;
 mod records;

@@ -416,8 +416,6 @@ impl BackupWorker {
             _ => {
                 let writer = Arc::new(job.open()?);
                 writer.cache_indexes(&self.cache);
-                // The cache is in the data directory, as is the Raft log.
-                writer.share_disk_with(&self.cache);
                 *open = Some((run.to_owned(), Arc::clone(&writer)));
                 Ok(writer)
             }

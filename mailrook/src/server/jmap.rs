@@ -29,15 +29,14 @@ use mailrook_store_client::StoreClient;
 use mailrook_types::AccountId;
 use mailrook_web::{
     BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushServices,
-    jmap_router, with_preload,
+    jmap_router,
 };
 use serde_json::json;
 
 use super::running_server::RunningServer;
 
-/// Adds JMAP to the site. Its limits are fixed at startup.
-pub(super) fn extend_site(
-    site: Router,
+/// Builds the JMAP router. Its limits are fixed at startup.
+pub(super) fn router(
     running: &Arc<RunningServer>,
     client: &StoreClient,
     logins: Arc<BrowserLogins>,
@@ -121,10 +120,7 @@ pub(super) fn extend_site(
     let contacts = ContactMethods::new(Arc::clone(&store) as _, Arc::clone(&emails));
     capabilities.push(contacts_capability(contacts));
     capabilities.push(principals_capability(running, client));
-    let mail = Arc::clone(&emails);
-    let preload = move |account: AccountId| Arc::clone(&mail).preload(account);
-    let site = with_preload(site, Arc::clone(&logins), preload);
-    site.merge(jmap_router(JmapServices {
+    jmap_router(JmapServices {
         logins,
         mailstore: Arc::clone(&store) as _,
         tables: store,
@@ -134,7 +130,7 @@ pub(super) fn extend_site(
         capabilities,
         limits,
         web_push,
-    }))
+    })
 }
 
 fn principals_capability(running: &Arc<RunningServer>, client: &StoreClient) -> JmapCapability {

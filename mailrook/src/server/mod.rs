@@ -372,19 +372,19 @@ impl Server {
             browser_logins::start(logins, directory, tables, registry, &shutdown, &mut tasks);
         let outbound = web::guarded_client(&running, dns.as_ref())?;
         let client_and_dns = outbound.as_ref().zip(dns.as_ref());
-        let site = jmap::extend_site(
-            mailrook_web::router(site),
-            &running,
-            &store_client,
-            Arc::clone(&users),
-            Arc::clone(&admin.bayes),
-            admin.sieve.clone(),
-            outbound
-                .clone()
-                .map(|client| web::web_push(&running, client, &shutdown)),
-        )
-        .merge(mailrook_web::auth_router(Arc::clone(&users)))
-        .merge(web::outbound_router(client_and_dns, &store_client, &users));
+        let site = mailrook_web::router(site)
+            .merge(mailrook_web::auth_router(Arc::clone(&users)))
+            .merge(web::outbound_router(client_and_dns, &store_client, &users))
+            .merge(jmap::router(
+                &running,
+                &store_client,
+                Arc::clone(&users),
+                Arc::clone(&admin.bayes),
+                admin.sieve.clone(),
+                outbound
+                    .clone()
+                    .map(|client| web::web_push(&running, client, &shutdown)),
+            ));
         let authenticator = console::authenticator(&running.config.read(), &store_client, &users)?;
         let site = oauth::extend_site(site, &running, users, &shutdown, &mut tasks)?;
         let routers = accept::HttpRouters {

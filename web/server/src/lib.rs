@@ -32,7 +32,6 @@ mod jmap;
 mod mta_sts;
 mod oauth;
 mod plain_http;
-mod preload;
 mod probes;
 mod request_connection;
 mod routes;
@@ -55,7 +54,6 @@ pub use jmap::{
 pub use mta_sts::MtaStsMode;
 pub use oauth::{BearerTokenMetadata, with_oauth};
 pub use plain_http::{ChallengeAnswers, plain_http_router};
-pub use preload::with_preload;
 pub use probes::{HealthSource, Readiness, serve_probes};
 pub use routes::router;
 pub use site::{Site, SiteUnavailable};

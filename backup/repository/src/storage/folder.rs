@@ -10,7 +10,6 @@ use std::{
     ops::Range,
     os::unix::fs::{MetadataExt, lchown},
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -31,26 +30,17 @@ const UNFINISHED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// and they are decrypted while still in the CPU's cache.
 const RANGE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Maximum unsynced bytes of a file on the disk that also holds the Raft log. The log's next fsync
-/// waits for them, and would otherwise wait for several entire packs.
-const SYNC_STEP_BYTES: usize = 2 * 1024 * 1024;
-
 /// `EIO`, the error of an unreadable sector.
 const IO_ERROR: i32 = 5;
 
 /// Backup storage in a local directory; files are kept in subdirectories of `root`.
 pub(super) struct FolderStorage {
     root: PathBuf,
-    /// True if files are synced every [`SYNC_STEP_BYTES`].
-    syncs_in_steps: AtomicBool,
 }
 
 impl FolderStorage {
     pub(super) fn new(root: PathBuf) -> FolderStorage {
-        FolderStorage {
-            root,
-            syncs_in_steps: AtomicBool::new(false),
-        }
+        FolderStorage { root }
     }
 
     fn has_repository(&self) -> bool {
@@ -130,14 +120,6 @@ impl FolderStorage {
         }
     }
 
-    /// Maximum number of bytes to write between two syncs.
-    fn step_bytes(&self) -> usize {
-        match self.syncs_in_steps.load(Ordering::Relaxed) {
-            true => SYNC_STEP_BYTES,
-            false => usize::MAX,
-        }
-    }
-
     fn write_whole(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let path = self.root.join(name);
         let folder = path.parent().unwrap_or(&self.root);
@@ -157,7 +139,9 @@ impl FolderStorage {
         getrandom::fill(&mut number).map_err(|error| io::Error::other(error.to_string()))?;
         let unfinished = folder.join(format!("{UNFINISHED}{}", hex::encode(number)));
         let mut file = File::create_new(&unfinished)?;
-        let written = write_synced(&mut file, content, self.step_bytes())
+        let written = file
+            .write_all(content)
+            .and_then(|()| file.sync_all())
             .and_then(|()| fs::rename(&unfinished, &path));
         if written.is_err() {
             // Remove the temporary file, which may be using the last free space.
@@ -203,13 +187,6 @@ impl Storage for FolderStorage {
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError> {
         self.write_whole(name, &content)
             .map_err(|error| self.explain(name, error))
-    }
-
-    fn share_disk_with(&self, folder: &Path) {
-        if let (Ok(own), Ok(other)) = (fs::metadata(&self.root), fs::metadata(folder)) {
-            self.syncs_in_steps
-                .store(own.dev() == other.dev(), Ordering::Relaxed);
-        }
     }
 
     fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError> {
@@ -340,17 +317,6 @@ impl Storage for FolderStorage {
     }
 }
 
-/// Writes `content` durably, with at most `step_bytes` unsynced at any time.
-fn write_synced(file: &mut File, content: &[u8], step_bytes: usize) -> io::Result<()> {
-    for (number, step) in content.chunks(step_bytes).enumerate() {
-        if number > 0 {
-            file.sync_data()?;
-        }
-        file.write_all(step)?;
-    }
-    file.sync_all()
-}
-
 fn modified_ms(about: &fs::Metadata) -> i64 {
     let modified = about.modified().unwrap_or(SystemTime::now());
     let since = modified.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -372,22 +338,6 @@ mod tests {
         let storage = FolderStorage::new(folder.path().to_owned());
         storage.write("removed/verified.1", Bytes::new()).unwrap();
         assert_eq!(owner(&folder.path().join("removed")), NOBODY);
-    }
-
-    #[test]
-    fn files_are_synced_in_steps_only_on_a_shared_disk() {
-        let [folder, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let storage = FolderStorage::new(folder.path().to_owned());
-        storage.prepare().unwrap();
-        storage.share_disk_with(Path::new("/proc"));
-        assert_eq!(storage.step_bytes(), usize::MAX);
-        storage.share_disk_with(data.path());
-        assert_eq!(storage.step_bytes(), SYNC_STEP_BYTES);
-        for len in [0, SYNC_STEP_BYTES, 2 * SYNC_STEP_BYTES + 1] {
-            let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
-            storage.write("packs/1", content.clone().into()).unwrap();
-            assert!(storage.read("packs/1").unwrap() == Some(content), "{len}");
-        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ mod bucket;
 mod folder;
 mod http;
 
-use std::{ops::Range, path::Path, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
@@ -40,9 +40,6 @@ pub(crate) trait Storage: Send + Sync {
 
     /// Atomically creates or replaces a file. The file is durable when this returns.
     fn write(&self, name: &str, content: Bytes) -> Result<(), BackupError>;
-
-    /// Limits the unsynced data of later writes, if the storage is on the file system of `folder`.
-    fn share_disk_with(&self, _folder: &Path) {}
 
     /// Lists the files in `folder` whose names sort after `after`, in name order.
     fn list(&self, folder: &str, after: &str) -> Result<Vec<StoredFile>, BackupError>;

@@ -145,12 +145,6 @@ impl Node {
         }
     }
 
-    /// Total number of appends to this node's Raft log, by all groups. A backup slows down while it
-    /// increases quickly.
-    pub fn log_appends(&self) -> u64 {
-        self.inner.log.appends()
-    }
-
     fn exported_replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
         let group = self.inner.group(shard).filter(|group| group.is_running());
         group.ok_or_else(|| GroupError::Stopped {

@@ -96,9 +96,7 @@ async function page(request: Request): Promise<Response> {
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), PAGE_TIMEOUT_MS);
   try {
-    // The cookie extends the session, which a frame in another site's page must not do.
-    const credentials = request.destination === "document" ? "same-origin" : "omit";
-    const response = await fetch(request.url, { signal: abort.signal, cache: "no-cache", credentials });
+    const response = await fetch(request.url, { signal: abort.signal, cache: "no-cache" });
     return response.ok ? response : await kept("/");
   } catch {
     return kept("/");

@@ -135,19 +135,6 @@ impl MailMethods {
         })
     }
 
-    /// Loads the index of an authenticated user's own account, unless it is cached. A query that
-    /// arrives meanwhile waits for this load, and then applies later changes as usual.
-    pub async fn preload(self: Arc<Self>, account: AccountId) {
-        if self.indexes.contains(account)
-            || !matches!(self.store.has_feature_level(LEVEL_EMAILS).await, Ok(true))
-        {
-            return;
-        }
-        if let Err(error) = self.indexes.read(&*self.store, account, None).await {
-            tracing::debug!(%error, %account, "cannot preload the email index");
-        }
-    }
-
     /// State string of a whole account, shared by emails, threads and mailboxes.
     async fn state(&self, account: AccountId) -> Result<String, MethodError> {
         if !self.tracking_accounts.contains_key(&account) {

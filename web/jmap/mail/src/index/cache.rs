@@ -61,11 +61,6 @@ impl Default for IndexCache {
 }
 
 impl IndexCache {
-    /// True if the index of all of an account's mailboxes is cached, or its load has been started.
-    pub(crate) fn contains(&self, account: AccountId) -> bool {
-        self.0.contains_key(&(account, None::<ReadableMailboxes>))
-    }
-
     /// Returns the index of an account including every change committed before the call; `None` if there is no
     /// such account. It covers the `readable` mailboxes, or all mailboxes for `None`.
     pub(crate) async fn read(

@@ -1,9 +1,7 @@
 //! Queries for emails: filters, orders, windows, and their changes.
 
-use std::sync::Arc;
-
 use mailrook_store_api::SearchIndex;
-use mailrook_types::{AccountId, SystemFlags};
+use mailrook_types::SystemFlags;
 use serde_json::{Value, json};
 
 use super::rig::{Rig, strings};
@@ -282,20 +280,4 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
         rig.store.mail_queries() - before
     };
     assert!(queries(&rig).await < queries(&scan).await);
-}
-
-#[tokio::test]
-async fn query_after_a_preload_reads_only_the_changes() {
-    let rig = Rig::new().await;
-    rig.append_many("INBOX", 3).await;
-    Arc::clone(&rig.methods).preload(AccountId(1)).await;
-
-    let before = rig.store.mail_queries();
-    Arc::clone(&rig.methods).preload(AccountId(1)).await;
-    assert_eq!(rig.store.mail_queries(), before);
-    assert_eq!(rig.query(json!({})).await.len(), 3);
-    assert_eq!(rig.store.mail_queries(), before + 1);
-
-    rig.append_many("INBOX", 1).await;
-    assert_eq!(rig.query(json!({})).await.len(), 4);
 }
