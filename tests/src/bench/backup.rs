@@ -379,6 +379,8 @@ impl Place {
             &self.to,
             "--recipient",
             &self.key,
+            // The server remembers the repository that `begin` removed.
+            "--init",
         ];
         say(node, &create)
     }
