@@ -241,7 +241,7 @@ async fn a_full_mailbox_keeps_nobody_else_from_the_mail() {
     // If it is the only recipient, the user can react.
     send(&mut client, &["small@example.test"], &text).await;
     client
-        .talk("S: 452 4.2.2 the mailbox is full: small@example.test has no space left")
+        .talk("S: 552 5.2.2 the message is larger than the entire quota of small@example.test")
         .await;
 
     // Another system's queue repeats the refused recipients, and the others get their mail at once.
