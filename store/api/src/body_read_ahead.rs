@@ -1,9 +1,11 @@
-//! Read-ahead of message bodies that come from another node.
+//! Read-ahead of message bodies.
 //!
-//! A command announces the ranges that it will read, in order. A read that a local replica serves
-//! immediately fetches nothing else. A read that has to wait also fetches the next planned ranges,
-//! so that a whole window costs one round trip. Errors in reading ahead are ignored: they recur
-//! when the command reaches those ranges.
+//! A command announces the ranges that it will read, in order. A read that has to wait for another
+//! node also fetches the next planned ranges, so that a whole window costs one round trip. Long
+//! sequential reads from a local replica are prefetched on other threads. Errors in
+//! reading ahead are ignored: they recur when the command reaches those ranges.
+
+mod prefetch;
 
 use std::{collections::VecDeque, ops::Range, task::Poll};
 
@@ -14,6 +16,7 @@ use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use self::prefetch::Prefetcher;
 use crate::{Mailstore, StoreError};
 
 const CHUNK_LEN: u32 = BodyChunk::RAW_LEN as u32;
@@ -40,11 +43,42 @@ pub struct BodyReadAhead {
 
 #[derive(Default)]
 struct ReadAheadState {
-    /// Planned ranges in order of use, starting with the range being read.
-    plan: VecDeque<PlannedRange>,
-    /// Body data that was fetched by the last read that had to wait for another node.
-    window: Vec<Piece>,
-    memory: Option<SemaphorePermit<'static>>,
+    plan: Plan,
+    window: Window,
+    prefetcher: Prefetcher,
+}
+
+/// Ranges that a command will read.
+#[derive(Default)]
+struct Plan {
+    /// Ranges in order of use, starting with the range being read.
+    ranges: VecDeque<PlannedRange>,
+    /// Number of earlier ranges.
+    passed: usize,
+}
+
+/// Position in a plan, which stays valid while the plan advances.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct PlanPosition {
+    /// Number of planned ranges before this one.
+    range: usize,
+    /// Offset in the body.
+    offset: u32,
+}
+
+/// Consecutive reads of a plan, each within one chunk.
+struct PlannedReads {
+    ranges: Vec<(BlobHash, Range<u32>)>,
+    /// Total size of their chunks.
+    kib: u32,
+    end: PlanPosition,
+}
+
+/// Body data that was read ahead, with its share of the memory budget.
+#[derive(Default)]
+struct Window {
+    pieces: Vec<Piece>,
+    _memory: Option<SemaphorePermit<'static>>,
 }
 
 #[derive(Clone)]
@@ -67,7 +101,7 @@ impl BodyReadAhead {
     /// earlier. The caller may skip any planned range.
     pub fn plan(&self, hash: BlobHash, body_size: u32, range: Range<u32>) {
         if !range.is_empty() {
-            self.state.lock().plan.push_back(PlannedRange {
+            self.state.lock().plan.ranges.push_back(PlannedRange {
                 hash,
                 range,
                 chunk_kib: body_size.min(CHUNK_LEN).div_ceil(1 << 10),
@@ -88,17 +122,20 @@ impl BodyReadAhead {
         range: Range<u32>,
     ) -> Result<Bytes, StoreError> {
         let range = first_piece(range);
-        let is_planned = {
-            let mut state = self.state.lock();
-            let is_planned = state.seek(hash, range.start);
-            if let Some(bytes) = state.find(hash, &range) {
-                return Ok(bytes);
+        let is_planned = self.state.lock().seek(hash, range.start);
+        let served = |bytes| {
+            if is_planned {
+                let state = &mut *self.state.lock();
+                (state.prefetcher).advance(store, account, &state.plan, range.end);
             }
-            is_planned
+            bytes
         };
+        if let Some(bytes) = self.find(hash, &range, is_planned).await {
+            return Ok(served(bytes));
+        }
         let mut read = store.read_body(account, hash, range.start, range.end);
         if let Poll::Ready(result) = futures::poll!(&mut read) {
-            return result;
+            return result.map(served);
         }
         if !is_planned {
             return read.await;
@@ -119,8 +156,26 @@ impl BodyReadAhead {
             bytes: bytes.clone(),
         };
         let window = ahead.into_iter().flatten().chain([own]);
-        self.state.lock().window = window.collect();
+        self.state.lock().window.pieces = window.collect();
         Ok(bytes)
+    }
+
+    /// Returns the bytes of a range that was read ahead. Waits if it is still being prefetched.
+    async fn find(&self, hash: BlobHash, range: &Range<u32>, is_planned: bool) -> Option<Bytes> {
+        let batch = {
+            let state = &mut *self.state.lock();
+            let found = state.window.find(hash, range);
+            if found.is_some() || !is_planned {
+                return found;
+            }
+            let batch = state.prefetcher.take(&state.plan, hash, range)?;
+            state.window = Window::default();
+            batch
+        };
+        let window = batch.into_window().await;
+        let found = window.find(hash, range);
+        self.state.lock().window = window;
+        found
     }
 
     /// Appends all bytes of a range to `out`.
@@ -156,52 +211,85 @@ impl ReadAheadState {
     /// contains it.
     fn seek(&mut self, hash: BlobHash, at: u32) -> bool {
         let has_it = |planned: &PlannedRange| planned.hash == hash && planned.range.contains(&at);
-        let Some(position) = self.plan.iter().position(has_it) else {
+        let Some(position) = self.plan.ranges.iter().position(has_it) else {
             return false;
         };
-        self.plan.drain(..position);
+        if position > 1 {
+            self.prefetcher.record_skip();
+        }
+        self.plan.ranges.drain(..position);
+        self.plan.passed += position;
         true
-    }
-
-    /// Returns the bytes of a range, if the read-ahead window contains all of them.
-    fn find(&self, hash: BlobHash, range: &Range<u32>) -> Option<Bytes> {
-        let mut of_body = self.window.iter().filter(|piece| piece.hash == hash);
-        of_body.find_map(|piece| {
-            let from = range.start.checked_sub(piece.start)? as usize;
-            let to = from + range.len();
-            (to <= piece.bytes.len()).then(|| piece.bytes.slice(from..to))
-        })
     }
 
     /// Drops the current window, and reserves memory for the reads that follow byte `after` of the
     /// first planned range.
     fn begin_window(&mut self, after: u32, reads_max: usize) -> Vec<(BlobHash, Range<u32>)> {
-        self.window.clear();
-        self.memory = None;
+        self.window = Window::default();
         let free_kib = u32::try_from(FREE_KIB.available_permits()).unwrap_or(u32::MAX);
-        let (mut wanted, mut kib) = (Vec::new(), 0);
-        'window: for (position, planned) in self.plan.iter().enumerate() {
+        let start = self.plan.position(after);
+        let next = (self.plan).next_reads(start, reads_max, WINDOW_KIB_MAX.min(free_kib));
+        let Ok(memory) = FREE_KIB.try_acquire_many(next.kib) else {
+            return Vec::new();
+        };
+        self.window = Window {
+            pieces: Vec::new(),
+            _memory: Some(memory),
+        };
+        next.ranges
+    }
+}
+
+impl Plan {
+    /// Position of a byte of the range being read.
+    fn position(&self, offset: u32) -> PlanPosition {
+        PlanPosition {
+            range: self.passed,
+            offset,
+        }
+    }
+
+    /// Returns the reads from `start` on, within both limits. `start` is not before the range being
+    /// read.
+    fn next_reads(&self, start: PlanPosition, reads_max: usize, kib_max: u32) -> PlannedReads {
+        let mut next = PlannedReads {
+            ranges: Vec::new(),
+            kib: 0,
+            end: start,
+        };
+        let later = self.ranges.iter().skip(start.range - self.passed);
+        for (number, planned) in (start.range..).zip(later) {
             let mut rest = planned.range.clone();
-            if position == 0 {
-                rest.start = after;
+            if number == start.range {
+                rest.start = start.offset;
             }
             while !rest.is_empty() {
-                if wanted.len() >= reads_max
-                    || kib + planned.chunk_kib > WINDOW_KIB_MAX.min(free_kib)
-                {
-                    break 'window;
+                if next.ranges.len() >= reads_max || next.kib + planned.chunk_kib > kib_max {
+                    return next;
                 }
                 let piece = first_piece(rest.clone());
                 rest.start = piece.end;
-                kib += planned.chunk_kib;
-                wanted.push((planned.hash, piece));
+                next.kib += planned.chunk_kib;
+                next.end = PlanPosition {
+                    range: number,
+                    offset: piece.end,
+                };
+                next.ranges.push((planned.hash, piece));
             }
         }
-        self.memory = FREE_KIB.try_acquire_many(kib).ok();
-        if self.memory.is_none() {
-            wanted.clear();
-        }
-        wanted
+        next
+    }
+}
+
+impl Window {
+    /// Returns the bytes of a range, if the window contains all of them.
+    fn find(&self, hash: BlobHash, range: &Range<u32>) -> Option<Bytes> {
+        let mut of_body = self.pieces.iter().filter(|piece| piece.hash == hash);
+        of_body.find_map(|piece| {
+            let from = range.start.checked_sub(piece.start)? as usize;
+            let to = from + range.len();
+            (to <= piece.bytes.len()).then(|| piece.bytes.slice(from..to))
+        })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Access to the accounts' mail.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use mailrook_mailbox::{
     AccountChanges, AccountOperation, AccountOperationReply, AclEntry, AclGrantee, Annotation,
     AppendResult, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
@@ -130,6 +131,17 @@ pub trait Mailstore: Send + Sync + 'static {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes>;
+
+    /// Starts reading ranges of bodies, each within one chunk, from a local replica on another
+    /// thread. The future returns the bytes of each range before the first that cannot be read.
+    /// Returns `None` if there is no local replica, or no idle thread.
+    fn prefetch_bodies(
+        &self,
+        _account: AccountId,
+        _ranges: Vec<(BlobHash, Range<u32>)>,
+    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+        None
+    }
 
     /// Search index of this process.
     fn search_index(&self) -> &SearchIndex;

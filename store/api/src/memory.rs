@@ -7,6 +7,7 @@ mod queue;
 
 use std::{
     collections::HashMap,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering},
@@ -15,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use mailrook_kv::{ApplyResult, KvStore, MemoryStore, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, AppendBatch,
@@ -76,6 +77,7 @@ struct State {
     clients: AtomicU64,
     sequences: AtomicU64,
     mail_queries: AtomicU64,
+    body_reads: AtomicU64,
     watches: Mutex<HashMap<AccountId, watch::Sender<Option<ModSeq>>>>,
 }
 
@@ -93,6 +95,7 @@ impl Default for MemoryCluster {
             clients: AtomicU64::new(2),
             sequences: AtomicU64::new(1),
             mail_queries: AtomicU64::new(0),
+            body_reads: AtomicU64::new(0),
             watches: Mutex::default(),
         });
         let cluster = MemoryCluster(
@@ -133,6 +136,11 @@ impl MemoryCluster {
     /// Number of [`Mailstore::query`] calls so far. In a real cluster each is a round trip.
     pub fn mail_queries(&self) -> u64 {
         self.0.mail_queries.load(Ordering::Relaxed)
+    }
+
+    /// Number of calls that have read bodies so far, including prefetches.
+    pub fn body_reads(&self) -> u64 {
+        self.0.body_reads.load(Ordering::Relaxed)
     }
 
     /// Sets whether the cluster is reachable. While it is not, every call from this process fails
@@ -654,7 +662,19 @@ impl Mailstore for MemoryCluster {
         start: u32,
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
+        self.0.body_reads.fetch_add(1, Ordering::Relaxed);
         async move { self.body_now(hash, start, end) }.boxed()
+    }
+
+    fn prefetch_bodies(
+        &self,
+        _account: AccountId,
+        ranges: Vec<(BlobHash, Range<u32>)>,
+    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+        self.0.body_reads.fetch_add(1, Ordering::Relaxed);
+        let read =
+            |(hash, range): (_, Range<u32>)| self.body_now(hash, range.start, range.end).ok();
+        Some(futures::future::ready(ranges.into_iter().map_while(read).collect()).boxed())
     }
 
     fn search_index(&self) -> &SearchIndex {

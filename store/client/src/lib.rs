@@ -21,6 +21,7 @@ mod feature_level;
 mod group_client;
 mod group_routes;
 mod keyword_limit;
+mod local_reads;
 mod mail_queue;
 mod maildrop;
 mod mailstore;

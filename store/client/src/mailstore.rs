@@ -1,7 +1,9 @@
 //! [`Mailstore`] of the client: operations on one account.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{
     AccountCommand, AccountOperation, AccountOperationReply, AppendResult, BodyChunk,
     CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION, LEVEL_CONTACTS,
@@ -352,7 +354,7 @@ impl StoreClient {
             let Some(shard) = self.shard_of(account).await? else {
                 return Ok(ShardAnswer::NoSuchAccount);
             };
-            match self.inner.groups.shard_query(shard, &query).await? {
+            match self.query_shard(shard, &query).await? {
                 ShardAnswer::AccountNotHere => {
                     self.wait_for_moved_account(account, &mut move_wait).await?
                 }
@@ -544,6 +546,14 @@ impl Mailstore for StoreClient {
         end: u32,
     ) -> StoreFuture<'_, Bytes> {
         self.body_now(account, hash, start, end).boxed()
+    }
+
+    fn prefetch_bodies(
+        &self,
+        account: AccountId,
+        ranges: Vec<(BlobHash, Range<u32>)>,
+    ) -> Option<BoxFuture<'static, Vec<Bytes>>> {
+        self.prefetch_now(account, ranges)
     }
 
     fn search_index(&self) -> &SearchIndex {

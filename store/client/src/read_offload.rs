@@ -9,10 +9,14 @@
 
 use std::{cell::Cell, ops::ControlFlow, sync::Arc};
 
+use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{ConsensusGroup, GroupError, simulation};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, SkipVisitor};
 use mailrook_mailbox::ShardQuery;
-use tokio::{sync::Semaphore, task};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task,
+};
 
 /// Maximum cost of a read on a thread that serves sockets, in scanned records. `examples/reads.rs`
 /// measures, unoptimised and on two busy cores: 17 µs for a read of one message, 1.1 µs for each
@@ -57,21 +61,40 @@ impl SlowReadPool {
             // Cannot occur, as the semaphore is never closed.
             return Err(GroupError::Timeout);
         };
-        let group = Arc::clone(group);
-        let reading = move || {
-            let _permit = permit;
-            group.read_with_time(read)
-        };
-        if simulation::is_active() {
-            return reading();
-        }
-        match task::spawn_blocking(reading).await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is shutting down.
-            Err(_) => Err(GroupError::Timeout),
-        }
+        start_read(permit, Arc::clone(group), read).await
     }
+
+    /// Starts `read` at once, without waiting for the future to be polled; `None` if all threads
+    /// are busy.
+    pub(crate) fn try_start<T: Send + 'static>(
+        &self,
+        group: Arc<dyn ConsensusGroup>,
+        read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
+    ) -> Option<BoxFuture<'static, Result<T, GroupError>>> {
+        let permit = Arc::clone(&self.0).try_acquire_owned().ok()?;
+        Some(start_read(permit, group, read))
+    }
+}
+
+fn start_read<T: Send + 'static>(
+    permit: OwnedSemaphorePermit,
+    group: Arc<dyn ConsensusGroup>,
+    read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
+) -> BoxFuture<'static, Result<T, GroupError>> {
+    let reading = move || {
+        let _permit = permit;
+        group.read_with_time(read)
+    };
+    if simulation::is_active() {
+        return std::future::ready(reading()).boxed();
+    }
+    let joined = task::spawn_blocking(reading).map(|joined| match joined {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down.
+        Err(_) => Err(GroupError::Timeout),
+    });
+    joined.boxed()
 }
 
 /// True if `query` is known to cost more than [`COST_MAX`].

@@ -16,6 +16,6 @@ mod no_op;
 mod queue;
 mod quota;
 mod reads;
-mod rig;
+pub mod rig;
 mod table_ranges;
 mod unknown_account;

@@ -10,7 +10,9 @@ use mailrook_kv::ReadView;
 use mailrook_mailbox::MailboxRef;
 use mailrook_store_api::{AppendRequest, Mailstore};
 use mailrook_store_client::{StoreClient, StoreClientOptions};
-use mailrook_types::{AccountId, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidSet};
+use mailrook_types::{
+    AccountId, BlobHash, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidSet,
+};
 use parking_lot::Mutex;
 
 use crate::client::rig::{Meddler, add_account, meddled_client, message, open};
@@ -33,6 +35,10 @@ impl Meddler for Slow {
         group.visit_state(visit)
     }
 }
+
+struct Unmeddled;
+
+impl Meddler for Unmeddled {}
 
 /// Creates an account with `count` messages in INBOX.
 async fn fill(client: &StoreClient, count: usize) -> (AccountId, MailboxId) {
@@ -93,4 +99,19 @@ async fn a_long_read_does_not_block_others() {
         release.send(()).unwrap();
     }
     long.await;
+}
+
+#[tokio::test]
+async fn a_prefetch_returns_the_ranges_before_the_first_missing_body() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = open(dir.path()).await;
+    let client = meddled_client(&node, StoreClientOptions::default(), || Unmeddled).await;
+    let (account, inbox) = fill(&client, 100).await;
+    let store: &dyn Mailstore = &client;
+    let first = UidSet::from_range(Uid::MIN..=Uid::MIN);
+    let details = store.details(account, inbox, first, 1).await;
+    let (hash, missing) = (details.unwrap().unwrap()[0].hash, BlobHash([0; 32]));
+    let ranges = vec![(hash, 0..7), (hash, 9..12), (missing, 0..1), (hash, 0..1)];
+    let read = store.prefetch_bodies(account, ranges).unwrap().await;
+    assert_eq!(read, ["Subject", "one"]);
 }

@@ -82,6 +82,7 @@ struct State {
     damaged: Option<NodeId>,
     /// Number of requests to each node.
     requests: BTreeMap<NodeId, usize>,
+    reply_bytes: usize,
     meta_barriers: usize,
 }
 
@@ -107,7 +108,9 @@ impl NodeRequestHandler for Distant {
                 tokio::time::sleep_until(sent).await;
             }
             cluster.wait_round_trip().await;
-            reply.await
+            let reply = reply.await;
+            cluster.state.lock().reply_bytes += reply.as_ref().map_or(0, Bytes::len);
+            reply
         }
         .boxed()
     }
@@ -177,6 +180,7 @@ impl Cluster {
                 frozen: BTreeMap::new(),
                 damaged: None,
                 requests: BTreeMap::new(),
+                reply_bytes: 0,
                 meta_barriers: 0,
             }),
         });
@@ -276,6 +280,11 @@ impl Cluster {
     pub fn requests(&self, node: NodeId) -> usize {
         let state = self.state.lock();
         state.requests.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Total size of all replies between nodes so far.
+    pub fn reply_bytes(&self) -> usize {
+        self.state.lock().reply_bytes
     }
 
     /// Number of the meta group's read barriers so far.

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_mailbox::MailboxRef;
+use mailrook_mailbox::{LEVEL_SHORT_READS, MailboxRef};
 use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage};
 use mailrook_types::{Flags, MailboxName, Timestamp};
 use tokio::{
@@ -208,6 +208,40 @@ async fn a_body_that_the_local_replica_lacks_comes_from_the_leader() {
     let mut imap = Client::imap(&front).await;
     let (output, _) = imap.command("FETCH 1:3 BODY.PEEK[]").await;
     assert_has_all(&output, &[0, 1, 2].map(small));
+    front.cluster.end();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_reads_details_itself_and_the_leader_decides_what_exists() {
+    let texts: Vec<String> = (1..=100).map(small).collect();
+    let front = distant_front(true, &texts).await;
+    crate::client::rig::raise_level(&front.store, LEVEL_SHORT_READS).await;
+    assert!(
+        front
+            .store
+            .has_feature_level(LEVEL_SHORT_READS)
+            .await
+            .unwrap()
+    );
+    let (mut imap, mut other) = (Client::imap(&front).await, Client::imap(&front).await);
+    let mut subjects = async || {
+        imap.command("NOOP").await;
+        let before = front.cluster.reply_bytes();
+        let (output, _) = imap.command("FETCH 1:* ENVELOPE").await;
+        let has = |number: &usize| output.contains(&format!("\"number {number}\""));
+        let numbers: Vec<usize> = (1..=101).filter(has).collect();
+        (numbers, front.cluster.reply_bytes() - before)
+    };
+    // The local replica keeps message 1, and never gets message 101.
+    front.cluster.freeze_replicas(FRONT);
+    other.command("MOVE 1 Trash").await;
+    let (numbers, bytes) = subjects().await;
+    assert_eq!(numbers, Vec::from_iter(2..=100));
+    assert!(bytes < 1_000, "{bytes} bytes");
+    append(&front, &[small(101)]).await;
+    let (numbers, bytes) = subjects().await;
+    assert_eq!(numbers, Vec::from_iter(2..=101));
+    assert!(bytes > 5_000, "{bytes} bytes");
     front.cluster.end();
 }
 

@@ -1,0 +1,129 @@
+//! Prefetching from a local replica: other threads read and decompress the next bodies while a
+//! command sends the current ones.
+
+use std::{collections::VecDeque, ops::Range};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use mailrook_types::{AccountId, BlobHash};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{Piece, Plan, PlanPosition, Window};
+use crate::Mailstore;
+
+/// Amount that a command must have read in plan order before prefetching starts. Shorter reads take
+/// less time than a few thread switches.
+const SEQUENTIAL_KIB_MIN: u32 = 128;
+
+/// Maximum total size of the chunks in a batch: about a millisecond of work.
+const BATCH_KIB_MAX: u32 = 512;
+
+/// Maximum number of batches that a command has requested but not reached. Reading a batch takes
+/// about twice as long as sending it.
+const BATCHES_MAX: usize = 2;
+
+/// Free memory for the batches of this process, in KiB. It is separate from the budget for reads
+/// from other nodes, which gain far more.
+static FREE_KIB: Semaphore = Semaphore::const_new(64 << 10);
+
+/// Batches that a command has requested, in plan order.
+#[derive(Default)]
+pub(super) struct Prefetcher {
+    batches: VecDeque<Batch>,
+    /// End of the last batch that was requested.
+    requested_to: PlanPosition,
+    /// Amount read since the command last skipped a planned range.
+    sequential_kib: u32,
+}
+
+/// Ranges that one thread reads.
+pub(super) struct Batch {
+    ranges: Vec<(BlobHash, Range<u32>)>,
+    end: PlanPosition,
+    bytes: BoxFuture<'static, Vec<Bytes>>,
+    memory: SemaphorePermit<'static>,
+}
+
+impl Prefetcher {
+    /// Suspends prefetching until the command reads sequentially again. Its caller may have the
+    /// skipped ranges in a cache.
+    pub(super) fn record_skip(&mut self) {
+        self.sequential_kib = 0;
+    }
+
+    /// Removes the batch that has a range of the current planned range, and all earlier ones.
+    pub(super) fn take(
+        &mut self,
+        plan: &Plan,
+        hash: BlobHash,
+        range: &Range<u32>,
+    ) -> Option<Batch> {
+        let position = plan.position(range.start);
+        self.batches.retain(|batch| batch.end > position);
+        let covers = |(of, read): &(BlobHash, Range<u32>)| {
+            *of == hash && read.start <= range.start && range.end <= read.end
+        };
+        self.batches
+            .pop_front_if(|batch| batch.ranges.iter().any(covers))
+    }
+
+    /// Records a read of the current planned range up to byte `after`, and requests further batches.
+    pub(super) fn advance(
+        &mut self,
+        store: &dyn Mailstore,
+        account: AccountId,
+        plan: &Plan,
+        after: u32,
+    ) {
+        let read_kib = plan.ranges.front().map_or(0, |planned| planned.chunk_kib);
+        self.sequential_kib = self.sequential_kib.saturating_add(read_kib);
+        while self.sequential_kib >= SEQUENTIAL_KIB_MIN && self.batches.len() < BATCHES_MAX {
+            let start = self.requested_to.max(plan.position(after));
+            match Batch::request(store, account, plan, start) {
+                Some(batch) => {
+                    self.requested_to = batch.end;
+                    self.batches.push_back(batch);
+                }
+                // The next attempt is made after as many reads as the first.
+                None => self.sequential_kib = 0,
+            }
+        }
+    }
+}
+
+impl Batch {
+    /// Starts reading the plan at `start`. Returns `None` at the end of the plan, and if there is no
+    /// memory, thread or local replica for it.
+    fn request(
+        store: &dyn Mailstore,
+        account: AccountId,
+        plan: &Plan,
+        start: PlanPosition,
+    ) -> Option<Batch> {
+        let next = plan.next_reads(start, super::WINDOW_READS_MAX, BATCH_KIB_MAX);
+        if next.ranges.is_empty() {
+            return None;
+        }
+        let memory = FREE_KIB.try_acquire_many(next.kib).ok()?;
+        Some(Batch {
+            bytes: store.prefetch_bodies(account, next.ranges.clone())?,
+            ranges: next.ranges,
+            end: next.end,
+            memory,
+        })
+    }
+
+    /// Waits for the ranges. The window lacks those that the replica could not read.
+    pub(super) async fn into_window(self) -> Window {
+        let read = self.ranges.into_iter().zip(self.bytes.await);
+        let pieces = read.map(|((hash, range), bytes)| Piece {
+            hash,
+            start: range.start,
+            bytes,
+        });
+        Window {
+            pieces: pieces.collect(),
+            _memory: Some(self.memory),
+        }
+    }
+}
