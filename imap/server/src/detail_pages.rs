@@ -16,6 +16,7 @@ pub(crate) struct DetailPages {
     /// UIDs that are still to be read.
     left: UidSet,
     page: u32,
+    preloaded: Option<Vec<MessageDetail>>,
 }
 
 impl DetailPages {
@@ -32,7 +33,14 @@ impl DetailPages {
             mailbox,
             left: uids,
             page,
+            preloaded: None,
         }
+    }
+
+    /// Reads the page that [`DetailPages::next`] will return.
+    pub(crate) async fn preload(&mut self, store: &dyn Mailstore) -> Result<(), CommandError> {
+        self.preloaded = self.next(store).await?;
+        Ok(())
     }
 
     /// Reads the next non-empty page; `None` after the last.
@@ -40,6 +48,9 @@ impl DetailPages {
         &mut self,
         store: &dyn Mailstore,
     ) -> Result<Option<Vec<MessageDetail>>, CommandError> {
+        if let Some(details) = self.preloaded.take() {
+            return Ok(Some(details));
+        }
         while let Some(requested) = uid_pages(&self.left, self.page).next() {
             let details = store
                 .details(self.account, self.mailbox, requested.clone(), self.page)

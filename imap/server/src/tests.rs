@@ -21,6 +21,7 @@ mod pop3_lock;
 mod preview;
 mod progress;
 mod queries;
+mod read_ahead;
 mod replace;
 mod search;
 mod search_index;

@@ -1,12 +1,13 @@
 //! FETCH (RFC 9051 §6.4.5, RFC 7162 §3.1.4 and §3.2.6).
 //!
 //! Messages are read in pages: index entries, details, or both, as the items require. Bodies are
-//! streamed in chunks, so a response is never held in memory. Only bodies on another node are read
-//! ahead.
+//! streamed in chunks, so a response is never held in memory. Without bodies, the next page is read
+//! while the current one is sent.
 
 mod binary;
 mod body;
 mod item;
+mod page;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -26,7 +27,10 @@ use mailrook_types::{
 };
 
 pub(super) use self::body::{FetchedMessage, SectionBytes};
-use self::item::ItemPrinter;
+use self::{
+    item::ItemPrinter,
+    page::{DETAIL_PAGE, Page, PageReader},
+};
 use super::{
     search::partial_result,
     select::{INDEX_PAGE, vanished_since},
@@ -41,10 +45,6 @@ use crate::{
     session::{ImapSession, SelectedMailbox},
     uid_pages::uid_pages,
 };
-
-/// Number of messages whose envelopes and structures are read at a time: usually a megabyte, and
-/// never more than the store returns at once. Each page costs up to four round trips between nodes.
-const DETAIL_PAGE: u32 = 1024;
 
 /// Number of messages marked `\Seen` in one batch before they are sent. They remain marked if the
 /// connection breaks.
@@ -240,7 +240,7 @@ struct Fetcher<'s> {
     problem: Option<TaggedResponse>,
 }
 
-impl Fetcher<'_> {
+impl<'s> Fetcher<'s> {
     /// Fetches messages. Returns true if some of them no longer exist.
     async fn run(&mut self, uids: &UidSet) -> Result<bool, CommandError> {
         if let Some(since) = self.plan.fetch.changed_since {
@@ -250,24 +250,34 @@ impl Fetcher<'_> {
         if self.plan.flags_alone {
             return self.flags(uids).await;
         }
-        let needs_index = !self.plan.details_alone || self.marks_seen();
-        let page_len = self.page_len();
+        let reader = self.page_reader();
+        let mut pages = uid_pages(uids, self.page_len());
+        let mut next = reader.read(pages.next()).await?;
         let mut missing = false;
-        for page in uid_pages(uids, page_len) {
-            if !needs_index {
-                missing |= self.print_details(page, &[], None).await?;
-                continue;
-            }
-            let requested = page.len();
-            let entries = self
-                .store
-                .index(self.selected.account, self.selected.id, page, page_len)
-                .await?
-                .ok_or(MAILBOX_GONE)?;
-            missing |= (entries.len() as u64) < requested;
-            missing |= self.page(entries).await?;
+        while let Some(page) = next {
+            let reading = reader.read(pages.next());
+            // Sending bodies can take minutes, and the body of an expunged message does not stay.
+            let (read, printed) = if self.plan.needs_bytes {
+                let printed = self.page(page).await?;
+                (reading.await, Ok(printed))
+            } else {
+                futures::future::join(reading, self.page(page)).await
+            };
+            missing |= printed?;
+            next = read?;
         }
         Ok(missing)
+    }
+
+    fn page_reader(&self) -> PageReader<'s> {
+        PageReader {
+            store: self.store,
+            account: self.selected.account,
+            mailbox: self.selected.id,
+            reads_index: !self.plan.details_alone || self.marks_seen(),
+            // `mark_seen` relies on the details being read afterwards.
+            preloads_details: self.plan.detail.is_some() && !self.marks_seen(),
+        }
     }
 
     fn page_len(&self) -> u32 {
@@ -291,7 +301,8 @@ impl Fetcher<'_> {
             rest.retain(|entry| map.sequence_number(entry.uid).is_some());
             while !rest.is_empty() {
                 let later = rest.split_off(rest.len().min(page_len));
-                self.page(std::mem::replace(&mut rest, later)).await?;
+                let entries = std::mem::replace(&mut rest, later);
+                self.page(self.page_reader().with_entries(entries)).await?;
             }
         }
         Ok(())
@@ -331,10 +342,13 @@ impl Fetcher<'_> {
         });
     }
 
-    /// Fetches a page of messages. Returns whether some of them were expunged meanwhile.
-    async fn page(&mut self, mut entries: Vec<MessageIndexEntry>) -> Result<bool, CommandError> {
+    /// Fetches a page of messages. Returns true if some of them no longer exist.
+    async fn page(&mut self, page: Page) -> Result<bool, CommandError> {
+        let Some(mut entries) = page.entries else {
+            return Ok(self.print_details(page.details, None, None).await? < page.requested);
+        };
         if entries.is_empty() {
-            return Ok(false);
+            return Ok(true);
         }
         // The right to read is checked again for each page.
         self.selected.refresh_rights(self.store).await?;
@@ -349,12 +363,12 @@ impl Fetcher<'_> {
         if self.plan.fetch.items.contains(&FetchItem::ThreadId) {
             self.read_threads(&entries).await?;
         }
-        let missing = self.print(&entries, marked.as_ref()).await?;
+        let found = self.print(page.details, &entries, marked.as_ref()).await?;
         // Record the change only after the new flags have been sent to the client.
         if let Some(marked) = marked {
             self.selected.own_changes.push(marked.modseq);
         }
-        Ok(missing)
+        Ok(found < page.requested)
     }
 
     /// Reads the thread ids of the messages. Threads are not available below feature level 12.
@@ -375,37 +389,38 @@ impl Fetcher<'_> {
             && self.selected.rights.contains(Rights::SEEN)
     }
 
+    /// Writes the responses for a page with index entries. Returns their number.
     async fn print(
         &mut self,
+        details: DetailPages,
         entries: &[MessageIndexEntry],
         marked: Option<&StoreFlagsResult>,
-    ) -> Result<bool, CommandError> {
-        if self.plan.detail.is_none() {
-            for entry in entries {
-                self.print_index_response(entry);
-                self.flush_if_large().await?;
-            }
-            return Ok(false);
+    ) -> Result<u64, CommandError> {
+        if self.plan.detail.is_some() {
+            return self.print_details(details, Some(entries), marked).await;
         }
-        let uids = entries.iter().map(|entry| entry.uid).collect();
-        self.print_details(uids, entries, marked).await
+        for entry in entries {
+            self.print_index_response(entry);
+            self.flush_if_large().await?;
+        }
+        Ok(entries.len() as u64)
     }
 
-    /// Reads the details of messages, and writes their responses. `entries` has the index entry of
-    /// each, or is empty if no item needs them. Returns true if some messages no longer exist.
+    /// Reads the details of messages, and writes their responses. Returns their number.
     async fn print_details(
         &mut self,
-        uids: UidSet,
-        entries: &[MessageIndexEntry],
+        mut pages: DetailPages,
+        entries: Option<&[MessageIndexEntry]>,
         marked: Option<&StoreFlagsResult>,
-    ) -> Result<bool, CommandError> {
-        let (requested, mut found) = (uids.len(), 0);
-        let mut pages =
-            DetailPages::new(self.selected.account, self.selected.id, uids, DETAIL_PAGE);
-        // Both lists are in ascending order. A message expunged between the two reads is treated as
-        // already expunged.
-        let mut entries = entries.iter();
-        while let Some(details) = pages.next(self.store).await? {
+    ) -> Result<u64, CommandError> {
+        let entry_of = |uid| {
+            let entries = entries?;
+            entries.get(entries.binary_search_by_key(&uid, |entry| entry.uid).ok()?)
+        };
+        let mut found = 0;
+        while let Some(mut details) = pages.next(self.store).await? {
+            // A message that only one of the two reads has found was expunged between them.
+            details.retain(|detail| entries.is_none() || entry_of(detail.uid).is_some());
             found += details.len() as u64;
             let read_ahead = BodyReadAhead::default();
             let (context, account) = (self.context, self.selected.account);
@@ -419,7 +434,7 @@ impl Fetcher<'_> {
                 }
             }
             for detail in &details {
-                let entry = entries.find(|entry| entry.uid == detail.uid);
+                let entry = entry_of(detail.uid);
                 let message = FetchedMessage::new(context, &read_ahead, account, detail);
                 // A page of large messages can take a long time, so recheck the rights.
                 self.selected.refresh_rights(self.store).await?;
@@ -429,7 +444,7 @@ impl Fetcher<'_> {
                 self.flush_if_large().await?;
             }
         }
-        Ok(found < requested)
+        Ok(found)
     }
 
     /// Sets `\Seen` on messages whose body is being fetched (RFC 9051 §6.4.5). Returns the newly

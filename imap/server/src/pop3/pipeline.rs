@@ -1,9 +1,11 @@
-//! Read-ahead for pipelined RETR and TOP commands (RFC 2449 §6.6).
+//! Read-ahead for RETR and TOP.
 //!
-//! Read-ahead covers only commands that have already arrived, so each command still sees all
+//! Pipelined commands (RFC 2449 §6.6) that have already arrived share one read of their messages'
+//! details. For a client that retrieves messages one by one in order, the next ones are predicted,
+//! and each command only checks that its message still exists. Either way, a command sees all
 //! changes made before it was sent.
 
-use std::{num::NonZeroU32, sync::Arc};
+use std::{num::NonZeroU32, ops::Range, sync::Arc};
 
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_store_api::{
@@ -17,6 +19,13 @@ use super::maildrop::Maildrop;
 /// Maximum number of pipelined commands whose message details are read in one batch.
 const COMMANDS_MAX: usize = 512;
 
+/// Maximum number of predicted commands in a batch.
+const PREDICTED_MAX: u32 = 256;
+
+/// Number of predicted commands for each message that the client has retrieved in order. This bounds
+/// what is read in vain.
+const PREDICTED_PER_RETRIEVAL: u32 = 4;
+
 /// RETR or TOP.
 #[derive(Clone, Copy)]
 pub(super) struct Retrieval {
@@ -24,19 +33,25 @@ pub(super) struct Retrieval {
     pub(super) is_top: bool,
 }
 
-/// Read-ahead state for the current RETR or TOP and the commands pipelined after it.
+/// Read-ahead state for the current RETR or TOP and those that follow it.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// Number of commands in the current batch that have not been answered yet.
+    /// Number of unanswered commands that had arrived when the store was last queried.
     left: usize,
     /// Message details in ascending UID order.
     details: Vec<MessageDetail>,
     pub(super) bodies: Arc<BodyReadAhead>,
+    /// Message number of the latest command.
+    latest: u32,
+    /// Number of messages that the client has retrieved in order before that one.
+    in_order: u32,
+    /// Message numbers of the batch's predicted commands.
+    predicted: Range<u32>,
 }
 
 impl Pipeline {
     /// Starts a command. Unless it belongs to the current batch, starts a new batch with the
-    /// pipelined commands in `input`.
+    /// pipelined commands in `input`, or else with predicted ones.
     pub(super) async fn begin_command(
         &mut self,
         store: &dyn Mailstore,
@@ -44,11 +59,34 @@ impl Pipeline {
         command: Retrieval,
         input: &[u8],
     ) -> Result<(), StoreError> {
+        let number = command.number.get();
+        self.in_order = match number.checked_sub(self.latest) {
+            Some(step @ (0 | 1)) if self.latest > 0 => self.in_order + step,
+            _ => 0,
+        };
+        self.latest = number;
         if self.left > 0 {
             return Ok(());
         }
-        let commands = with_following(command, input);
+        let mut commands = with_following(command, input);
+        let arrived = commands.len();
         let uid = |command: &Retrieval| Some(maildrop.message(command.number.get())?.uid);
+        if arrived == 1 && self.predicted.contains(&number) {
+            let uids: UidSet = uid(&command).into_iter().collect();
+            let found = store.flags(account, maildrop.mailbox(), uids.clone(), 1);
+            if found.await?.is_none_or(|found| found.is_empty()) {
+                self.details.retain(|detail| !uids.contains(detail.uid));
+            }
+            self.left = 1;
+            return Ok(());
+        }
+        self.free_batch();
+        let predicted = match arrived {
+            1 => self.predict(),
+            _ => 0..0,
+        };
+        let numbers = predicted.clone().filter_map(NonZeroU32::new);
+        commands.extend(numbers.map(|number| Retrieval { number, ..command }));
         let uids: UidSet = commands.iter().filter_map(uid).collect();
         if !uids.is_empty() {
             let details = store.details(account, maildrop.mailbox(), uids, COMMANDS_MAX as u32);
@@ -63,8 +101,15 @@ impl Pipeline {
                 self.bodies.plan(detail.hash, detail.body_size, 0..end);
             }
         }
-        self.left = commands.len();
+        (self.left, self.predicted) = (arrived, predicted);
         Ok(())
+    }
+
+    /// Message numbers that the client is expected to retrieve next.
+    fn predict(&self) -> Range<u32> {
+        let count = self.in_order.saturating_mul(PREDICTED_PER_RETRIEVAL);
+        let first = self.latest.saturating_add(1);
+        first..first.saturating_add(count.min(PREDICTED_MAX))
     }
 
     /// Details of a message; `None` if it was removed or did not fit in the store's response.
@@ -76,9 +121,13 @@ impl Pipeline {
     /// Finishes a command. The batch is freed after its last command.
     pub(super) fn end_command(&mut self) {
         self.left = self.left.saturating_sub(1);
-        if self.left == 0 {
-            *self = Pipeline::default();
+        if self.left == 0 && !self.predicted.contains(&self.latest.saturating_add(1)) {
+            self.free_batch();
         }
+    }
+
+    fn free_batch(&mut self) {
+        (self.details, self.bodies, self.predicted) = Default::default();
     }
 }
 

@@ -1,0 +1,115 @@
+//! Read-ahead saves calls to the store, and changes no response.
+
+use super::rig::{Door, PASSWORD, Rig, USER, Wire};
+
+/// Message of about `kib` KiB that differs from all others.
+fn message(number: usize, kib: usize) -> String {
+    let line = |line| format!("{number:0>500} {line:0>500}\r\n");
+    let text: String = (0..kib).map(line).collect();
+    format!("Subject: {number}\r\n\r\n{text}")
+}
+
+/// Adds 100 messages, a few of which have several chunks.
+async fn fill(rig: &Rig) -> Vec<String> {
+    let kib = |number| if number % 40 == 0 { 700 } else { 16 };
+    let messages: Vec<String> = (1..=100).map(|n| message(n, kib(n))).collect();
+    rig.add_raw(messages.clone()).await;
+    messages
+}
+
+async fn pop3(rig: &Rig) -> Wire {
+    let mut wire = rig.connect(Door {
+        pop3: true,
+        plaintext_login: true,
+        starttls: false,
+        capacity: 64 << 10,
+    });
+    let login = format!("S: +OK ...\nC: USER {USER}\nS: +OK ...\nC: PASS {PASSWORD}\nS: +OK ...");
+    wire.play(&login).await;
+    wire
+}
+
+/// Retrieves a message; `None` if that is refused.
+async fn retrieve(wire: &mut Wire, number: usize) -> Option<String> {
+    wire.send(format!("RETR {number}\r\n").as_bytes()).await;
+    if !wire.line().await.unwrap().starts_with("+OK") {
+        return None;
+    }
+    let mut lines = wire.lines_until(".").await;
+    lines.pop();
+    Some(lines.join("\r\n") + "\r\n")
+}
+
+#[tokio::test]
+async fn a_long_fetch_reads_bodies_in_batches() {
+    let rig = Rig::new().await;
+    let messages = fill(&rig).await;
+    let mut imap = rig.selected().await;
+    let before = rig.twin.body_reads();
+    imap.send(b"a1 FETCH 1:* BODY.PEEK[]\r\n").await;
+    let output = imap.lines_until("a1 OK").await.join("\r\n");
+    let mut rest = output.as_str();
+    for message in &messages {
+        rest = rest.split_once(message.as_str()).unwrap().1;
+    }
+    let reads = rig.twin.body_reads() - before;
+    assert!(reads <= 20, "{reads} reads");
+}
+
+#[tokio::test]
+async fn a_short_fetch_prefetches_nothing() {
+    let rig = Rig::new().await;
+    fill(&rig).await;
+    let mut imap = rig.selected().await;
+    let before = rig.twin.body_reads();
+    imap.send(b"a1 FETCH 1:5 BODY.PEEK[]\r\n").await;
+    imap.lines_until("a1 OK").await;
+    assert_eq!(rig.twin.body_reads() - before, 5);
+}
+
+#[tokio::test]
+async fn pages_of_envelopes_come_in_order_without_expunged_messages() {
+    let rig = Rig::new().await;
+    rig.add_numbered(2_100).await;
+    let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    other.play("C: b1 MOVE 1024:1025 Trash\nS~ b1 OK ...").await;
+    imap.send(b"a1 FETCH 1:* (UID FLAGS ENVELOPE)\r\n").await;
+    let mut lines = imap.lines_until("a1 ").await;
+    assert!(lines.pop().unwrap().starts_with("a1 OK [EXPUNGEISSUED]"));
+    assert_eq!(lines.len(), 2_098);
+    for (line, n) in lines.iter().zip((1..1_024).chain(1_026..)) {
+        let expected = format!("* {n} FETCH (UID {n} FLAGS () ENVELOPE (NIL \"{n}\" ");
+        assert!(line.starts_with(&expected), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn retr_in_order_reads_bodies_in_batches() {
+    let rig = Rig::new().await;
+    let messages = fill(&rig).await;
+    let mut wire = pop3(&rig).await;
+    let before = rig.twin.body_reads();
+    for (message, number) in messages.iter().zip(1..) {
+        assert!(retrieve(&mut wire, number).await.as_ref() == Some(message));
+    }
+    let reads = rig.twin.body_reads() - before;
+    assert!(reads <= 40, "{reads} reads");
+}
+
+#[tokio::test]
+async fn a_predicted_retr_sees_an_expunge_and_any_order_works() {
+    let rig = Rig::new().await;
+    let messages = fill(&rig).await;
+    let (mut wire, mut imap) = (pop3(&rig).await, rig.selected().await);
+    for number in 1..=20 {
+        retrieve(&mut wire, number).await.unwrap();
+    }
+    imap.play("C: a1 MOVE 21 Trash\nS~ a1 OK ...").await;
+    wire.play("C: DELE 23\nS: +OK ...").await;
+    for number in [21, 22, 23, 24, 22, 21, 80, 25, 100, 101] {
+        let expected = messages.get(number - 1);
+        let expected = expected.filter(|_| ![21, 23].contains(&number));
+        let retrieved = retrieve(&mut wire, number).await;
+        assert!(retrieved.as_ref() == expected, "message {number}");
+    }
+}
