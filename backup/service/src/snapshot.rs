@@ -31,8 +31,8 @@ use super::{
 };
 
 /// Minimum interval between polls of a node. The interval is a twentieth of the elapsed time,
-/// because most groups of a small server are read almost instantly. The local node is polled
-/// without a network request.
+/// because most groups of a small server are read almost instantly. The local node needs no network
+/// request, and is polled ten times as often.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -319,10 +319,10 @@ impl SnapshotMaker<'_> {
                 }
             }
             let pause = match node == self.workers.own_id {
-                true => POLL_PAUSE_MIN,
-                false => (begun.elapsed() / 20).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX),
+                true => begun.elapsed() / 200,
+                false => begun.elapsed() / 20,
             };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pause.clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)).await;
         }
     }
 
