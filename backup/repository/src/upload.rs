@@ -30,6 +30,9 @@ pub(crate) fn start() -> Sender<UploadJob> {
         thread::spawn(move || {
             for job in jobs {
                 let stored = store(&job.writer, job.pack);
+                if let Some(after_upload) = job.writer.after_upload.get() {
+                    after_upload();
+                }
                 // The receiver may be gone if another upload failed.
                 let _ = job.done.send(stored);
             }

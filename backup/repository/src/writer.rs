@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::Path,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
@@ -48,6 +48,7 @@ pub(crate) struct WriterState {
     pub(crate) known: RwLock<KnownObjects>,
     pub(crate) rate: RateLimit,
     pub(crate) buffers: PackBuffers,
+    pub(crate) after_upload: OnceLock<Box<dyn Fn() + Send + Sync>>,
     refreshed: Mutex<Option<Instant>>,
     /// Cache of snapshots, which are immutable.
     snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
@@ -126,6 +127,7 @@ impl BackupWriter {
             known: RwLock::default(),
             rate: RateLimit::default(),
             buffers: PackBuffers::default(),
+            after_upload: OnceLock::new(),
             refreshed: Mutex::new(None),
             snapshots: Mutex::default(),
             archived: Mutex::default(),
@@ -157,6 +159,12 @@ impl BackupWriter {
     /// Limits the average rate of backup reads and writes; `None` means unlimited.
     pub fn set_rate_limit(&self, bytes_per_second: Option<u64>) {
         self.shared.rate.set(bytes_per_second);
+    }
+
+    /// Sets a function that each upload thread calls after each pack, for example to account for
+    /// its CPU time. Only the first call sets it.
+    pub fn after_each_upload(&self, call: impl Fn() + Send + Sync + 'static) {
+        let _ = self.shared.after_upload.set(Box::new(call));
     }
 
     /// Caches pack indexes under the local directory `folder`, so that each backup need not fetch

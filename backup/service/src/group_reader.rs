@@ -8,7 +8,10 @@ use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{message_chunk_key, visit_chunk_keys};
 use mailrook_types::ShardId;
 
-use super::progress::{Cancelled, ReadProgress};
+use super::{
+    pacer::Pacer,
+    progress::{Cancelled, ReadProgress},
+};
 
 /// Upper bound of all keys, which start with a table tag.
 const KEYS_END: [u8; 1] = [0xff];
@@ -16,6 +19,9 @@ const KEYS_END: [u8; 1] = [0xff];
 /// Number of new message keys collected before their bodies are read, so that the records in
 /// between stay contiguous in the packs.
 const TEXTS_AT_A_TIME: usize = 20_000;
+
+/// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
+type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
 
 /// Reason why a group could not be backed up.
 #[derive(Debug)]
@@ -50,15 +56,21 @@ impl From<Cancelled> for ReadFailure {
 pub fn back_up_group(
     node: &Node,
     writer: &BackupWriter,
+    pacer: &Pacer,
     shard: ShardId,
     progress: &ReadProgress,
     begins: &dyn Fn(u64),
 ) -> Result<GroupManifest, String> {
+    let pace = pacer.for_reader(node);
+    let count = |bytes: usize| {
+        pace();
+        progress.count(bytes)
+    };
     let mut written = None;
     node.export_state(shard, &mut |state, position| {
         begins(position.index);
         let group = writer.begin_group(shard.0, group_position(position));
-        let write = |group| write_group(state, group, shard, progress);
+        let write = |group| write_group(state, group, shard, &count);
         written = Some(group.map_err(ReadFailure::from).and_then(write));
     })
     .map_err(|error| error.to_string())?;
@@ -82,7 +94,7 @@ fn write_group(
     state: &dyn ReadView,
     mut group: GroupWriter,
     shard: ShardId,
-    progress: &ReadProgress,
+    count: ByteCounter<'_>,
 ) -> Result<GroupManifest, ReadFailure> {
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
@@ -92,7 +104,7 @@ fn write_group(
         let mut new_texts = Vec::new();
         let mut write = |key: &[u8], value: &[u8]| -> Result<(), ReadFailure> {
             group.record(space, key, value)?;
-            progress.count(key.len() + value.len())?;
+            count(key.len() + value.len())?;
             if space == KeySpace::Detail
                 && let Some(text) = message_chunk_key(key, value)
                 && !group.has_large_value(&text)
@@ -100,7 +112,7 @@ fn write_group(
                 new_texts.push(text);
             }
             if new_texts.len() >= TEXTS_AT_A_TIME {
-                write_texts(state, &mut group, &mut new_texts, progress)?;
+                write_texts(state, &mut group, &mut new_texts, count)?;
             }
             Ok(())
         };
@@ -111,11 +123,11 @@ fn write_group(
         };
         state.scan(space, &[], &KEYS_END, ScanDirection::Forward, &mut visit)?;
         result?;
-        write_texts(state, &mut group, &mut new_texts, progress)?;
+        write_texts(state, &mut group, &mut new_texts, count)?;
     }
     // The directory has no bodies, and its records have a different layout.
     if shard != ShardId::META {
-        write_chunks(state, &mut group, progress)?;
+        write_chunks(state, &mut group, count)?;
     }
     Ok(group.finish()?)
 }
@@ -126,13 +138,13 @@ fn write_texts(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     keys: &mut Vec<Vec<u8>>,
-    progress: &ReadProgress,
+    count: ByteCounter<'_>,
 ) -> Result<(), ReadFailure> {
     for key in keys.drain(..) {
         // An uploaded body has a different key, and is written with the remaining chunks.
         if let Some(text) = state.get(KeySpace::Body, &key)? {
             group.store_ahead(&key, &text)?;
-            progress.count(text.len())?;
+            count(text.len())?;
         }
     }
     Ok(())
@@ -142,7 +154,7 @@ fn write_texts(
 fn write_chunks(
     state: &dyn ReadView,
     group: &mut GroupWriter,
-    progress: &ReadProgress,
+    count: ByteCounter<'_>,
 ) -> Result<(), ReadFailure> {
     let mut result = Ok(());
     let mut write = |key: &[u8]| -> Result<(), ReadFailure> {
@@ -153,7 +165,7 @@ fn write_chunks(
             bytes = chunk.len();
             Ok(chunk)
         })?;
-        progress.count(bytes)?;
+        count(bytes)?;
         Ok(())
     };
     visit_chunk_keys(state, &mut |key| {

@@ -14,6 +14,7 @@ mod error;
 mod group_reader;
 mod job;
 mod metrics;
+mod pacer;
 mod peers;
 mod progress;
 mod records;

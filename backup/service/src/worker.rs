@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::{group_reader::back_up_group, job::BackupJob, progress::ReadProgress};
+use super::{group_reader::back_up_group, job::BackupJob, pacer::Pacer, progress::ReadProgress};
 
 /// Nice value of the threads that read, encrypt and upload. Under CPU contention, each gets a tenth
 /// of a session thread's share. At a lower priority, even a small backup takes minutes on a busy
@@ -90,13 +90,21 @@ impl GroupTask {
     }
 }
 
+/// State that the groups of one snapshot share on this node.
+struct OpenRun {
+    id: String,
+    /// Writer, with one index of stored objects for all groups.
+    writer: BackupWriter,
+    pacer: Arc<Pacer>,
+}
+
 /// This node's backup worker.
 pub struct BackupWorker {
     node: Arc<Node>,
     /// Tasks, keyed by snapshot run and group.
     tasks: Mutex<BTreeMap<(String, ShardId), Arc<GroupTask>>>,
-    /// Writer for the last snapshot run. Its groups share one index of stored objects.
-    run: Mutex<Option<(String, Arc<BackupWriter>)>>,
+    /// The last snapshot run.
+    run: Mutex<Option<Arc<OpenRun>>>,
     /// Writer for log archiving.
     archive: Mutex<Option<(BackupJob, Arc<BackupWriter>)>>,
     /// Raft log retention marks: for each repository the last archived index, and for each running
@@ -174,14 +182,15 @@ impl BackupWorker {
         task: &GroupTask,
     ) -> Result<GroupManifest, String> {
         lower_priority();
-        let writer = self.writer_of_run(job, run)?;
+        let open = self.open_run(job, run)?;
+        let (writer, pacer) = (&open.writer, &open.pacer);
         // Archiving continues meanwhile and releases entries that this snapshot still needs, so the
         // snapshot has its own retention mark.
         let begins = |index| {
             self.record_archived(shard, run, Some(index));
             task.position.get_or_init(|| index);
         };
-        let read = back_up_group(&self.node, &writer, shard, &task.progress, &begins);
+        let read = back_up_group(&self.node, writer, pacer, shard, &task.progress, &begins);
         if read.is_err() {
             self.record_archived(shard, run, None);
         }
@@ -198,7 +207,7 @@ impl BackupWorker {
         });
         self.release_logs(run);
         let mut open = self.run.lock();
-        if open.as_ref().is_some_and(|(of, _)| of == run) {
+        if open.as_ref().is_some_and(|open| open.id == run) {
             *open = None;
         }
     }
@@ -409,15 +418,20 @@ impl BackupWorker {
             .keep_log_after(shard, all.map(|(_, index)| *index).min());
     }
 
-    fn writer_of_run(&self, job: &BackupJob, run: &str) -> Result<Arc<BackupWriter>, String> {
+    fn open_run(&self, job: &BackupJob, run: &str) -> Result<Arc<OpenRun>, String> {
         let mut open = self.run.lock();
         match &*open {
-            Some((of, writer)) if of == run => Ok(Arc::clone(writer)),
+            Some(last) if last.id == run => Ok(Arc::clone(last)),
             _ => {
-                let writer = Arc::new(job.open()?);
+                let writer = job.open()?;
                 writer.cache_indexes(&self.cache);
-                *open = Some((run.to_owned(), Arc::clone(&writer)));
-                Ok(writer)
+                let pacer = Arc::new(Pacer::new(&self.node));
+                let of_uploads = Arc::clone(&pacer);
+                writer.after_each_upload(move || of_uploads.charge_thread());
+                let id = run.to_owned();
+                let opened = Arc::new(OpenRun { id, writer, pacer });
+                *open = Some(Arc::clone(&opened));
+                Ok(opened)
             }
         }
     }

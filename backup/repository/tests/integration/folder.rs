@@ -1,12 +1,26 @@
 //! Backups in a folder: what was written is read again, and mistakes are told.
 
-use std::{fs, ops::ControlFlow};
+use std::{fs, ops::ControlFlow, sync::mpsc, thread};
 
 use crate::support::{DAY_MS, Site, State};
 use mailrook_backup::{
     ArchivedEntry, BackupError, BackupReader, BackupTarget, BackupWriter, GroupPosition, Identity,
     RepositorySecrets, Retention, SnapshotFacts, VerifyDepth,
 };
+
+#[test]
+fn each_upload_is_reported_on_its_own_thread() {
+    let site = Site::new();
+    let writer = site.create();
+    let (report, reports) = mpsc::channel();
+    writer.after_each_upload(move || report.send(thread::current().id()).unwrap());
+    let state = State::random(1, 50);
+    site.back_up(&writer, &[(1, &state), (2, &state)], 1_000);
+    let threads: Vec<_> = reports.try_iter().collect();
+    let packs = fs::read_dir(site.folder().join("packs")).unwrap();
+    assert_eq!(threads.len(), packs.count());
+    assert!(!threads.is_empty() && !threads.contains(&thread::current().id()));
+}
 
 #[test]
 fn a_state_comes_back_as_it_was() {
