@@ -280,6 +280,21 @@ impl BackupBench<'_> {
             theirs: Vec::new(),
             goal: "≥ 0.85",
         };
+        let mut duration = Row {
+            load: "duration of that backup",
+            beside: "on the idle server, before the deliveries add their mail",
+            unit: "s",
+            goal: "",
+            ..row.empty()
+        };
+        place.begin()?;
+        settle(node);
+        let cpu = node.processes().usage().cpu_ms;
+        let idle = time(|| place.back_up(node))?;
+        let cpu = node.processes().usage().cpu_ms - cpu;
+        self.note(&format!(
+            "first backup without deliveries: {idle:.2} s ({cpu} ms of processor time)"
+        ))?;
         let (delivered, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
         let templates = Templates::new(1, DELIVERY_BYTES);
         let rate = |work: &mut dyn FnMut() -> io::Result<()>| -> io::Result<f64> {
@@ -317,11 +332,15 @@ impl BackupBench<'_> {
                         thread::sleep(WINDOW);
                         Ok(())
                     })?;
+                    let (begun, added) = (Instant::now(), delivered.load(Ordering::Relaxed));
                     let with = rate(&mut || place.back_up(node))?;
+                    let seconds = begun.elapsed().as_secs_f64();
                     self.note(&format!(
-                        "deliveries: {without:.0} messages/s, and {with:.0} while a backup runs"
+                        "deliveries: {without:.0} messages/s, and {with:.0} while a backup runs \
+                         ({seconds:.1} s, begun after {added} deliveries)"
                     ))?;
                     row.add(with, without);
+                    duration.add(seconds, idle);
                     round += 1;
                 }
                 Ok(())
@@ -332,7 +351,7 @@ impl BackupBench<'_> {
             delivering.map_err(|_panic| io::Error::other("a client ended"))??;
             measured
         })?;
-        self.rows.push(row);
+        self.rows.extend([row, duration]);
         Ok(())
     }
 }
