@@ -189,21 +189,18 @@ fn build(
         copies.extend(entries.iter().map(|entry| (*mailbox, entry)));
     }
     copies.sort_by_key(|(mailbox, entry)| (entry.message, *mailbox, entry.uid));
-    let mut threads = threads.iter();
     let by_email = copies.chunk_by(|(_, one), (_, other)| one.message == other.message);
     let emails = by_email.filter_map(|copies| {
         let (_, first) = copies.first()?;
-        while threads.as_slice().first()?.0 < first.message {
-            threads.next();
-        }
+        let found = threads.binary_search_by_key(&first.message, |(message, _)| *message);
         // An email that arrived during the load is picked up by the next update.
-        let (message, thread) = *threads.as_slice().first()?;
+        let (message, thread) = threads[found.ok()?];
         let locations = copies.iter().map(|(mailbox, entry)| EmailLocation {
             mailbox: *mailbox,
             uid: entry.uid,
             flags: entry.flags.clone(),
         });
-        (message == first.message).then(|| EmailRecord {
+        Some(EmailRecord {
             message,
             thread,
             received: first.internal_date,

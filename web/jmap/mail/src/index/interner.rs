@@ -11,8 +11,6 @@ pub(crate) struct InternedId(u32);
 pub(crate) struct Interner<T> {
     values: Vec<Arc<T>>,
     numbers: HashMap<Arc<T>, u32>,
-    /// Id of the value that was interned last. Consecutive emails usually share it.
-    last: u32,
 }
 
 impl<T> Default for Interner<T> {
@@ -20,7 +18,6 @@ impl<T> Default for Interner<T> {
         Interner {
             values: Vec::new(),
             numbers: HashMap::new(),
-            last: 0,
         }
     }
 }
@@ -28,23 +25,15 @@ impl<T> Default for Interner<T> {
 impl<T: Eq + Hash> Interner<T> {
     /// Returns the id of a value, adding the value if it is new.
     pub(crate) fn intern(&mut self, value: T) -> InternedId {
-        let last = self.values.get(self.last as usize);
-        if last.is_none_or(|last| **last != value) {
-            self.last = self.find_or_add(value);
-        }
-        InternedId(self.last)
-    }
-
-    fn find_or_add(&mut self, value: T) -> u32 {
         if let Some(number) = self.numbers.get(&value) {
-            return *number;
+            return InternedId(*number);
         }
         // There are fewer values than emails, and an account has at most ten million emails.
         let number = u32::try_from(self.values.len()).unwrap_or(u32::MAX);
         let value = Arc::new(value);
         self.values.push(Arc::clone(&value));
         self.numbers.insert(value, number);
-        number
+        InternedId(number)
     }
 
     pub(crate) fn get(&self, id: InternedId) -> &T {
