@@ -61,6 +61,12 @@ impl Default for IndexCache {
 }
 
 impl IndexCache {
+    /// Adds an empty entry for the index of all of an account's mailboxes, which the next read
+    /// loads. Returns false if the entry already existed.
+    pub(crate) fn mark_used(&self, account: AccountId) -> bool {
+        self.0.entry((account, None)).or_default().is_fresh()
+    }
+
     /// Returns the index of an account including every change committed before the call; `None` if there is no
     /// such account. It covers the `readable` mailboxes, or all mailboxes for `None`.
     pub(crate) async fn read(

@@ -2,10 +2,12 @@
 //!
 //! `filter` compiles the conditions into tests. Most need only the account's index. `scan` runs the
 //! rest on the remaining messages, in result order, and stops when the requested window is full.
+//! `first_page` responds to a client's usual first query before the index is loaded.
 
 mod changes;
 mod condition;
 mod filter;
+mod first_page;
 mod run;
 mod scan;
 mod sort;

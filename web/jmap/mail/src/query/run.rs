@@ -9,7 +9,7 @@ use mailrook_types::{MailboxId, MessageId, ModSeq, ThreadId};
 use rustc_hash::FxHashSet;
 
 use super::{
-    EmailCondition, EmailFilter,
+    EmailCondition, EmailFilter, first_page,
     scan::{Candidate, MessageScan},
     sort::EmailOrder,
 };
@@ -61,7 +61,10 @@ pub(crate) async fn query(
             false => usize::MAX,
         },
     };
-    let found = search.run(&account).await?;
+    let found = match first_page::find(&search, &account).await? {
+        Some(found) => found,
+        None => search.run(&account).await?,
+    };
     let anchor = |id: &mailrook_jmap::Id| {
         let message = MessageId::parse(id.as_str())?;
         found.emails.iter().position(|email| *email == message)

@@ -281,3 +281,52 @@ async fn the_search_index_saves_reads_and_changes_no_result() {
     };
     assert!(queries(&rig).await < queries(&scan).await);
 }
+
+#[tokio::test]
+async fn first_page_needs_no_index_and_equals_its_result() {
+    let rig = Rig::new().await;
+    // Dates repeat and do not follow the UIDs. Each of 30 threads has emails in the inbox.
+    for number in 0..200_i64 {
+        let thread = number % 30;
+        let raw = format!(
+            "Message-ID: <{number}@x.test>\r\nReferences: <t{thread}@x.test>\r\nSubject: s\r\n\r\n"
+        );
+        let mailbox = if number % 4 == 0 { "Archive" } else { "INBOX" };
+        let flags = match number % 7 {
+            0 => SystemFlags::DELETED,
+            _ => SystemFlags::NONE,
+        };
+        rig.append(mailbox, &raw, 1 + number * 37 % 50, flags).await;
+    }
+    // The highest UIDs are the oldest mail, as after an import.
+    rig.append_many("INBOX", 100).await;
+    let (inbox, trash) = (rig.mailbox("Inbox").await, rig.mailbox("Trash").await);
+    let by_date = |ascending: bool| json!([{"property": "receivedAt", "isAscending": ascending}]);
+    let flagged = json!({"inMailbox": inbox, "hasKeyword": "$flagged"});
+    for (mut arguments, needs_index) in [
+        (json!({"limit": 250}), false),
+        (json!({"limit": 9, "sort": by_date(false)}), false),
+        (json!({"limit": 9, "position": 125}), false),
+        (json!({"limit": 20, "collapseThreads": true}), false),
+        (json!({"limit": 9, "filter": {"inMailbox": trash}}), false),
+        (json!({"limit": 200, "collapseThreads": true}), true),
+        (json!({"limit": 9, "calculateTotal": true}), true),
+        (json!({"limit": 9, "sort": by_date(true)}), true),
+        (json!({"limit": 9, "filter": flagged}), true),
+        (json!({"limit": 9, "filter": {"inMailbox": "m99"}}), true),
+    ] {
+        if arguments["filter"].is_null() {
+            arguments["filter"] = json!({"inMailbox": inbox});
+        }
+        let node = rig.beside();
+        let (mut responses, mut reads) = (Vec::new(), Vec::new());
+        for _ in 0..3 {
+            let before = node.store.mail_queries();
+            responses.push(node.call("Email/query", arguments.clone()).await.unwrap());
+            reads.push(node.store.mail_queries() - before);
+        }
+        assert_eq!(responses[0], responses[2], "{arguments}");
+        // The second query loads the index, unless the first one has.
+        assert_eq!(reads[1] == reads[2], needs_index, "{arguments}");
+    }
+}
