@@ -5,6 +5,12 @@ import { type MailStore, SUMMARY_PROPERTIES } from "./store.ts";
 
 const PAGE_ROWS = 40;
 
+/** In an account with fewer emails, counting a folder's rows takes no longer than a second request. */
+const LARGE_ACCOUNT_EMAILS = 10_000;
+
+/** Time for the browser to draw the first rows before they are counted. */
+const COUNT_DELAY_MS = 250;
+
 /** Properties of a conversation's other emails that its row needs. */
 export const MEMBER_PROPERTIES = ["id", "threadId", "mailboxIds", "keywords", "from", "to", "subject", "receivedAt"];
 
@@ -19,7 +25,7 @@ export interface ListQuery {
 }
 
 export class MessageList {
-  /** Null until the first response. For a search, the number of rows found so far, which grows while scrolling. */
+  /** Null until the first response. For a search, or a folder that is not counted yet, the rows found so far. */
   readonly total = signal<number | null>(null);
   readonly failure = signal<unknown>(null);
   readonly snippets = new Map<Id, SearchSnippet>();
@@ -168,18 +174,26 @@ export class MessageList {
     }
   }
 
+  /** True for the first rows of a visit to a large account. A count would make them wait for the server's index. */
+  private defersCount(page: number): boolean {
+    const { store } = this;
+    if (page > 0 || this.total.peek() !== null || store.isShared || store.loadedEmails.length > 0) return false;
+    return store.mailboxes.peek().reduce((sum, { totalEmails }) => sum + totalEmails, 0) >= LARGE_ACCOUNT_EMAILS;
+  }
+
   private async readPage(page: number, isCurrent: () => boolean): Promise<void> {
     const { filter, isByThread, hasSnippets } = this.query;
     // Counting search results would make the server read all mail. One extra row shows whether there is another page.
     const isSearch = this.query.mailboxId === null;
+    const isCounted = !isSearch && !this.defersCount(page);
     const batch = this.store.connection.batch(5);
     const query = batch.call<QueryResponse>("Email/query", {
       filter,
       sort: SORT,
       collapseThreads: isByThread,
       position: page * PAGE_ROWS,
-      limit: isSearch ? PAGE_ROWS + 1 : PAGE_ROWS,
-      calculateTotal: !isSearch,
+      limit: isCounted ? PAGE_ROWS : PAGE_ROWS + 1,
+      calculateTotal: isCounted,
     });
     const emails = batch.call<GetResponse<EmailSummary>>("Email/get", {
       "#ids": query.at("/ids"),
@@ -208,7 +222,9 @@ export class MessageList {
     this.store.receiveEmails(rows.list);
     this.state = rows.state;
     for (const snippet of snippetList?.list ?? []) this.snippets.set(snippet.emailId, snippet);
+    if (isCounted) this.hasMore = false;
     this.takeRows(page * PAGE_ROWS, found);
+    if (!isCounted && !isSearch) setTimeout(() => void this.refresh(), COUNT_DELAY_MS);
   }
 
   private takeRows(position: number, found: QueryResponse): void {
@@ -222,7 +238,7 @@ export class MessageList {
     this.store.revision.value += 1;
   }
 
-  /** Known number of search results, given that `count` rows were found from `position` on. */
+  /** Known number of rows, given that `count` rows were found from `position` on. */
   private countFound(position: number, count: number): number {
     const known = this.total.peek() ?? 0;
     if (count > PAGE_ROWS && known >= position + count) return known;

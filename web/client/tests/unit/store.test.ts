@@ -30,6 +30,23 @@ test("one request brings the first rows, whatever the folder holds", async () =>
   assert.ok(list.idAt(100) && !list.idAt(60));
 });
 
+test("a large account shows its first rows before they are counted", async (context) => {
+  const { account, list: counted } = await openInbox();
+  const { store } = account.connect();
+  store.mailboxes.value = counted.store.mailboxes.value.map((mailbox) => ({ ...mailbox, totalEmails: 10_000 }));
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const list = new MessageList(store, counted.query);
+  await list.show(0, 10);
+  assert.deepEqual([list.size, list.loadedIds], [null, counted.loadedIds]);
+  const refresh = context.mock.method(list, "refresh");
+  context.mock.timers.tick(250);
+  await refresh.mock.calls[0]?.result;
+  assert.deepEqual([list.size, list.loadedIds], [counted.size, counted.loadedIds]);
+  const next = new MessageList(store, counted.query);
+  await next.show(0, 10);
+  assert.equal(next.size, counted.size, "later lists are counted at once");
+});
+
 test("a search goes on only as far as its rows are looked at", async () => {
   const { store, account } = await openInbox();
   const search = new MessageList(store, { mailboxId: null, filter: {}, isByThread: false, hasSnippets: false });
