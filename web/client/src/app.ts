@@ -130,7 +130,7 @@ export class App {
     };
     this.store = open(connection);
     this.shared = new SharedAccounts(connection.session, open, (revoked) => {
-      this.loadIdentities();
+      void this.loadIdentities();
       if (revoked.length > 0) this.notify(t("shareEnded", { name: revoked.join(", ") }));
     });
     this.filters = new Filters(this.store);
@@ -148,7 +148,7 @@ export class App {
   /** Loads the initial view. Never rejects: the list displays its own errors. */
   async load(): Promise<void> {
     const mailboxes = this.refreshMailboxes().catch((error) => this.reportFailure(error));
-    this.loadIdentities();
+    void this.loadIdentities();
     // With folders cached from the last visit, a single request can fetch everything.
     if (!this.list.peek()) await mailboxes;
     await this.list.peek()?.show(0, 0);
@@ -158,8 +158,14 @@ export class App {
     return Promise.all([this.store.refreshMailboxes(), this.shown.isShared && this.shown.refreshMailboxes()]);
   }
 
-  private loadIdentities(): void {
-    this.connection
+  /** The identities for a new message, which cannot be sent without one. Loads them if none is known yet. */
+  async requireIdentities(): Promise<Identity[]> {
+    if (this.identities.peek().length === 0) await this.loadIdentities();
+    return this.identities.peek();
+  }
+
+  private loadIdentities(): Promise<void> {
+    return this.connection
       .call<GetResponse<Identity>>("Identity/get", { ids: null })
       .then(({ list }) => {
         this.identities.value = list;

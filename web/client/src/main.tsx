@@ -93,8 +93,7 @@ async function enter(): Promise<void> {
     const link = takeMailtoLink();
     const app = new App(connection, await Outbox.open(connection), () => leave(true), own);
     await begin(app, own !== null);
-    // Only now are the identities known, without which the message could not be sent.
-    if (link) (await requireLazyChunk()).writeTo(app, link);
+    if (link) await (await requireLazyChunk()).writeTo(app, link);
   } catch (error) {
     if (!(error instanceof SignedOut)) throw error;
     leave(false);

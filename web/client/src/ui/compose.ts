@@ -39,14 +39,15 @@ export function resumeWriting(app: App, previous: App): void {
   if (composition) app.write(composition);
 }
 
-export function writeNew(app: App, to: EmailAddress[] = []): void {
-  write(app, { ...emptyDraft(app.identities.value[0]), to });
+export async function writeNew(app: App, to: EmailAddress[] = []): Promise<void> {
+  const [identity] = await app.requireIdentities();
+  write(app, { ...emptyDraft(identity), to });
 }
 
 /** Follows a `mailto:` link (RFC 6068). In a shared account it writes as the owner, whom a mailing list knows. */
-export function writeTo(app: App, link: string): void {
+export async function writeTo(app: App, link: string): Promise<void> {
   const { to, cc, bcc, subject, body } = parseMailto(link);
-  const identities = app.identities.value;
+  const identities = await app.requireIdentities();
   const owner = { name: null, email: app.shown.isShared ? app.shown.connection.accountName : "" };
   const draft = emptyDraft(identities.find((identity) => isSameAddress(identity, owner)) ?? identities[0]);
   write(app, { ...draft, to, cc, bcc: [...draft.bcc, ...bcc], subject, html: textToHtml(body) + draft.html });
@@ -72,7 +73,7 @@ function plainTextOf(email: Email): string | null {
 
 async function draftFrom(app: App, store: MailStore, kind: AnswerKind, email: Email): Promise<Draft> {
   const { connection } = store;
-  const identities = app.identities.value;
+  const identities = await app.requireIdentities();
   const sent = store.mailboxByRole("sent");
   const isInSent = sent !== undefined && sent.id in email.mailboxIds;
   const owner = store.isShared ? connection.accountName : "";

@@ -206,6 +206,20 @@ test("the window to write in has the focus as soon as it is there, so that no le
   }
 });
 
+test("a composer that is opened before the identities are known has a sender", async () => {
+  let isHeld = false;
+  // The first request for the identities gets no response.
+  await page.route("**/jmap/api", async (route) => {
+    if (isHeld || !route.request().postData()?.includes("Identity/get")) await route.continue();
+    else isHeld = true;
+  });
+  await page.reload();
+  await page.locator(".row").first().waitFor();
+  await page.keyboard.press("c");
+  await page.locator(".editor").getByText("Anna Winter").waitFor();
+  assert.ok(isHeld);
+});
+
 test("the signature follows the sender", async () => {
   const [own] = jmap.identities;
   assert.ok(own);
