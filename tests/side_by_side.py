@@ -16,14 +16,17 @@ import json
 import math
 import os
 import re
+import select
 import shlex
+import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -36,6 +39,10 @@ SLOWEST_SHOWN = 20
 CAUSE_CHARS_MAX = 600
 # A suite that prints nothing for this long is killed, so that one hang cannot hide all results.
 SILENCE_MAX_SECONDS = 6 * 3600 if os.environ.get("MAILROOK_LONG") else 20 * 60
+# Interval at which a silent suite is checked for its exit and its timeout.
+POLL_SECONDS = 0.5
+# Default capacity of a pipe on Linux.
+READ_BYTES_MAX = 64 * 1024
 # Exit status of a Rust test binary in which a test failed.
 HARNESS_FAILURE_STATUS = 101
 
@@ -201,14 +208,47 @@ def cause(output: str, mark: str) -> str:
     return " ".join(output[max(0, output.find(mark)) :].split())[:CAUSE_CHARS_MAX]
 
 
-def read_line(process: subprocess.Popen[str]) -> str:
-    """Returns the next line of output, and kills a process that stays silent for too long."""
-    watchdog = threading.Timer(SILENCE_MAX_SECONDS, process.kill)
-    watchdog.start()
-    try:
-        return process.stdout.readline()
-    finally:
-        watchdog.cancel()
+def children(parent: int) -> Iterator[int]:
+    """Yields the IDs of a process's children."""
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            # The parent is the second field after the name, which may contain anything: proc(5).
+            fields = Path("/proc", pid, "stat").read_bytes().rpartition(b")")[2].split()
+            if fields[1:2] == [b"%d" % parent]:
+                yield int(pid)
+
+
+def kill_tree(pid: int) -> None:
+    """Kills a process and its descendants, many of which have their own process groups."""
+    with suppress(ProcessLookupError, PermissionError):
+        # A stopped process starts no more children.
+        os.kill(pid, signal.SIGSTOP)
+        for child in children(pid):
+            kill_tree(child)
+        os.kill(pid, signal.SIGKILL)
+
+
+def read_lines(process: subprocess.Popen[bytes]) -> Iterator[bytes]:
+    """Yields the lines of output, and kills a process that stays silent for too long.
+
+    Does not wait for the end of the pipe, which an orphaned child may keep open.
+    """
+    pipe, partial, last_line_at = process.stdout.fileno(), b"", time.monotonic()
+    while True:
+        has_exited = process.poll() is not None
+        if select.select([pipe], [], [], 0 if has_exited else POLL_SECONDS)[0]:
+            if not (chunk := os.read(pipe, READ_BYTES_MAX)):
+                break
+            *lines, partial = (partial + chunk).split(b"\n")
+            for line in lines:
+                last_line_at = time.monotonic()
+                yield line + b"\n"
+        elif has_exited:
+            break
+        if not has_exited and time.monotonic() - last_line_at > SILENCE_MAX_SECONDS:
+            kill_tree(process.pid)
+    if partial:
+        yield partial
 
 
 def execute(
@@ -224,11 +264,11 @@ def execute(
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=errors,
-            errors="replace",
         ) as process:
-            lines = []
-            while line := read_line(process):
-                lines.append((time.monotonic() - begun, line))
+            lines = [
+                (time.monotonic() - begun, line.decode(errors="replace"))
+                for line in read_lines(process)
+            ]
         errors.seek(0)
         return process.returncode, lines, errors.read()
 

@@ -14,5 +14,6 @@ mod moves;
 mod outgoing;
 mod reachable;
 mod relaying;
+mod runner;
 mod sieve;
 mod survival_clients;

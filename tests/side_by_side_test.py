@@ -1,0 +1,53 @@
+"""Tests of the test runner. `tests/tests/system/runner.rs` runs them."""
+
+import os
+import signal
+import time
+import unittest
+from pathlib import Path
+from unittest.mock import patch
+
+import side_by_side
+
+# Lifetime of the children below. A runner that waits for one fails its test after this time.
+CHILD_SECONDS = 120
+
+
+def run_shell(script: str) -> tuple[int, list[str]]:
+    code, lines, _ = side_by_side.execute(["sh", "-c", script], Path.cwd(), dict(os.environ))
+    return code, [line for _, line in lines]
+
+
+def is_running(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
+    except OSError:
+        return False
+
+
+class Processes(unittest.TestCase):
+    def test_output_is_complete(self):
+        code, lines = run_shell("seq 50000; printf end; exit 3")
+        self.assertEqual(code, 3)
+        self.assertTrue(lines == [*(f"{n}\n" for n in range(1, 50001)), "end"])
+
+    def test_timeout_kills_a_child_in_another_process_group(self):
+        child = f"setsid sh -c 'echo $$; sleep {CHILD_SECONDS}; echo survived'"
+        with patch.object(side_by_side, "SILENCE_MAX_SECONDS", 0.4):
+            code, lines = run_shell(f"{child} & wait; sleep {CHILD_SECONDS}")
+        self.assertEqual(code, -signal.SIGKILL)
+        self.assertNotIn("survived\n", lines)
+        deadline = time.monotonic() + CHILD_SECONDS / 2
+        # On a stalled machine, the timeout may come before the child's first line.
+        while lines and is_running(int(lines[0])):
+            self.assertLess(time.monotonic(), deadline)
+            time.sleep(0.01)
+
+    def test_orphan_does_not_delay_the_result(self):
+        code, lines = run_shell(f"(sleep {CHILD_SECONDS}; echo waited) & echo $!")
+        self.assertEqual((code, lines[1:]), (0, []))
+        side_by_side.kill_tree(int(lines[0]))
+
+
+if __name__ == "__main__":
+    unittest.main()
