@@ -54,6 +54,7 @@ RESULT_LINE = re.compile(r"test (\S+)(?: - should panic)? \.\.\. (.*)")
 FAILURE_HEADING = re.compile(r"^---- (\S+) stdout ----$", re.MULTILINE)
 SUMMARY_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed;", re.MULTILINE)
 SKIP_MARK = re.compile(r"\[skip: ([^\]]+)\]")
+PANIC = re.compile(r"^thread '.* panicked at .*:\n(.*)", re.MULTILINE)
 NODE_COUNT = re.compile(r"^\S (pass|fail|cancelled|skipped) (\d+)$", re.MULTILINE)
 NODE_NESTED_SKIP = re.compile(r"^ +ok \d+ - ([^\n]*?) # SKIP ?([^\n]*)$", re.MULTILINE)
 NODE_RESULT = re.compile(
@@ -133,8 +134,8 @@ class RustSuite:
                 reason = result.partition(", ")[2] or "no reason given"
                 if not reason.startswith(SUBPROCESS):
                     report.skipped[label] = reason
-            elif mark := SKIP_MARK.search(failures.get(test, "")):
-                report.skipped[label] = mark[1]
+            elif reason := skip_reason(failures.get(test, "")):
+                report.skipped[label] = reason
             else:
                 report.seconds[label] = round(seconds, 2)
                 report.output += f"test {label} ... {result} ({seconds:.1f} s)\n"
@@ -145,8 +146,8 @@ class RustSuite:
         # Output of a test's child process can hide a result line, so failures do not depend on it.
         for test, output in failures.items():
             label = self.label(test)
-            if mark := SKIP_MARK.search(output):
-                report.skipped[label] = mark[1]
+            if reason := skip_reason(output):
+                report.skipped[label] = reason
             elif label not in report.failed:
                 report.failed[label] = cause(output, "panicked at")
                 report.output += f"test {label} ... FAILED\n{output}"
@@ -201,6 +202,17 @@ class NodeSuite:
         if has_failed and not report.failed:
             report.failed[self.command] = f"exit status {code}"
         return report
+
+
+def skip_reason(output: str) -> str | None:
+    """Returns the reason if a failed test's output shows a skip.
+
+    Only the first line of the first panic message counts: the rest may quote a log, a child
+    process or source code. The mark need not open that line, because `unwrap` adds a prefix.
+    """
+    panic = PANIC.search(output)
+    mark = panic and SKIP_MARK.search(panic[1])
+    return mark[1] if mark else None
 
 
 def cause(output: str, mark: str) -> str:

@@ -49,5 +49,38 @@ class Processes(unittest.TestCase):
         side_by_side.kill_tree(int(lines[0]))
 
 
+def panic(message: str) -> str:
+    return f"\nthread 'a::b' (7) panicked at src/a.rs:1:2:\n{message}\n"
+
+
+def counts(output: str) -> tuple[int, int]:
+    """Returns the numbers of failures and skips for a suite whose test fails with this output."""
+    text = (
+        f"test a::b ... FAILED\n\nfailures:\n\n---- a::b stdout ----\n{output}\n"
+        "failures:\n    a::b\n\ntest result: FAILED. 0 passed; 1 failed;\n"
+    )
+    lines = [(0.0, line) for line in text.splitlines(keepends=True)]
+    with patch.object(side_by_side, "execute", return_value=(101, lines, "")):
+        report = side_by_side.RustSuite("a.rs", Path.cwd(), "a", ["a::b"], []).run()
+    return len(report.failed), len(report.skipped)
+
+
+class Skips(unittest.TestCase):
+    MARK = "[skip: needs root]"
+
+    def test_panic_with_the_mark_is_a_skip(self):
+        unwrapped = f'called `Result::unwrap()` on an `Err` value: Custom {{ "({self.MARK})" }}'
+        for output in [panic(self.MARK), "log\n" + panic(unwrapped)]:
+            self.assertEqual(counts(output), (0, 1), output)
+
+    def test_mark_elsewhere_is_a_failure(self):
+        for output in [
+            self.MARK + panic("wrong"),
+            panic(f"the log:\n{self.MARK}"),
+            panic("the child failed:" + panic(self.MARK)),
+        ]:
+            self.assertEqual(counts(output), (1, 0), output)
+
+
 if __name__ == "__main__":
     unittest.main()
