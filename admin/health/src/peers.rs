@@ -19,6 +19,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a peer to connect back to a node that has just started or become reachable.
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 
+/// Errors of a node that is starting or stopping, from `ControlService` and the server's peer
+/// services. They have no code on the wire. The second is the wording of older versions.
+const STARTING_OR_STOPPING: [&str; 3] = [
+    "this node is still starting; try again",
+    "this node is just starting; try again",
+    "this node is stopping",
+];
+
 /// Request for a node's [`HealthReport`].
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "kebab-case")]
@@ -98,26 +106,36 @@ async fn request_reports(store: &LocalNode) -> Vec<(String, HealthReport)> {
     join_all(reports).await.into_iter().flatten().collect()
 }
 
-/// Converts a peer's response to a report. No response from a connected node is itself a problem:
-/// an unknown state must not look healthy.
+/// Converts a peer's response to a report. A connected node without a readable report is itself a
+/// problem, because an unknown state must not look healthy. The exceptions are nodes that run an
+/// older version, are starting or stopping, or already appear as down in the cluster status.
 fn read_report(
     name: &str,
     answer: Result<HealthReport, PeerCallError>,
     link: LinkState,
 ) -> Option<HealthReport> {
-    match answer {
-        Ok(report) => Some(report),
-        Err(PeerCallError::Unreachable(cause)) if link == LinkState::Up => {
-            let found = format!("The health report is missing: {cause}.");
-            let problem = Finding::new(Severity::Warning, "node", &name, found)
-                .with_advice("Run `mailrook status` on that node. The node may be overloaded, or the link may drop large packets: check its MTU.");
-            Some(HealthReport {
-                problems: vec![problem.in_subsystem(Subsystem::Replica)],
-                ..HealthReport::default()
-            })
-        }
-        Err(_) => None,
+    let (cause, hint) = match answer {
+        Ok(report) => return Some(report),
+        Err(PeerCallError::UnsupportedRequest) => return None,
+        Err(PeerCallError::Unreachable(cause)) => (
+            cause,
+            "The node may be overloaded, or the link may drop large packets: check its MTU.",
+        ),
+        Err(PeerCallError::Refused(cause)) => (
+            cause,
+            "Its report was refused or unreadable: check that both nodes run the same version.",
+        ),
+    };
+    if link != LinkState::Up || STARTING_OR_STOPPING.contains(&cause.as_str()) {
+        return None;
     }
+    let found = format!("The node's health is unknown: {cause}.");
+    let problem = Finding::new(Severity::Warning, "node", &name, found)
+        .with_advice(format!("Run `mailrook status` on that node. {hint}"));
+    Some(HealthReport {
+        problems: vec![problem.in_subsystem(Subsystem::Replica)],
+        ..HealthReport::default()
+    })
 }
 
 /// Returns the additional problems found in the other nodes' health reports.
@@ -199,16 +217,29 @@ mod tests {
     }
 
     #[test]
-    fn a_connected_node_without_a_report_is_a_problem_unless_it_is_older() {
-        let timeout = || Err(PeerCallError::Unreachable("timeout".to_owned()));
-        let report = read_report("n2", timeout(), LinkState::Up).unwrap();
-        assert_eq!(
-            report.problems[0].found,
-            "The health report is missing: timeout."
-        );
-        assert!(read_report("n2", timeout(), LinkState::Refused).is_none());
+    fn a_connected_node_without_a_readable_report_has_unknown_health() {
+        for error in [PeerCallError::Unreachable, PeerCallError::Refused] {
+            let answer = || Err(error("the cause".to_owned()));
+            let unknown = read_report("n2", answer(), LinkState::Up).unwrap();
+            let merged = merge_reports("n1", &report("", &[]), &[("n2".to_owned(), unknown)]);
+            let found: Vec<_> = merged.into_iter().map(|problem| problem.found).collect();
+            assert_eq!(found, ["On n2: The node's health is unknown: the cause."]);
+            for link in [LinkState::Down, LinkState::Refused, LinkState::Silent] {
+                assert!(read_report("n2", answer(), link).is_none(), "{link:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_older_starting_or_stopping_node_raises_no_alarm() {
         let older = Err(PeerCallError::UnsupportedRequest);
         assert!(read_report("n2", older, LinkState::Up).is_none());
+        for cause in STARTING_OR_STOPPING {
+            for error in [PeerCallError::Unreachable, PeerCallError::Refused] {
+                let answer = Err(error(cause.to_owned()));
+                assert!(read_report("n2", answer, LinkState::Up).is_none());
+            }
+        }
     }
 
     #[test]
