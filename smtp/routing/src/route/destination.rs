@@ -28,10 +28,9 @@ pub const ADDRESSES_MAX: usize = 16;
 #[derive(Clone, Debug)]
 pub struct MailRouteSettings {
     /// Names of this cluster's MX hosts. Mail for a remote domain whose MX points to one of them
-    /// would loop (RFC 5321 §5.1).
+    /// would loop (RFC 5321 §5.1). The sender detects this machine under any other name when it
+    /// connects.
     pub own_names: HashSet<DnsName>,
-    /// Addresses of this cluster's MX hosts.
-    pub own_addresses: HashSet<IpAddr>,
     /// True if this machine can send over IPv4.
     pub ipv4: bool,
     /// True if this machine can send over IPv6.
@@ -123,7 +122,6 @@ impl Default for MailRouteSettings {
     fn default() -> MailRouteSettings {
         MailRouteSettings {
             own_names: HashSet::new(),
-            own_addresses: HashSet::new(),
             ipv4: true,
             ipv6: true,
         }
@@ -132,16 +130,8 @@ impl Default for MailRouteSettings {
 
 impl MailRouteSettings {
     fn is_own(&self, host: &MailHost) -> bool {
-        let by_name = host
-            .name
-            .as_ref()
-            .is_some_and(|name| self.own_names.contains(name));
-        let addresses = host
-            .addresses
-            .as_ref()
-            .map(|found| found.addresses.as_slice());
-        let mut addresses = addresses.unwrap_or_default().iter();
-        by_name || addresses.any(|address| self.own_addresses.contains(address))
+        let name = host.name.as_ref();
+        name.is_some_and(|name| self.own_names.contains(name))
     }
 
     fn can_reach(&self, address: &IpAddr) -> bool {
@@ -170,7 +160,7 @@ pub async fn find_destination(
     };
     match route.map(|route| &route.target) {
         Some(MailRouteTarget::Address(address)) => {
-            finder.address_destination(*address, DnssecStatus::Secure)
+            Ok(finder.address_destination(*address, DnssecStatus::Secure))
         }
         // A host from a configured route is trusted as much as a DNSSEC-signed MX record.
         Some(MailRouteTarget::Host(name)) => finder.host_destination(name).await,
@@ -181,7 +171,7 @@ pub async fn find_destination(
             Some(rest) => {
                 let literal = rest.strip_suffix(']').and_then(parse_literal);
                 let literal = literal.ok_or_else(|| bad_domain(domain))?;
-                finder.address_destination(literal, DnssecStatus::Indeterminate)
+                Ok(finder.address_destination(literal, DnssecStatus::Indeterminate))
             }
             None => {
                 let name = DnsName::parse(domain).map_err(|_| bad_domain(domain))?;
@@ -214,11 +204,7 @@ struct DestinationFinder<'a> {
 }
 
 impl DestinationFinder<'_> {
-    fn address_destination(
-        &self,
-        address: IpAddr,
-        security: DnssecStatus,
-    ) -> Result<MailDestination, MailRouteError> {
+    fn address_destination(&self, address: IpAddr, security: DnssecStatus) -> MailDestination {
         let host = MailHost {
             name: None,
             preference: 0,
@@ -229,16 +215,12 @@ impl DestinationFinder<'_> {
                 security,
             }),
         };
-        // A route may point to another port on this machine, such as a content filter's.
-        if self.port == SMTP_PORT && self.settings.is_own(&host) {
-            return Err(MailRouteError::Loop);
-        }
-        Ok(MailDestination {
+        MailDestination {
             hosts: vec![host],
             next_hop: None,
             security,
             is_from_dns: false,
-        })
+        }
     }
 
     async fn host_destination(&self, name: &DnsName) -> Result<MailDestination, MailRouteError> {

@@ -138,22 +138,14 @@ async fn the_list_is_cut_where_it_names_this_cluster() {
         dns.add("example.test", mx(10 * u16::from(i), host))
             .add(host, a(i));
     }
-    let by_name = MailRouteSettings {
+    let settings = MailRouteSettings {
         own_names: [name("us.test")].into(),
         ..MailRouteSettings::default()
     };
-    let by_address = MailRouteSettings {
-        own_addresses: [[192, 0, 2, 2].into()].into(),
-        ..MailRouteSettings::default()
-    };
-    for settings in [by_name, by_address] {
-        let found = find_destination(&dns, "example.test", None, &settings)
-            .await
-            .unwrap();
-        assert_eq!(names(&found), ["a.test"]);
-        let only_us = find_destination(&dns, "us.test", None, &settings).await;
-        assert_eq!(only_us, Err(MailRouteError::Loop));
-    }
+    let found = find_destination(&dns, "example.test", None, &settings).await;
+    assert_eq!(names(&found.unwrap()), ["a.test"]);
+    let only_us = find_destination(&dns, "us.test", None, &settings).await;
+    assert_eq!(only_us, Err(MailRouteError::Loop));
 }
 
 #[tokio::test]
