@@ -1,6 +1,8 @@
 //! Delivery to mailboxes, from other systems and from a local one.
 
 use mailrook_smtp_proto::SmtpServiceKind;
+use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+use mailrook_types::Address;
 
 use super::rig::Rig;
 
@@ -354,6 +356,46 @@ async fn a_message_larger_than_the_entire_quota_is_rejected() {
         // This one exceeds the quota only with its trace fields.
         client.message(small, &"w".repeat(900), "552 5.2.2").await;
         assert_eq!((rig.count(small).await, rig.jobs().await), (1, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_message_larger_than_one_quota_still_reaches_the_other_recipients() {
+    use SmtpServiceKind::{Lmtp, Mx};
+    let (small, local) = ("small@example.test", "user1@example.test");
+    let (forward, remote) = ("forward@example.test", "x@elsewhere.test");
+    let large = format!("{0}\n{0}", "x".repeat(600));
+    for (service, to, replies, expected_jobs) in [
+        (Lmtp, [small, forward], "552 5.2.2\nS: 250", vec![remote]),
+        (Lmtp, [forward, small], "250\nS: 552 5.2.2", vec![remote]),
+        // With a second mailbox, the copy is only deferred.
+        (Lmtp, [small, local], "452 4.2.2\nS: 250", vec![]),
+        // A rejection would apply to both recipients, so the queue takes the copy.
+        (Mx, [small, forward], "250", vec![small, remote]),
+        (Mx, [small, local], "250", vec![small]),
+    ] {
+        let rig = Rig::open().await;
+        let alias = MetaCommand::AddAlias {
+            address: Address::parse(forward).unwrap(),
+            targets: vec![Address::parse(remote).unwrap()],
+        };
+        rig.twin.command(alias).await.unwrap();
+        let mut client = rig.connect(service);
+        client.hello().await;
+        client.talk("C: MAIL FROM:<a@client.test>\nS: 250").await;
+        for rcpt in to {
+            client.talk(&format!("C: RCPT TO:<{rcpt}>\nS: 250")).await;
+        }
+        let data = format!("C: DATA\nS: 354\n{large}\nC: .\nS: {replies}");
+        client.talk(&data).await;
+        let mut jobs = Vec::new();
+        for job in rig.queued().await {
+            jobs.extend(job.to());
+        }
+        jobs.sort_unstable();
+        assert_eq!(jobs, expected_jobs, "{service:?} {to:?}");
+        assert_eq!(rig.count(local).await, usize::from(to.contains(&local)));
+        assert_eq!(rig.count(small).await, 0);
     }
 }
 

@@ -274,6 +274,14 @@ async fn a_full_mailbox_keeps_nobody_else_from_the_mail() {
         ))
         .await;
     assert_eq!(rig.count(OTHER).await, 2);
+
+    // A submission to the full mailbox alone is deferred if it would fit the empty account.
+    let mut client = user(&rig).await;
+    send(&mut client, &["small@example.test"], &"z".repeat(300)).await;
+    client
+        .talk("S: 452 4.2.2 the mailbox is full: small@example.test has no space left")
+        .await;
+    assert_eq!(rig.count("small@example.test").await, 1);
 }
 
 #[tokio::test]
