@@ -8,7 +8,7 @@ use std::{
 };
 
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     by_hand::{Machines, Node, until},
@@ -36,8 +36,8 @@ pub fn messages(port: u16, user: &str, password: &str) -> String {
     imap.tagged("b", "STATUS INBOX (MESSAGES)")
 }
 
-/// Index of the node that leads an account's shard, once there is one: on a busy machine elections
-/// take long.
+/// Index of the node that leads an account's shard, once leadership has settled. Until then, the
+/// controller may transfer it between this call and the caller's next step.
 pub fn leader_of(dev: &Dev, user: &str) -> usize {
     let ask = |arguments: &[&str]| -> Value {
         let (code, printed, said) = dev.admin_of(0, arguments);
@@ -45,17 +45,46 @@ pub fn leader_of(dev: &Dev, user: &str) -> usize {
         serde_json::from_str(&printed).unwrap()
     };
     let shard = ask(&["mailbox", "where", user, "--json"])["shard"].clone();
-    let mut number = 0;
-    until("a leader", || {
+    let mut leader = 0;
+    until("balanced leaders", || {
         let status = ask(&["status", "--json"]);
-        let groups = status["cluster"]["groups"].as_array().ok_or("no groups")?;
-        let group = groups.iter().find(|group| group["shard"] == shard);
-        let leader = group.unwrap()["leader"].as_str();
-        let leader = leader.ok_or_else(|| status.to_string())?;
-        number = leader.strip_prefix("node").unwrap().parse().unwrap();
+        leader = settled_leader(&status["cluster"], &shard).ok_or_else(|| status.to_string())?;
         Ok(())
     });
-    number - 1
+    leader
+}
+
+/// Index of a shard's leader, if no transfer is due: every group has a leader and no learner, and
+/// no voter leads two groups more than another. An empty `healing` list would not show that,
+/// because a transfer is planned only once the leader has led for ten seconds.
+fn settled_leader(cluster: &Value, shard: &Value) -> Option<usize> {
+    let groups = cluster["groups"].as_array()?;
+    let is_whole = |group: &Value| {
+        group["leader"].is_string() && group["learners"].as_array().is_some_and(Vec::is_empty)
+    };
+    let group = groups.iter().find(|group| group["shard"] == *shard)?;
+    let led_by = |node: &Value| groups.iter().filter(|led| led["leader"] == *node).count();
+    let counts: Vec<usize> = group["voters"].as_array()?.iter().map(led_by).collect();
+    let spread = counts.iter().max()? - counts.iter().min()?;
+    let name = group["leader"].as_str()?;
+    let number: usize = name.strip_prefix("node")?.parse().ok()?;
+    (groups.iter().all(is_whole) && spread <= 1).then_some(number - 1)
+}
+
+#[test]
+fn a_leader_is_not_settled_while_a_transfer_is_due() {
+    let settled = |leaders: [Option<&str>; 3]| {
+        let voters = ["node1", "node2", "node3"];
+        let groups = [0, 1, 2_usize].map(|shard| {
+            let leader = leaders[shard];
+            json!({"shard": shard, "leader": leader, "voters": voters, "learners": []})
+        });
+        settled_leader(&json!({"groups": groups}), &json!(1))
+    };
+    let [one, two, three] = ["node1", "node2", "node3"].map(Some);
+    assert_eq!(settled([one, three, two]), Some(2));
+    assert_eq!(settled([one, one, two]), None);
+    assert_eq!(settled([one, two, None]), None);
 }
 
 #[test]

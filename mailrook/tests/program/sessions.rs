@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     by_hand::until,
+    cluster::leader_of,
     harness::{Dev, Session, http},
 };
 
@@ -74,12 +75,9 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
     assert_eq!(table.trim(), "No clients are connected.");
 
     // Kill the shard's leader: the session continues, and its delay is recorded.
-    assert!(imap.tagged("n", "SELECT INBOX").contains("n OK"));
-    // The session reports the leader that it uses; the cluster's status can lag a transfer.
-    let list = list_sessions(&dev, asked, &["--user", owner], 1);
-    let leader = (0..3).find(|node| list["sessions"][0]["leader"] == name(*node));
-    let leader = leader.unwrap_or_else(|| panic!("{list}"));
+    let leader = leader_of(&dev, owner);
     let asked = (leader + 1) % 3;
+    assert!(imap.tagged("n", "SELECT INBOX").contains("n OK"));
     dev.kill_node(leader);
     let status = imap.tagged("b", "STATUS INBOX (MESSAGES)");
     assert!(status.contains("b OK"), "{status}");
