@@ -3,6 +3,8 @@
 
 use std::{fs, path::Path, process::Command};
 
+use mailrook_store_api::meta::DOMAIN_ALIASES_MAX;
+
 use crate::{
     by_hand::Machines,
     harness::{failing_dns, mailrook, outcome},
@@ -82,4 +84,22 @@ fn translation_of_debians_files_runs_against_a_server() {
         settings.contains("hostname = \"mail.a.test\""),
         "{settings}"
     );
+}
+
+/// The translator has its own copy of the limit, because it does not depend on the store.
+#[test]
+fn translation_adds_as_many_alias_domains_as_the_directory_allows() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let entries: String = (0..=DOMAIN_ALIASES_MAX)
+        .map(|n| format!("d{n}.test x\n@d{n}.test @main.test\n"))
+        .collect();
+    fs::write(dir.join("virtual"), format!("main.test x\n{entries}")).unwrap();
+    let settings = "virtual_alias_maps = hash:/etc/postfix/virtual\n";
+    fs::write(dir.join("main.cf"), settings).unwrap();
+    let arguments = ["migrate", "config", "--postfix", dir.to_str().unwrap()];
+    let (code, script, said) = outcome(&mailrook(&arguments).output().unwrap());
+    assert_eq!(code, 0, "{said}");
+    let added = script.matches("\nmailrook domain alias add ").count();
+    assert_eq!(added, DOMAIN_ALIASES_MAX, "{script}");
 }

@@ -17,7 +17,8 @@ use crate::{Note, Translation, config_dir::Setting};
 /// Advice for Dovecot's LDAP databases and Postfix's LDAP tables.
 pub(crate) const USE_LDAP: &str = "configure [ldap], which syncs accounts, aliases and groups, and checks passwords: see docs/ldap.md";
 
-/// Maximum number of alias domains of one domain, as the directory enforces it.
+/// Maximum number of alias domains of one domain: the directory's `DOMAIN_ALIASES_MAX`. A test in
+/// `mailrook/tests/program/migrate_config.rs` compares the two.
 const ALIAS_DOMAINS_MAX: usize = 50;
 
 /// Settings without which no configuration is valid.
