@@ -13,7 +13,7 @@ mod retrieve;
 mod transaction;
 mod uidls;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::{
     Pop3Command, Pop3Framer, Pop3FramerEvent, Pop3ParseError, Pop3ReplyWriter, Pop3ResponseCode,
@@ -252,7 +252,12 @@ impl Pop3Session {
         let input = self
             .client_info
             .await_input(&mut self.stream, max_wait, has_login);
-        input.await.map_err(|error| match error {
+        let input = pin!(input);
+        let input = match self.transaction.as_deref_mut() {
+            Some(open) => open.pipeline.wait_for(input).await,
+            None => input.await,
+        };
+        input.map_err(|error| match error {
             InputError::Terminated(end_reason) => SessionEnd::Terminated(end_reason),
             InputError::Connection(error) => SessionEnd::Connection(error),
             // RFC 1939 §3: no message is removed.

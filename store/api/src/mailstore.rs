@@ -160,8 +160,7 @@ pub trait Mailstore: Send + Sync + 'static {
     }
 }
 
-/// Maximum size of one body read: 1 MiB, or four chunks. This bounds the memory that a slow client
-/// can hold.
+/// Maximum size of one body read: 1 MiB, or four chunks.
 pub const BODY_READ_MAX: u32 = 1 << 20;
 
 /// Mailboxes of a new account: one for each special use (RFC 6154), and INBOX. All are subscribed.

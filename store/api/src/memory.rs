@@ -765,7 +765,7 @@ impl SharedTables for MemoryCluster {
     fn scan_descending(
         &self,
         table: SharedTableId,
-        keys: std::ops::Range<Vec<u8>>,
+        keys: Range<Vec<u8>>,
         limit: u32,
     ) -> StoreFuture<'_, TablePage> {
         async move {

@@ -1,6 +1,6 @@
 //! Reads of immutable data from the local replica, whether or not it is the leader.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -8,6 +8,7 @@ use mailrook_kv::ReadView;
 use mailrook_mailbox::{BodyChunk, LEVEL_SHORT_READS, ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::{StoreError, copy_body_range};
 use mailrook_types::{AccountId, BlobHash, ShardId, SystemFlags, Uid, UidSet};
+use tokio::time::timeout;
 
 use crate::{
     StoreClient, account_load::answer_bytes, group_client::read_replica,
@@ -17,6 +18,9 @@ use crate::{
 /// Minimum number of messages for which a follower reads its own details. The leader's answer for
 /// fewer is as cheap as a second query.
 const MESSAGES_MIN: u64 = 16;
+
+/// Timeout of a follower's own read, after which the leader answers.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl StoreClient {
     /// Implements [`Mailstore::prefetch_bodies`](mailrook_store_api::Mailstore::prefetch_bodies).
@@ -71,12 +75,13 @@ impl StoreClient {
         };
         let is_long = is_long_query(query);
         let local = read_replica(&groups.slow_reads, &replica, query, is_long, execute_query);
+        let local = async { timeout(LOCAL_TIMEOUT, local).await.ok()?.ok()?.ok() };
         let (existing, local) = tokio::join!(groups.shard_query(shard, existing), local);
         Ok(match (existing?, local) {
-            (ShardAnswer::Uids(uids), Ok(Ok(ShardAnswer::Details(details)))) => {
+            (ShardAnswer::Uids(uids), Some(ShardAnswer::Details(details))) => {
                 exactly(&uids, details, |detail| detail.uid).map(ShardAnswer::Details)
             }
-            (ShardAnswer::Uids(uids), Ok(Ok(ShardAnswer::Signatures(signatures)))) => {
+            (ShardAnswer::Uids(uids), Some(ShardAnswer::Signatures(signatures))) => {
                 exactly(&uids, signatures, |(uid, _)| *uid).map(ShardAnswer::Signatures)
             }
             (ShardAnswer::Uids(_), _) => None,

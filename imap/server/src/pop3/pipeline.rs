@@ -5,7 +5,7 @@
 //! and each command only checks that its message still exists. Either way, a command sees all
 //! changes made before it was sent.
 
-use std::{num::NonZeroU32, ops::Range, sync::Arc};
+use std::{num::NonZeroU32, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::{Pop3Command, Pop3Framer, Pop3FramerEvent};
 use mailrook_store_api::{
@@ -25,6 +25,9 @@ const PREDICTED_MAX: u32 = 256;
 /// Number of predicted commands for each message that the client has retrieved in order. This bounds
 /// what is read in vain.
 const PREDICTED_PER_RETRIEVAL: u32 = 4;
+
+/// Time without input after which predicted commands are dropped, with their memory.
+const PREDICTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// RETR or TOP.
 #[derive(Clone, Copy)]
@@ -124,6 +127,17 @@ impl Pipeline {
         if self.left == 0 && !self.predicted.contains(&self.latest.saturating_add(1)) {
             self.free_batch();
         }
+    }
+
+    /// Waits for the client's input, and drops the prediction if that takes long.
+    pub(super) async fn wait_for<T>(&mut self, mut input: Pin<&mut impl Future<Output = T>>) -> T {
+        if !self.predicted.is_empty() {
+            match tokio::time::timeout(PREDICTION_TIMEOUT, input.as_mut()).await {
+                Ok(result) => return result,
+                Err(_elapsed) => self.free_batch(),
+            }
+        }
+        input.await
     }
 
     fn free_batch(&mut self) {

@@ -17,8 +17,7 @@ use crate::{
     stored_body::{StoredBody, replace_nul},
 };
 
-/// Read size: one stored chunk. Together with the chunk being sent, this bounds the memory used by
-/// a slow client.
+/// Read size: one stored chunk.
 const STEP: u32 = BodyChunk::RAW_LEN as u32;
 
 /// Message that is being sent.

@@ -113,3 +113,19 @@ async fn a_predicted_retr_sees_an_expunge_and_any_order_works() {
         assert!(retrieved.as_ref() == expected, "message {number}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_pop3_session_drops_its_prediction() {
+    let rig = Rig::new().await;
+    fill(&rig).await;
+    let mut wire = pop3(&rig).await;
+    for number in 1..=20 {
+        retrieve(&mut wire, number).await.unwrap();
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    let before = rig.twin.body_reads();
+    for number in 21..=25 {
+        retrieve(&mut wire, number).await.unwrap();
+    }
+    assert_eq!(rig.twin.body_reads() - before, 5);
+}
