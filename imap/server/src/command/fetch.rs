@@ -1,15 +1,15 @@
 //! FETCH (RFC 9051 §6.4.5, RFC 7162 §3.1.4 and §3.2.6).
 //!
 //! Messages are read in pages: index entries, details, or both, as the items require. Bodies are
-//! streamed in chunks, so a response is never held in memory. Without bodies, the next page is read
-//! while the current one is sent.
+//! streamed in chunks, so a response is never held in memory. The next page is read while the current
+//! one is sent.
 
 mod binary;
 mod body;
 mod item;
 mod page;
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::{
     command::{FetchCommand, FetchItem, SectionText},
@@ -25,6 +25,7 @@ use mailrook_store_api::{
 use mailrook_types::{
     FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
 };
+use tokio::time::Instant;
 
 pub(super) use self::body::{FetchedMessage, SectionBytes};
 use self::{
@@ -52,6 +53,10 @@ const SEEN_PAGE: u32 = 128;
 
 /// Page size when only flags are read: sixteen store records, and half a megabyte of memory.
 const FLAGS_PAGE: u32 = 16_384;
+
+/// Age from which a page that was read ahead is read again. Sending a page can take a slow client
+/// hours, and the body of a message that is expunged meanwhile does not stay that long.
+const PAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
     if fetch.changed_since.is_some() || fetch.items.contains(&FetchItem::ModSeq) {
@@ -255,16 +260,14 @@ impl<'s> Fetcher<'s> {
         let mut next = reader.read(pages.next()).await?;
         let mut missing = false;
         while let Some(page) = next {
-            let reading = reader.read(pages.next());
-            // Sending bodies can take minutes, and the body of an expunged message does not stay.
-            let (read, printed) = if self.plan.needs_bytes {
-                let printed = self.page(page).await?;
-                (reading.await, Ok(printed))
-            } else {
-                futures::future::join(reading, self.page(page)).await
-            };
+            let (following, begun) = (pages.next(), Instant::now());
+            let reading = reader.read(following.clone());
+            let (read, printed) = futures::future::join(reading, self.page(page)).await;
             missing |= printed?;
-            next = read?;
+            next = match begun.elapsed() <= PAGE_AGE_MAX {
+                true => read?,
+                false => reader.read(following).await?,
+            };
         }
         Ok(missing)
     }

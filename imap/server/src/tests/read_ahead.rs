@@ -129,3 +129,19 @@ async fn an_idle_pop3_session_drops_its_prediction() {
     }
     assert_eq!(rig.twin.body_reads() - before, 5);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_fetch_reads_its_next_page_again() {
+    let rig = Rig::new().await;
+    // The first page has 128 messages, and does not fit in the connection's buffers.
+    rig.add_raw((1..=129).map(|n| message(n, 16))).await;
+    let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    imap.send(b"a1 FETCH 1:* (FLAGS BODY[])\r\n").await;
+    imap.line().await.unwrap();
+    let store = "C: b1 STORE 129 +FLAGS (\\Flagged)\nS~ b1 OK ...";
+    other.play(store).await;
+    let pause = std::time::Duration::from_secs(11);
+    tokio::time::sleep(pause).await;
+    let last = imap.lines_until("* 129 FETCH").await.pop().unwrap();
+    assert!(last.contains("Flagged"), "{last}");
+}
