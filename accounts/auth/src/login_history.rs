@@ -40,8 +40,6 @@ const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesiev
 const RECORD_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Minimum interval between two writes of pending logins to the table.
 const WRITE_INTERVAL: Duration = Duration::from_secs(2);
-/// Delay before a write, which would otherwise compete with the session's first commands.
-const WRITE_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for the final write of pending logins at shutdown.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retention of a last login. More than a year, to cover devices that send mail once a year.
@@ -156,7 +154,6 @@ impl LoginHistory {
         let write_on = async {
             loop {
                 self.noted.notified().await;
-                sleep(WRITE_DELAY).await;
                 if let Err(error) = self.write(&*tables).await
                     && let Some(untold) = WRITE_FAILURE_LOG.sample(Instant::now())
                 {

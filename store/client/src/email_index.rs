@@ -86,8 +86,6 @@ impl StoreClient {
 }
 
 async fn index_queued_accounts(client: Weak<Inner>) {
-    // The command that queued the account comes first.
-    tokio::time::sleep(PAUSE).await;
     while let Some(inner) = client.upgrade() {
         let Some(account) = inner.email_index.next() else {
             return;
