@@ -54,8 +54,9 @@ const SEEN_PAGE: u32 = 128;
 /// Page size when only flags are read: sixteen store records, and half a megabyte of memory.
 const FLAGS_PAGE: u32 = 16_384;
 
-/// Age from which a page that was read ahead is read again. Sending a page can take a slow client
-/// hours, and the body of a message that is expunged meanwhile does not stay that long.
+/// Age from which a page that was read ahead is read again, and the command stops reading ahead.
+/// Sending a page can take a slow client hours, and the body of a message that is expunged meanwhile
+/// does not stay that long.
 const PAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> CommandResult {
@@ -248,6 +249,9 @@ struct Fetcher<'s> {
 impl<'s> Fetcher<'s> {
     /// Fetches messages. Returns true if some of them no longer exist.
     async fn run(&mut self, uids: &UidSet) -> Result<bool, CommandError> {
+        // A right that is granted during the command does not apply to it, because pages are read
+        // ahead.
+        self.plan.sets_seen = self.marks_seen();
         if let Some(since) = self.plan.fetch.changed_since {
             self.changed(uids, since).await?;
             return Ok(false);
@@ -258,15 +262,18 @@ impl<'s> Fetcher<'s> {
         let reader = self.page_reader();
         let mut pages = uid_pages(uids, self.page_len());
         let mut next = reader.read(pages.next()).await?;
-        let mut missing = false;
+        let (mut missing, mut is_slow) = (false, false);
         while let Some(page) = next {
             let (following, begun) = (pages.next(), Instant::now());
-            let reading = reader.read(following.clone());
-            let (read, printed) = futures::future::join(reading, self.page(page)).await;
-            missing |= printed?;
-            next = match begun.elapsed() <= PAGE_AGE_MAX {
-                true => read?,
-                false => reader.read(following).await?,
+            let ahead = following.clone().filter(|_| !is_slow);
+            // A failed read must not interrupt a response.
+            let reading = async { Ok(reader.read(ahead).await) };
+            let (read, printed) = futures::future::try_join(reading, self.page(page)).await?;
+            missing |= printed;
+            is_slow |= begun.elapsed() > PAGE_AGE_MAX;
+            next = match is_slow {
+                true => reader.read(following).await?,
+                false => read?,
             };
         }
         Ok(missing)
