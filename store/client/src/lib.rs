@@ -7,6 +7,7 @@
 
 mod account_load;
 mod account_placement;
+mod body_prefetch;
 mod cached_directory;
 mod change_stream;
 mod client;
@@ -18,10 +19,10 @@ mod directory_leases;
 mod email_index;
 mod expiry;
 mod feature_level;
+mod follower_reads;
 mod group_client;
 mod group_routes;
 mod keyword_limit;
-mod local_reads;
 mod mail_queue;
 mod maildrop;
 mod mailstore;
