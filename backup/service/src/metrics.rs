@@ -3,6 +3,8 @@
 use mailrook_admin_api::BackupStatus;
 use mailrook_metrics::{MetricKind, MetricsPage};
 
+use crate::pacer;
+
 /// Adds the backup metrics. Only the coordinator knows the lag of the archive.
 pub fn add_metrics(
     page: &mut MetricsPage,
@@ -35,5 +37,11 @@ pub fn add_metrics(
         "backup_errors",
         "Number of current backup errors.",
         status.troubles.len(),
+    );
+    page.one(
+        MetricKind::Counter,
+        "backup_throttled_seconds_total",
+        "Seconds for which snapshot readers paused because the node was busy.",
+        pacer::total_paused().as_secs_f64(),
     );
 }

@@ -8,6 +8,7 @@
 
 use std::{
     cell::Cell,
+    sync::atomic::{AtomicU64, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -35,6 +36,9 @@ const CREDIT_MAX: Duration = Duration::from_millis(250);
 
 /// Maximum length of one pause, which bounds the delay of a cancellation.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Sum of all readers' pauses in this process, in microseconds.
+static PAUSED_MICROS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     /// CPU time of this thread that has already been charged.
@@ -72,9 +76,16 @@ impl Pacer {
             let entries = || applied_entries(node);
             let pause = self.0.lock().pause(Instant::now(), entries);
             thread::sleep(pause);
+            // A pause is at most `PAUSE_MAX`.
+            PAUSED_MICROS.fetch_add(pause.as_micros() as u64, Ordering::Relaxed);
             step_begun.set(Instant::now());
         }
     }
+}
+
+/// Returns the sum of all readers' pauses in this process.
+pub fn total_paused() -> Duration {
+    Duration::from_micros(PAUSED_MICROS.load(Ordering::Relaxed))
 }
 
 /// Sum of the applied indexes of this node's replicas. Adding or removing one distorts one window.
