@@ -31,7 +31,7 @@ const LOGIN: &str = "S: +OK ...
                      C: PASS secret
                      S: +OK ...";
 
-async fn logged_in(rig: &Rig) -> Wire {
+pub(super) async fn logged_in(rig: &Rig) -> Wire {
     let mut wire = rig.connect(DOOR);
     wire.play(LOGIN).await;
     wire

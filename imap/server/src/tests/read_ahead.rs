@@ -1,6 +1,13 @@
 //! Read-ahead saves calls to the store, and changes no response.
 
-use super::rig::{Door, PASSWORD, Rig, USER, Wire};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{
+    pop3,
+    rig::{Rig, Wire, play},
+};
 
 /// Message of about `kib` KiB that differs from all others.
 fn message(number: usize, kib: usize) -> String {
@@ -15,18 +22,6 @@ async fn fill(rig: &Rig) -> Vec<String> {
     let messages: Vec<String> = (1..=100).map(|n| message(n, kib(n))).collect();
     rig.add_raw(messages.clone()).await;
     messages
-}
-
-async fn pop3(rig: &Rig) -> Wire {
-    let mut wire = rig.connect(Door {
-        pop3: true,
-        plaintext_login: true,
-        starttls: false,
-        capacity: 64 << 10,
-    });
-    let login = format!("S: +OK ...\nC: USER {USER}\nS: +OK ...\nC: PASS {PASSWORD}\nS: +OK ...");
-    wire.play(&login).await;
-    wire
 }
 
 /// Retrieves a message; `None` if that is refused.
@@ -87,7 +82,7 @@ async fn pages_of_envelopes_come_in_order_without_expunged_messages() {
 async fn retr_in_order_reads_bodies_in_batches() {
     let rig = Rig::new().await;
     let messages = fill(&rig).await;
-    let mut wire = pop3(&rig).await;
+    let mut wire = pop3::logged_in(&rig).await;
     let before = rig.twin.body_reads();
     for (message, number) in messages.iter().zip(1..) {
         assert!(retrieve(&mut wire, number).await.as_ref() == Some(message));
@@ -100,7 +95,7 @@ async fn retr_in_order_reads_bodies_in_batches() {
 async fn a_predicted_retr_sees_an_expunge_and_any_order_works() {
     let rig = Rig::new().await;
     let messages = fill(&rig).await;
-    let (mut wire, mut imap) = (pop3(&rig).await, rig.selected().await);
+    let (mut wire, mut imap) = (pop3::logged_in(&rig).await, rig.selected().await);
     for number in 1..=20 {
         retrieve(&mut wire, number).await.unwrap();
     }
@@ -118,11 +113,11 @@ async fn a_predicted_retr_sees_an_expunge_and_any_order_works() {
 async fn an_idle_pop3_session_drops_its_prediction() {
     let rig = Rig::new().await;
     fill(&rig).await;
-    let mut wire = pop3(&rig).await;
+    let mut wire = pop3::logged_in(&rig).await;
     for number in 1..=20 {
         retrieve(&mut wire, number).await.unwrap();
     }
-    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    sleep(Duration::from_secs(6)).await;
     let before = rig.twin.body_reads();
     for number in 21..=25 {
         retrieve(&mut wire, number).await.unwrap();
@@ -140,8 +135,48 @@ async fn a_slow_fetch_reads_its_next_page_again() {
     imap.line().await.unwrap();
     let store = "C: b1 STORE 129 +FLAGS (\\Flagged)\nS~ b1 OK ...";
     other.play(store).await;
-    let pause = std::time::Duration::from_secs(11);
-    tokio::time::sleep(pause).await;
+    sleep(Duration::from_secs(11)).await;
     let last = imap.lines_until("* 129 FETCH").await.pop().unwrap();
     assert!(last.contains("Flagged"), "{last}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_fetch_reads_only_one_page_twice() {
+    let queries = async |pause| {
+        let rig = Rig::new().await;
+        rig.add_raw((1..=257).map(|n| message(n, 4))).await;
+        let mut imap = rig.selected().await;
+        let before = rig.twin.mail_queries();
+        imap.send(b"a1 FETCH 1:* (FLAGS BODY[])\r\n").await;
+        for first_of_page in ["* 1 FETCH", "* 129 FETCH"] {
+            imap.lines_until(first_of_page).await;
+            sleep(Duration::from_secs(pause)).await;
+        }
+        imap.lines_until("a1 OK").await;
+        rig.twin.mail_queries() - before
+    };
+    assert_eq!(queries(11).await, queries(9).await + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_right_granted_during_a_fetch_applies_to_the_next_one() {
+    let rig = Rig::new().await;
+    // A page has 1,024 messages if they are not marked as seen.
+    rig.add_raw((1..=1_025).map(|n| message(n, 1))).await;
+    let mut owner = rig.logged_in().await;
+    let mut guest = rig.logged_in_as("user2@example.test").await;
+    let begin = r#"C1: a1 SETACL INBOX user2 lrw
+                   S1: a1 OK ...
+                   C2: b1 SELECT "Other Users/user1@example.test/INBOX"
+                   S2~ b1 OK [READ-WRITE] ...
+                   C2: b2 FETCH 1:* (FLAGS BODY[])
+                   S2: * 1 FETCH ...
+                   C1: a2 SETACL INBOX user2 lrws
+                   S1: a2 OK ..."#;
+    play(&mut [&mut owner, &mut guest], begin).await;
+    sleep(Duration::from_secs(2)).await;
+    guest.lines_until("b2 OK").await;
+    guest.send(b"b3 FETCH 7 BODY[]\r\n").await;
+    guest.lines_until("b3 OK").await;
+    guest.play("C: b4 SEARCH SEEN\nS: * SEARCH 7").await;
 }
