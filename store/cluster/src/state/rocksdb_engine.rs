@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mailrook_kv::KeySpace;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env,
-    LogLevel, Options, WriteBufferManager,
+    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options,
+    WriteBufferManager,
 };
 
 use super::record_cache::RecordTable;
@@ -145,8 +145,7 @@ impl RocksDbEngine {
 
     /// Column families of a group's database.
     pub(super) fn column_families(&self) -> Vec<ColumnFamilyDescriptor> {
-        let own =
-            ColumnFamilyDescriptor::new(METADATA_FAMILY, family_options(&self.tables(4 << 10)));
+        let own = ColumnFamilyDescriptor::new(METADATA_FAMILY, self.table_options(4 << 10));
         let spaces = KeySpace::ALL.into_iter().map(|space| {
             ColumnFamilyDescriptor::new(column_family_name(space), self.space_options(space))
         });
@@ -155,17 +154,10 @@ impl RocksDbEngine {
 
     fn space_options(&self, space: KeySpace) -> Options {
         let mut options = match space {
-            KeySpace::Index => {
-                // With these small records, a table's filter and index take up to megabytes. A
-                // lookup that misses the cache then reads only 4 KiB of each.
-                let mut tables = self.tables(8 << 10);
-                tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-                tables.set_partition_filters(true);
-                compressed_family_options(&tables)
-            }
-            KeySpace::Detail => compressed_family_options(&self.tables(16 << 10)),
+            KeySpace::Index => self.compressed_table_options(8 << 10),
+            KeySpace::Detail => self.compressed_table_options(16 << 10),
             KeySpace::Body => {
-                let mut options = family_options(&self.tables(8 << 10));
+                let mut options = self.table_options(8 << 10);
                 options.set_enable_blob_files(true);
                 options.set_min_blob_size(BLOB_BYTES_MIN);
                 options.set_blob_file_size(BLOB_FILE_BYTES);
@@ -187,7 +179,13 @@ impl RocksDbEngine {
         options
     }
 
-    fn tables(&self, block_bytes: usize) -> BlockBasedOptions {
+    fn compressed_table_options(&self, block_bytes: usize) -> Options {
+        let mut options = self.table_options(block_bytes);
+        options.set_compression_type(DBCompressionType::Lz4);
+        options
+    }
+
+    fn table_options(&self, block_bytes: usize) -> Options {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&self.block_cache);
         tables.set_block_size(block_bytes);
@@ -196,24 +194,14 @@ impl RocksDbEngine {
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_cache_index_and_filter_blocks_with_high_priority(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        tables
+        let mut options = Options::default();
+        options.set_block_based_table_factory(&tables);
+        options.set_compression_type(DBCompressionType::None);
+        options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+        options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
+        options.set_arena_block_size(ARENA_BLOCK_BYTES);
+        options
     }
-}
-
-fn family_options(tables: &BlockBasedOptions) -> Options {
-    let mut options = Options::default();
-    options.set_block_based_table_factory(tables);
-    options.set_compression_type(DBCompressionType::None);
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
-    options.set_max_write_buffer_number(WRITE_BUFFERS_MAX);
-    options.set_arena_block_size(ARENA_BLOCK_BYTES);
-    options
-}
-
-fn compressed_family_options(tables: &BlockBasedOptions) -> Options {
-    let mut options = family_options(tables);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options
 }
 
 /// Returns the open file limit per group: an equal share of half of the process's limit.
