@@ -268,9 +268,12 @@ impl<'s> Fetcher<'s> {
             let ahead = following.clone().filter(|_| !is_slow);
             // A failed read must not interrupt a response.
             let reading = async { Ok(reader.read(ahead).await) };
-            let (read, printed) = futures::future::try_join(reading, self.page(page)).await?;
-            missing |= printed;
-            is_slow |= begun.elapsed() > PAGE_AGE_MAX;
+            let sending = async {
+                missing |= self.page(page).await?;
+                Ok::<_, CommandError>(begun.elapsed())
+            };
+            let (read, sent_after) = futures::future::try_join(reading, sending).await?;
+            is_slow |= sent_after > PAGE_AGE_MAX;
             next = match is_slow {
                 true => reader.read(following).await?,
                 false => read?,
