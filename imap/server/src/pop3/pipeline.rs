@@ -13,6 +13,7 @@ use mailrook_store_api::{
     shard::{BodyChunk, MessageDetail},
 };
 use mailrook_types::{AccountId, Uid, UidSet};
+use tokio::time::{Instant, timeout_at};
 
 use super::maildrop::Maildrop;
 
@@ -26,7 +27,7 @@ const PREDICTED_MAX: u32 = 256;
 /// what is read in vain.
 const PREDICTED_PER_RETRIEVAL: u32 = 4;
 
-/// Time without input after which predicted commands are dropped, with their memory.
+/// Time without a RETR or TOP after which predicted commands are dropped, with their memory.
 const PREDICTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// RETR or TOP.
@@ -50,6 +51,8 @@ pub(super) struct Pipeline {
     in_order: u32,
     /// Message numbers of the batch's predicted commands.
     predicted: Range<u32>,
+    /// Time at which the prediction is dropped; `None` without one.
+    expires: Option<Instant>,
 }
 
 impl Pipeline {
@@ -127,12 +130,13 @@ impl Pipeline {
         if self.left == 0 && !self.predicted.contains(&self.latest.saturating_add(1)) {
             self.free_batch();
         }
+        self.expires = (!self.predicted.is_empty()).then(|| Instant::now() + PREDICTION_TIMEOUT);
     }
 
-    /// Waits for the client's input, and drops the prediction if that takes long.
+    /// Waits for the client's input, and drops the prediction if it expires meanwhile.
     pub(super) async fn wait_for<T>(&mut self, mut input: Pin<&mut impl Future<Output = T>>) -> T {
-        if !self.predicted.is_empty() {
-            match tokio::time::timeout(PREDICTION_TIMEOUT, input.as_mut()).await {
+        if let Some(expires) = self.expires {
+            match timeout_at(expires, input.as_mut()).await {
                 Ok(result) => return result,
                 Err(_elapsed) => self.free_batch(),
             }
@@ -141,7 +145,7 @@ impl Pipeline {
     }
 
     fn free_batch(&mut self) {
-        (self.details, self.bodies, self.predicted) = Default::default();
+        (self.details, self.bodies, self.predicted, self.expires) = Default::default();
     }
 }
 

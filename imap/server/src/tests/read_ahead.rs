@@ -117,7 +117,9 @@ async fn an_idle_pop3_session_drops_its_prediction() {
     for number in 1..=20 {
         retrieve(&mut wire, number).await.unwrap();
     }
-    sleep(Duration::from_secs(6)).await;
+    sleep(Duration::from_secs(3)).await;
+    wire.play("C: NOOP\nS: +OK...").await;
+    sleep(Duration::from_secs(3)).await;
     let before = rig.twin.body_reads();
     for number in 21..=25 {
         retrieve(&mut wire, number).await.unwrap();
