@@ -31,8 +31,8 @@ const THREADS_PAGE: usize = if cfg!(test) { 16 } else { 128 };
 /// Maximum number of such reads. A mailbox with longer threads is left to the index.
 const THREADS_PAGES_MAX: usize = 8;
 
-/// Runs `search` if it asks for the newest emails of a mailbox, and is this process's first query
-/// of the account. The result is the one that the index would give. `None` if the index is needed.
+/// Runs `search` if it asks for the newest emails of a mailbox, and the account's index is not
+/// cached. The result is the one that the index would give. `None` if the index is needed.
 pub(super) async fn find(
     search: &EmailSearch<'_>,
     account: &MailAccount<'_>,
