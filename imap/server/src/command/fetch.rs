@@ -47,8 +47,8 @@ use crate::{
     uid_pages::uid_pages,
 };
 
-/// Number of messages marked `\Seen` in one batch before they are sent. They remain marked if the
-/// connection breaks.
+/// Maximum number of messages marked `\Seen` in one batch before they are sent. They remain marked if
+/// the connection breaks.
 const SEEN_PAGE: u32 = 128;
 
 /// Page size when only flags are read: sixteen store records, and half a megabyte of memory.
@@ -356,7 +356,21 @@ impl<'s> Fetcher<'s> {
     }
 
     /// Fetches a page of messages. Returns true if some of them no longer exist.
-    async fn page(&mut self, page: Page) -> Result<bool, CommandError> {
+    async fn page(&mut self, mut page: Page) -> Result<bool, CommandError> {
+        let mut missing = false;
+        loop {
+            let may_split = self.marks_seen() && !self.plan.header_only;
+            let first = may_split.then(|| self.page_reader().split_unseen(&mut page));
+            match first.flatten() {
+                Some(first) => missing |= self.batch(first).await?,
+                None => return Ok(self.batch(page).await? || missing),
+            }
+        }
+    }
+
+    /// Marks messages as seen if the command does so, and sends them. Returns true if some of them
+    /// no longer exist.
+    async fn batch(&mut self, page: Page) -> Result<bool, CommandError> {
         let Some(mut entries) = page.entries else {
             return Ok(self.print_details(page.details, None, None).await? < page.requested);
         };

@@ -182,3 +182,21 @@ async fn a_right_granted_during_a_fetch_applies_to_the_next_one() {
     guest.lines_until("b3 OK").await;
     guest.play("C: b4 SEARCH SEEN\nS: * SEARCH 7").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_messages_are_marked_as_seen_only_shortly_before_they_are_sent() {
+    let rig = Rig::new().await;
+    let sizes = [1_500, 1_500, 1_500, 5_000, 1, 1];
+    let numbered = sizes.into_iter().zip(1..);
+    rig.add_raw(numbered.map(|(kib, n)| message(n, kib))).await;
+    let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    other.play("C: b1 MOVE 5 Trash\nS~ b1 OK ...").await;
+    imap.send(b"a1 FETCH 1:* BODY[]\r\n").await;
+    for (number, seen) in [(1, "1 2"), (3, "1 2 3"), (4, "1 2 3 4"), (6, "1 2 3 4 6")] {
+        imap.lines_until(&format!("* {number} FETCH")).await;
+        let search = format!("C: b2 UID SEARCH SEEN\nS~ * SEARCH {seen}\nS~ b2 OK ...");
+        other.play(&search).await;
+    }
+    let tagged = imap.lines_until("a1 ").await.pop().unwrap();
+    assert!(tagged.starts_with("a1 OK [EXPUNGEISSUED]"), "{tagged}");
+}

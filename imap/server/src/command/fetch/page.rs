@@ -1,7 +1,7 @@
 //! Reads the store's records for one page of a FETCH.
 
 use mailrook_store_api::{Mailstore, shard::MessageIndexEntry};
-use mailrook_types::{AccountId, MailboxId, UidSet};
+use mailrook_types::{AccountId, MailboxId, SystemFlags, UidSet};
 
 use crate::{
     command_result::{CommandError, MAILBOX_GONE},
@@ -11,6 +11,10 @@ use crate::{
 /// Number of messages whose envelopes and structures are read at a time: usually a megabyte, and
 /// never more than the store returns at once. Each page costs up to four round trips between nodes.
 pub(super) const DETAIL_PAGE: u32 = 1024;
+
+/// Maximum size of the messages that are marked `\Seen` together before they are sent. Linux's socket
+/// buffer can hold as much, so a broken connection may lose that in any case.
+const SEEN_BYTES_MAX: u64 = 4 << 20;
 
 /// Messages that are read together.
 pub(super) struct Page {
@@ -69,6 +73,21 @@ impl PageReader<'_> {
             details: self.details(entries.iter().map(|entry| entry.uid).collect()),
             entries: Some(entries),
         }
+    }
+
+    /// Removes the first messages from a page that is too large to be marked as seen at once.
+    /// Returns `None` if it is not.
+    pub(super) fn split_unseen(self, page: &mut Page) -> Option<Page> {
+        let entries = page.entries.as_mut()?;
+        let mut bytes = 0;
+        let len = entries.iter().enumerate().position(|(index, entry)| {
+            bytes += u64::from(entry.size);
+            index > 0 && bytes > SEEN_BYTES_MAX && !entry.flags.system.contains(SystemFlags::SEEN)
+        })?;
+        let first = self.with_entries(entries.drain(..len).collect());
+        page.details = self.details(entries.iter().map(|entry| entry.uid).collect());
+        page.requested -= first.requested;
+        Some(first)
     }
 
     fn details(self, uids: UidSet) -> DetailPages {
