@@ -199,7 +199,9 @@ impl Reader {
             content = to_crlf(read_decompressed(content, DECOMPRESSED_BYTES_MAX)?);
         }
         if content.is_empty() {
-            return Err(io::Error::other("the file is empty"));
+            return Err(io::Error::other(
+                "the file is empty; restore it from a backup, or remove it",
+            ));
         }
         let modified = Timestamp::from_secs(file.metadata()?.mtime());
         let created = file_name::creation_time(unique);
