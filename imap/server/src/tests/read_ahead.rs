@@ -133,6 +133,9 @@ async fn a_slow_fetch_reads_its_next_page_again() {
     // The first page has 128 messages, and does not fit in the connection's buffers.
     rig.add_raw((1..=129).map(|n| message(n, 16))).await;
     let (mut imap, mut other) = (rig.selected().await, rig.selected().await);
+    // Marking a message as seen would also read its flags again.
+    let mark = "C: a0 STORE 129 +FLAGS (\\Seen)\nS~ a0 OK ...";
+    imap.play(mark).await;
     imap.send(b"a1 FETCH 1:* (FLAGS BODY[])\r\n").await;
     imap.line().await.unwrap();
     let store = "C: b1 STORE 129 +FLAGS (\\Flagged)\nS~ b1 OK ...";
