@@ -358,14 +358,13 @@ impl<'s> Fetcher<'s> {
     /// Fetches a page of messages. Returns true if some of them no longer exist.
     async fn page(&mut self, mut page: Page) -> Result<bool, CommandError> {
         let mut missing = false;
-        loop {
-            let may_split = self.marks_seen() && !self.plan.header_only;
-            let first = may_split.then(|| self.page_reader().split_unseen(&mut page));
-            match first.flatten() {
-                Some(first) => missing |= self.batch(first).await?,
-                None => return Ok(self.batch(page).await? || missing),
-            }
+        while self.marks_seen()
+            && !self.plan.header_only
+            && let Some(first) = self.page_reader().split_unseen(&mut page)
+        {
+            missing |= self.batch(first).await?;
         }
+        Ok(self.batch(page).await? || missing)
     }
 
     /// Marks messages as seen if the command does so, and sends them. Returns true if some of them
