@@ -81,24 +81,12 @@ impl Deflate {
         let compressor = self
             .compressor
             .get_or_insert_with(|| Compress::new(Compression::fast(), false));
-        let flush = if last {
-            FlushCompress::Sync
-        } else {
-            FlushCompress::None
-        };
         let mut compressed = Vec::with_capacity(output.len() / 2 + 64);
-        let start = compressor.total_in();
-        loop {
-            let used = usize::try_from(compressor.total_in() - start).map_err(|_| damaged())?;
-            compressor
-                .compress_vec(&output[used..], &mut compressed, flush)
-                .map_err(|_| damaged())?;
-            let all_used = compressor.total_in() - start == output.len() as u64;
-            if all_used && compressed.len() < compressed.capacity() {
-                return Ok(compressed);
-            }
-            compressed.reserve(compressed.len().max(64));
+        consume(compressor, output, &mut compressed)?;
+        while last && !sync_flush(compressor, &mut compressed)? {
+            consume(compressor, &[], &mut compressed)?;
         }
+        Ok(compressed)
     }
 
     /// Frees buffers that an idle session does not need. Call only after flushing with `last`.
@@ -110,13 +98,91 @@ impl Deflate {
     }
 }
 
+/// Passes all of `plain` to the compressor, and appends every finished block to `compressed`, which
+/// is left with spare capacity.
+fn consume(compressor: &mut Compress, plain: &[u8], compressed: &mut Vec<u8>) -> io::Result<()> {
+    let start = compressor.total_in();
+    let mut used = 0;
+    loop {
+        if compressed.len() == compressed.capacity() {
+            compressed.reserve(compressed.len());
+        }
+        compressor
+            .compress_vec(&plain[used..], compressed, FlushCompress::None)
+            .map_err(|_| damaged())?;
+        used = usize::try_from(compressor.total_in() - start).map_err(|_| damaged())?;
+        if used == plain.len() && compressed.len() < compressed.capacity() {
+            return Ok(());
+        }
+    }
+}
+
+/// Attempts a sync flush. Returns false if `compressed` filled up, so that it may be incomplete.
+///
+/// Must follow [`consume`]. While miniz_oxide holds part of a finished block, a call only hands out
+/// that part and ignores the flush, so spare capacity would prove nothing.
+fn sync_flush(compressor: &mut Compress, compressed: &mut Vec<u8>) -> io::Result<bool> {
+    compressor
+        .compress_vec(&[], compressed, FlushCompress::Sync)
+        .map_err(|_| damaged())?;
+    Ok(compressed.len() < compressed.capacity())
+}
+
 fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "corrupt DEFLATE stream")
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*};
+
     use super::*;
+
+    /// Returns pseudo-random bytes with `bits` bits of entropy each: 6 is base64, 8 incompressible.
+    fn noise(mut state: u64, len: usize, bits: u32) -> Vec<u8> {
+        let mask = u64::from_ne_bytes([u8::MAX >> (8 - bits); 8]);
+        let mut bytes = Vec::with_capacity(len + 8);
+        while bytes.len() < len {
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            bytes.extend_from_slice(&(state & mask).to_le_bytes());
+        }
+        bytes.truncate(len);
+        bytes
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+        /// The lengths span two of the compressor's blocks, which hold about 58 KB of noise each.
+        #[test]
+        fn flush_delivers_everything_written(
+            seed in 1u64..,
+            bits in prop_oneof![Just(6u32), Just(8), 1..=8u32],
+            responses in vec((vec(prop_oneof![0..300usize, 0..130_000usize], 1..3), any::<bool>()), 1..3),
+            segment in 500..70_000usize,
+        ) {
+            let (mut server, mut client) = (Deflate::new(Vec::new()), Deflate::new(Vec::new()));
+            for (writes, goes_idle) in responses {
+                let (mut sent, mut received) = (Vec::new(), Vec::new());
+                for (index, &len) in writes.iter().enumerate() {
+                    let plain = noise(seed.rotate_left(len as u32), len, bits);
+                    let compressed = server.deflate(&plain, index + 1 == writes.len()).unwrap();
+                    sent.extend_from_slice(&plain);
+                    for piece in compressed.chunks(segment) {
+                        client.compressed().extend_from_slice(piece);
+                        while client.inflate(&mut received).unwrap() {}
+                    }
+                }
+                prop_assert_eq!(received.len(), sent.len());
+                prop_assert!(received == sent);
+                if goes_idle {
+                    server.release();
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_released_stream_goes_on() {
