@@ -5,8 +5,10 @@ Reads the output of `cargo test --no-run --message-format=json`. The unit of sch
 suite: the tests of one top-level module of one binary. A suite runs in its own process, one test
 after another, so its tests can share a server.
 
+A test's tier is the reason of its `#[ignore]`: none, "needs --system" or "needs --long".
+
 A test that cannot run on this machine panics with "[skip: REASON]". It is counted as skipped
-here, and fails under plain `cargo test`.
+here. It fails in the default tier, and under plain `cargo test`.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import suppress
@@ -46,9 +48,10 @@ READ_BYTES_MAX = 64 * 1024
 # Exit status of a Rust test binary in which a test failed.
 HARNESS_FAILURE_STATUS = 101
 
-# Reasons of `#[ignore]` with a meaning: run with MAILROOK_LONG, and not a test by itself.
-LONG_ONLY = "needs --long"
-SUBPROCESS = "subprocess of"
+# Tiers by the reason of `#[ignore]`. Each run is named after a tier, and `long` includes the others.
+TIERS = {"": "default", "needs --system": "system", "needs --long": "long"}
+# Reasons of functions that are no tests. They run with `--ignored`, or in another test's process.
+NOT_TESTS = ("subprocess of", "a measurement", "a tool")
 
 RESULT_LINE = re.compile(r"test (\S+)(?: - should panic)? \.\.\. (.*)")
 FAILURE_HEADING = re.compile(r"^---- (\S+) stdout ----$", re.MULTILINE)
@@ -80,6 +83,12 @@ class Report:
         self.seconds |= other.seconds
         self.output += other.output
 
+    def fail_skipped(self) -> None:
+        """Turns skips into failures: the default tier runs in full on every machine."""
+        for label, reason in self.skipped.items():
+            self.failed[label] = f'{reason}: mark the test #[ignore = "needs --system"]'
+        self.skipped = {}
+
 
 @dataclass
 class RustSuite:
@@ -103,17 +112,9 @@ class RustSuite:
         return sum(times.get(self.label(test), 20 if starts_servers else 1) for test in self.tests)
 
     def run(self) -> Report:
-        report = self.run_tests(self.tests, self.options)
-        if os.environ.get("MAILROOK_LONG"):
-            long = [t for t in self.tests if report.skipped.get(self.label(t)) == LONG_ONLY]
-            for test in long:
-                del report.skipped[self.label(test)]
-            if long:
-                report.add(self.run_tests(long, ["--ignored"]))
-        return report
-
-    def run_tests(self, tests: list[str], options: list[str]) -> Report:
-        command = [self.executable, "--test-threads=1", "--exact", *options, *tests]
+        tests, options = self.tests, self.options
+        command = [self.executable, "--test-threads=1", "--exact", "--include-ignored"]
+        command += [*options, *tests]
         environment = {**os.environ, "CARGO_MANIFEST_DIR": str(self.folder)}
         code, lines, errors = execute(command, self.folder, environment)
         text = "".join(line for _, line in lines)
@@ -122,19 +123,14 @@ class RustSuite:
         summaries = SUMMARY_LINE.findall(text)
         passed, failed = map(int, summaries[-1]) if summaries else (0, 0)
 
-        report, previous, ignored = Report(passed=passed), 0.0, 0
+        report, previous = Report(passed=passed), 0.0
         for at, line in lines:
             match = RESULT_LINE.match(line)
             if not match or match[1] not in tests:
                 continue
             test, result, label = match[1], match[2], self.label(match[1])
             seconds, previous = at - previous, at
-            if result.startswith("ignored"):
-                ignored += 1
-                reason = result.partition(", ")[2] or "no reason given"
-                if not reason.startswith(SUBPROCESS):
-                    report.skipped[label] = reason
-            elif reason := skip_reason(failures.get(test, "")):
+            if reason := skip_reason(failures.get(test, "")):
                 report.skipped[label] = reason
             else:
                 report.seconds[label] = round(seconds, 2)
@@ -153,7 +149,7 @@ class RustSuite:
                 report.output += f"test {label} ... FAILED\n{output}"
 
         # Every test must be accounted for, also if the process crashed or exited early.
-        is_complete = bool(summaries) and passed + failed + ignored == len(tests)
+        is_complete = bool(summaries) and passed + failed == len(tests)
         # A skip is a failure to the harness, and must not hide a crash at exit.
         expected_code = HARNESS_FAILURE_STATUS if failed else 0
         if not is_complete or failed != len(failures) or code != expected_code:
@@ -285,22 +281,57 @@ def execute(
         return process.returncode, lines, errors.read()
 
 
-def rust_suites(messages: list[str], arguments: list[str]) -> list[RustSuite]:
-    """Returns the suites of the binaries in cargo's messages, with the tests that match."""
-    options = [a for a in arguments if a in ("--ignored", "--include-ignored", "--nocapture")]
-    suites = []
+def list_tests(executable: str, arguments: list[str]) -> dict[str, str]:
+    """Returns the tests that match, each with the reason of its `#[ignore]` or an empty one."""
+
+    def names(*options: str) -> list[str]:
+        listed = subprocess.check_output([executable, "--list", *options], text=True)
+        return re.findall(r"^(\S+): test$", listed, re.MULTILINE)
+
+    tests = dict.fromkeys(names(*arguments), "")
+    if ignored := [test for test in names("--ignored") if test in tests]:
+        # Only a run prints the reasons. It executes none of these tests.
+        printed = subprocess.check_output([executable, "--exact", *ignored], text=True)
+        results = dict(RESULT_LINE.findall(printed))
+        tests |= {test: results[test].partition(", ")[2] or "no reason" for test in ignored}
+    return tests
+
+
+def tier_of(test: str, reason: str) -> str | None:
+    """Returns the tier of a test, or None for a function that is no test."""
+    if reason.startswith(NOT_TESTS):
+        return None
+    if reason not in TIERS:
+        known = ", ".join(f'"{known}"' for known in [*TIERS, *NOT_TESTS] if known)
+        sys.exit(f'{test} is ignored with "{reason}", so no tier runs it. Use one of: {known}')
+    return TIERS[reason]
+
+
+def rust_suites(
+    messages: list[str], tier: str, arguments: list[str]
+) -> tuple[list[RustSuite], Counter[str]]:
+    """Returns the suites of the binaries in cargo's messages, with the tier's tests that match.
+
+    Also counts the tests that match in other tiers.
+    """
+    options = [a for a in arguments if a == "--nocapture"]
+    ignores_tiers = "--ignored" in arguments or "--include-ignored" in arguments
+    suites, elsewhere = [], Counter()
     for line in messages:
         message = json.loads(line) if line.startswith("{") else {}
         if not message.get("executable") or not message["profile"]["test"]:
             continue
         executable, folder = message["executable"], Path(message["manifest_path"]).parent
         source = os.path.relpath(message["target"]["src_path"])
-        listed = subprocess.check_output([executable, "--list", *arguments], text=True)
         modules = defaultdict(list)
-        for test in re.findall(r"^(\S+): test$", listed, re.MULTILINE):
-            modules[test.partition("::")[0] if "::" in test else ""].append(test)
+        for test, reason in list_tests(executable, arguments).items():
+            its_tier = tier_of(f"{source} {test}", reason)
+            if ignores_tiers or its_tier == tier or (its_tier and tier == "long"):
+                modules[test.partition("::")[0] if "::" in test else ""].append(test)
+            elif its_tier:
+                elsewhere[its_tier] += 1
         suites += [RustSuite(source, folder, executable, t, options) for t in modules.values()]
-    return suites
+    return suites, elsewhere
 
 
 def run_all(suites: list[RustSuite | NodeSuite], times: dict[str, float]) -> Report:
@@ -336,21 +367,25 @@ def print_summary(total: Report) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--node", action="append", default=[], help="command that runs Node tests")
+    parser.add_argument("--tier", choices=TIERS.values(), default="default")
     parser.add_argument("times", type=Path, help="file that keeps each test's duration")
     parser.add_argument("arguments", nargs=argparse.REMAINDER, help="arguments of the Rust tests")
     options = parser.parse_args()
 
-    suites = rust_suites(sys.stdin.readlines(), options.arguments)
+    suites, elsewhere = rust_suites(sys.stdin.readlines(), options.tier, options.arguments)
     if not suites:
-        print("no test matches", file=sys.stderr)
+        others = "".join(f"; the {tier} tier has {count}" for tier, count in elsewhere.items())
+        print(f"no test of the {options.tier} tier matches{others}", file=sys.stderr)
         return 1
     try:
         times = json.loads(options.times.read_text())
     except (OSError, ValueError):
         times = {}
     total = run_all([*suites, *map(NodeSuite, options.node)], times)
-    if not options.arguments:
-        options.times.write_text(json.dumps(total.seconds, indent=1, sort_keys=True))
+    if options.tier == "default":
+        total.fail_skipped()
+    if options.tier != "long":
+        options.times.write_text(json.dumps(times | total.seconds, indent=1, sort_keys=True))
     print_summary(total)
     has_run = total.passed or options.arguments
     return 0 if has_run and not total.failed else 1

@@ -1,5 +1,6 @@
 """Tests of the test runner. `tests/tests/system/runner.rs` runs them."""
 
+import json
 import os
 import signal
 import time
@@ -80,6 +81,39 @@ class Skips(unittest.TestCase):
             panic("the child failed:" + panic(self.MARK)),
         ]:
             self.assertEqual(counts(output), (1, 0), output)
+
+    def test_skip_fails_the_default_tier(self):
+        report = side_by_side.Report(skipped={"a::b": "needs root"})
+        report.fail_skipped()
+        self.assertEqual((list(report.failed), report.skipped), (["a::b"], {}))
+
+
+def select(reasons: dict[str, str], tier: str) -> list[str]:
+    """Returns the tests that a tier runs, of a binary whose tests are ignored for these reasons."""
+
+    def harness(command: list[str], text: bool) -> str:
+        if "--list" not in command:
+            return "".join(f"test {test} ... ignored, {reasons[test]}\n" for test in command[2:])
+        listed = [test for test in reasons if reasons[test] or "--ignored" not in command]
+        return "".join(f"{test}: test\n" for test in listed)
+
+    binary = {"executable": "a", "profile": {"test": True}, "target": {"src_path": "a.rs"}}
+    message = json.dumps(binary | {"manifest_path": "Cargo.toml"})
+    with patch("subprocess.check_output", harness):
+        suites, _ = side_by_side.rust_suites([message], tier, [])
+    return [test for suite in suites for test in suite.tests]
+
+
+class Tiers(unittest.TestCase):
+    def test_each_test_runs_in_its_tier_and_with_long(self):
+        reasons = {"a": "", "b": "needs --system", "c": "needs --long", "d": "subprocess of a"}
+        self.assertEqual(select(reasons, "default"), ["a"])
+        self.assertEqual(select(reasons, "system"), ["b"])
+        self.assertEqual(select(reasons, "long"), ["a", "b", "c"])
+
+    def test_unknown_reason_is_an_error(self):
+        with self.assertRaisesRegex(SystemExit, "needs --sytem"):
+            select({"a": "needs --sytem"}, "default")
 
 
 if __name__ == "__main__":
