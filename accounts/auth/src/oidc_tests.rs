@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_oauth::{AuthorizationResponse, FlowSecret, OidcClient, TestIssuer, TestSigningKey};
+use mailrook_oauth::{AuthorizationResponse, FlowSecret, OidcClient};
 use mailrook_store_api::{
     SharedTables,
     meta::{MetaCommand, NewAccount},
     table_ids::{BROWSER_SESSIONS, OIDC_SIGN_INS},
 };
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::{Address, Timestamp};
 use serde_json::{Value, json};
 

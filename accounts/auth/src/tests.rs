@@ -11,7 +11,7 @@ use mailrook_net::{
     BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, LoginThrottleSettings,
     LoginThrottleUpdate,
 };
-use mailrook_oauth::{TestIssuer, TestSigningKey, TokenVerifier};
+use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{
     ChannelBindings, FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier,
 };
@@ -22,6 +22,7 @@ use mailrook_store_api::{
         MetaCommand, MetaQuery, MetaReply,
     },
 };
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::{AccountId, Address, Domain, ShardId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -23,8 +23,6 @@ mod schema;
 mod server;
 mod snapshot;
 mod source;
-#[cfg(feature = "testing")]
-pub mod testing;
 #[cfg(test)]
 mod tests;
 

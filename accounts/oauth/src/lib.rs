@@ -28,8 +28,6 @@ mod keys;
 mod oidc;
 mod request_slots;
 mod settings;
-#[cfg(any(test, feature = "test-issuer"))]
-mod test_issuer;
 mod verifier;
 
 pub use claims::{CLOCK_LEEWAY, TokenRefusal};
@@ -43,9 +41,4 @@ pub use oidc::{
     ProviderSession, flow::FlowSecret,
 };
 pub use settings::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
-#[cfg(any(test, feature = "test-issuer"))]
-pub use test_issuer::{TestIssuer, TestSigningKey};
 pub use verifier::{TokenVerificationError, TokenVerifier, TokenVerifierSetupError};
-
-#[cfg(test)]
-mod tests;

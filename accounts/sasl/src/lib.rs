@@ -23,7 +23,7 @@
 //! outcome are the same. Likewise, a valid token for an unknown user gets the same response as an
 //! invalid token.
 //!
-//! The `client` feature adds `SaslClient`, the client side, for relay hosts and tests.
+//! [`SaslClient`] is the client side, for relay hosts and tests.
 //!
 //! *Architecture Invariant:* this crate knows nothing of sockets, the directory or an async
 //! runtime, and never learns why a user was not found. No password, token, proof or key appears in
@@ -32,7 +32,6 @@
 mod app_password;
 mod bearer;
 mod cache;
-#[cfg(any(test, feature = "client"))]
 mod client;
 mod exchange;
 mod login;
@@ -46,7 +45,6 @@ mod verifier;
 
 pub use app_password::AppPassword;
 pub use cache::PasswordCache;
-#[cfg(any(test, feature = "client"))]
 pub use client::{SaslClient, SaslClientError};
 pub use exchange::{
     RESPONSE_BASE64_LEN_MAX, SaslContext, SaslExchange, SaslFailure, SaslStep, SaslSuccess,

@@ -11,18 +11,16 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use mailrook_ldap::{
-    Group, Snapshot, User,
-    testing::{MemorySource, group, user},
-};
+use mailrook_ldap::{Group, Snapshot, User};
 use mailrook_store_api::{
     AccountDirectory, StoreError, StoreFuture,
-    memory::MemoryCluster,
     meta::{
         AccountRecord, Credential, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount,
         RecipientResolution,
     },
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_ldap::{MemorySource, group, user};
 use mailrook_types::{AccountId, Address, Domain};
 
 use crate::*;

@@ -1,15 +1,14 @@
 //! Domains, accounts, and their passwords, aliases and mailboxes.
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Name that a password gets if none is specified.
 pub const FIRST_PASSWORD: &str = "main";
 
 /// Service for which a password is valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PasswordScope {
     /// IMAP
@@ -22,12 +21,13 @@ pub enum PasswordScope {
     Jmap,
     /// The web login form, which requires a second factor. Assigned by the server; it cannot be
     /// requested.
-    #[cfg_attr(feature = "clap", value(skip))]
+    #[value(skip)]
     Browser,
 }
 
 /// A domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DomainInfo {
     pub domain: Domain,
     pub catch_all: Option<Address>,
@@ -45,7 +45,8 @@ pub struct DomainInfo {
 }
 
 /// An account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountInfo {
     pub user: Address,
     pub id: String,
@@ -78,14 +79,16 @@ pub struct AccountInfo {
 }
 
 /// Storage used by an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountUsage {
     pub bytes: u64,
     pub messages: u64,
 }
 
 /// Metadata of a password, without its verifier.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PasswordInfo {
     pub name: String,
     /// Services for which the password is valid; empty means all.
@@ -95,7 +98,8 @@ pub struct PasswordInfo {
 }
 
 /// Metadata of an app password, without the secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AppPasswordInfo {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
@@ -106,7 +110,8 @@ pub struct AppPasswordInfo {
 }
 
 /// Last use of an app password, updated at most once an hour.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AppPasswordUse {
     /// Time of the use (RFC 3339).
     pub at: String,
@@ -116,7 +121,8 @@ pub struct AppPasswordUse {
 }
 
 /// An alias.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AliasInfo {
     pub alias: Address,
     pub targets: Vec<Address>,
@@ -126,7 +132,8 @@ pub struct AliasInfo {
 }
 
 /// A mailbox.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MailboxInfo {
     pub name: String,
     pub id: String,
@@ -138,7 +145,8 @@ pub struct MailboxInfo {
 }
 
 /// Shard and nodes that hold an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountLocation {
     pub user: Address,
     pub shard: u32,

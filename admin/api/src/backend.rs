@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
 /// Changes to the settings of a back end. Omitted settings are left unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct BackendChange {
     pub imap: Option<BackendServer>,
@@ -30,7 +30,8 @@ pub struct BackendChange {
 }
 
 /// Address of one of a back end's servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BackendServer {
     pub host: String,
@@ -39,7 +40,8 @@ pub struct BackendServer {
 }
 
 /// Encryption of connections to a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum BackendSecurity {
     /// Implicit TLS.
@@ -51,7 +53,8 @@ pub enum BackendSecurity {
 }
 
 /// Destination of the mail for a back end's users.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendDeliveryTarget {
     Lmtp(BackendServer),
@@ -61,8 +64,8 @@ pub enum BackendDeliveryTarget {
 }
 
 /// Method of passing the client's IP address to a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ClientAddressMethod {
     /// IMAP ID or XCLIENT, if the server announces it
@@ -74,7 +77,8 @@ pub enum ClientAddressMethod {
 }
 
 /// Credentials with which the cluster can log in to a back end as any user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum BackendLogin {
     Master {
@@ -98,8 +102,8 @@ pub enum BackendLogin {
 }
 
 /// Optional setting of a back end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendSetting {
     Imap,
@@ -112,7 +116,8 @@ pub enum BackendSetting {
 }
 
 /// A back end, without its secrets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackendInfo {
     pub name: String,
     pub imap: Option<BackendServer>,
@@ -134,7 +139,8 @@ pub struct BackendInfo {
 }
 
 /// Result of probing one of a back end's servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackendProbe {
     /// Probed service: `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` (a master login).
     pub service: String,
@@ -145,7 +151,8 @@ pub struct BackendProbe {
 }
 
 /// External back end that hosts an account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountHomeInfo {
     pub backend: String,
     /// Login name at the back end, if it does not follow the back end's format.

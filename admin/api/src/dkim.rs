@@ -1,12 +1,11 @@
 //! DKIM signing keys.
 
 use mailrook_types::Domain;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Algorithm of a DKIM key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DkimKeyKind {
     /// RSA with 2,048 bits, supported by all verifiers
@@ -16,7 +15,8 @@ pub enum DkimKeyKind {
 }
 
 /// A DKIM key, without its private part.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DkimKey {
     pub domain: Domain,
     pub selector: String,
@@ -35,7 +35,8 @@ pub struct DkimKey {
 }
 
 /// Next step of a key in an automatic rotation. Times are in RFC 3339.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "step", rename_all = "kebab-case")]
 pub enum DkimRotationStep {
     /// A successor to the active key will be created at the given time.
@@ -56,7 +57,8 @@ pub enum DkimRotationStep {
 }
 
 /// Request to change a domain's automatic key rotation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DkimRotationRequest {
     /// Sets the schedule, starts a rotation, or both.
@@ -102,7 +104,8 @@ impl DkimRotationRequest {
 }
 
 /// State of a domain's key rotation after a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DkimRotationReply {
     /// False if the request had no effect.
     pub changed: bool,

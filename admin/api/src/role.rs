@@ -3,12 +3,11 @@
 use std::fmt;
 
 use mailrook_types::Domain;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Set of operations that an administrator or a token may call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Full access to every operation.
@@ -33,7 +32,8 @@ impl fmt::Display for Role {
 }
 
 /// A role, and the domains that it applies to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RoleGrant {
     pub role: Role,

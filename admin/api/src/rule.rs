@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about access rules. Patterns are sent unparsed, as the administrator typed them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RuleRequest {
     /// Adds a rule, or updates the existing rule with the same scope and conditions.
@@ -33,14 +33,16 @@ pub enum RuleRequest {
 }
 
 /// Recipients that a rule applies to; the whole site if neither field is set.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleScope {
     pub domain: Option<Domain>,
     pub account: Option<Address>,
 }
 
 /// Conditions of a rule, all of which must hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct RuleConditions {
     pub sender: Option<String>,
@@ -51,8 +53,8 @@ pub struct RuleConditions {
 }
 
 /// Source of the mail that a rule applies to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleOrigin {
     /// Mail from other servers
@@ -65,8 +67,8 @@ pub enum RuleOrigin {
 }
 
 /// Treatment of the mail that a rule matches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleAction {
     /// Refuse the mail in the SMTP session
@@ -82,7 +84,8 @@ pub enum RuleAction {
 }
 
 /// Rule to add.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewRule {
     #[serde(default)]
@@ -96,7 +99,8 @@ pub struct NewRule {
 }
 
 /// Message to test the rules against.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RuleTestMessage {
     /// Envelope sender; `None` for the null sender.
@@ -114,7 +118,8 @@ pub struct RuleTestMessage {
 }
 
 /// Reply to a [`RuleRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum RuleReply {
     /// Result of adding a rule.
@@ -146,7 +151,8 @@ pub enum RuleReply {
 }
 
 /// Effect of adding a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleChange {
     Added,
@@ -155,7 +161,8 @@ pub enum RuleChange {
 }
 
 /// An access rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleInfo {
     pub id: String,
     pub scope: RuleScope,
@@ -175,7 +182,8 @@ pub struct RuleInfo {
 }
 
 /// Result of a rule test for one destination: an account or a remote address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleTestDestination {
     pub address: Address,
     /// Action of the deciding rule; `None` if no rule applies.
@@ -185,7 +193,8 @@ pub struct RuleTestDestination {
 }
 
 /// Rule that matches the test message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleTestMatch {
     pub rule: RuleInfo,
     pub decides: bool,

@@ -3,13 +3,13 @@
 use std::{fmt, str::FromStr};
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ScriptOwner, Secret};
 
 /// Request about sending limits, holds on outbound mail, or sender-dependent relay hosts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SendingRequest {
     /// Returns the limits of an account, a domain or the site, after applying any changes.
@@ -51,7 +51,8 @@ pub enum SendingRequest {
 }
 
 /// Reply to a [`SendingRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum SendingReply {
     /// Limits in effect for an account, a domain or the site.
@@ -91,9 +92,10 @@ pub enum SendingReply {
 }
 
 /// One value for each hourly limit.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(rename = "PerLimit_{T}")]
+#[cfg_attr(test, schemars(rename = "PerLimit_{T}"))]
 pub struct PerLimit<T> {
     /// Messages per hour above which submission is deferred.
     pub messages: T,
@@ -106,7 +108,8 @@ pub struct PerLimit<T> {
 }
 
 /// New setting of a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LimitChange {
     /// Inherits the limit from the domain, the site or the configuration file.
@@ -116,7 +119,8 @@ pub enum LimitChange {
 }
 
 /// A limit in effect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LimitInfo {
     /// Limit for each account; `None` if unlimited.
     pub per_hour: Option<u64>,
@@ -128,14 +132,16 @@ pub struct LimitInfo {
 
 /// Limits that are set for an account, a domain or the site. `None` inherits a limit, and zero is
 /// unlimited.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OwnerLimits {
     pub owner: ScriptOwner,
     pub limits: PerLimit<Option<u64>>,
 }
 
 /// A hold on an account's outbound mail.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct HoldInfo {
     pub user: Address,
     /// Cause of the hold: `spike`, `bounces` or `manual`.
@@ -147,7 +153,8 @@ pub struct HoldInfo {
 }
 
 /// Sender whose mail is routed through a relay host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RelaySender {
     /// Mail with this envelope sender.
@@ -159,8 +166,8 @@ pub enum RelaySender {
 }
 
 /// TLS policy for a relay host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum RelayTlsPolicy {
     /// DANE if the host supports it, otherwise opportunistic TLS
@@ -174,7 +181,8 @@ pub enum RelayTlsPolicy {
 }
 
 /// Credentials for a relay host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RelayLogin {
     pub user: String,
@@ -182,7 +190,8 @@ pub struct RelayLogin {
 }
 
 /// A sender's relay host, without its password.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RelayInfo {
     pub sender: RelaySender,
     /// Host name or address literal.

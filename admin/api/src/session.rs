@@ -1,11 +1,10 @@
 //! Client sessions.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Protocol of a session, with or without TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum SessionProtocol {
     /// IMAP
@@ -17,12 +16,13 @@ pub enum SessionProtocol {
     /// LMTP
     Lmtp,
     /// ManageSieve
-    #[cfg_attr(feature = "clap", value(name = "managesieve"))]
+    #[value(name = "managesieve")]
     ManageSieve,
 }
 
 /// A page of sessions, ordered by node, then oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionPage {
     pub sessions: Vec<SessionInfo>,
     /// Unreachable nodes, whose sessions are missing.
@@ -40,7 +40,8 @@ pub struct SessionPage {
 }
 
 /// A browser that is logged in, whether or not it is connected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BrowserSessionInfo {
     /// `browser-` followed by the account number and the session ID.
     pub id: String,
@@ -56,14 +57,16 @@ pub struct BrowserSessionInfo {
 }
 
 /// A node that did not respond.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnreachedNode {
     pub node: String,
     pub why: String,
 }
 
 /// An IMAP, POP3, ManageSieve, SMTP or LMTP session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionInfo {
     /// Node name and the session's ID in that node's log, such as `mail1-5kx0c2m9rt`.
     pub id: String,
@@ -101,7 +104,8 @@ pub struct SessionInfo {
 }
 
 /// A session and its recent stalls.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionDetail {
     pub session: SessionInfo,
     /// Most recent stalls, oldest first.
@@ -109,7 +113,8 @@ pub struct SessionDetail {
 }
 
 /// A period during which a command was stalled by a failover or an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionStall {
     /// Time at which the command resumed or failed (RFC 3339).
     pub at: String,
@@ -129,7 +134,8 @@ pub struct SessionStall {
 }
 
 /// Sessions that were asked to close. They end within a few seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SessionsEnded {
     /// Number of sessions.
     pub ended: u64,

@@ -93,7 +93,8 @@ fn judge(host: &Domain, greeted: &io::Result<bool>) -> Vec<Finding> {
 mod tests {
     use std::io::Write;
 
-    use mailrook_dns::resolve::{FakeResolver, RecordData};
+    use mailrook_dns::resolve::RecordData;
+    use mailrook_test_dns::FakeResolver;
 
     use super::*;
 

@@ -212,7 +212,8 @@ impl SiteFacts {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_dns::resolve::{FakeResolver, RecordData};
+    use mailrook_dns::resolve::RecordData;
+    use mailrook_test_dns::FakeResolver;
 
     use super::*;
 

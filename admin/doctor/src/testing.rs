@@ -8,9 +8,10 @@ use mailrook_admin_api::{Finding, ServerStatus, Severity};
 use mailrook_dns::{
     DnsName,
     https::HttpsError,
-    resolve::{FakeResolver, MxRecord, RecordData},
+    resolve::{MxRecord, RecordData},
 };
 use mailrook_routing::mta_sts::MtaStsPolicyFetcher;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::Domain;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::{RootCertStore, pki_types::CertificateDer};

@@ -1,10 +1,9 @@
 //! DNS lookups with DNSSEC.
 //!
-//! - `resolve`: [`Resolver`] queries name servers, validates and caches. Tests use a fake resolver.
+//! - `resolve`: [`Resolver`] queries name servers, validates and caches.
 //! - `tlsa`: TLSA records (RFC 6698), and matching them against certificates.
 //! - `dns_list`: block and allow lists (RFC 5782), and reverse DNS.
 //! - `https`: an HTTPS client that uses the resolver.
-//! - `test_server`: a signing name server on loopback, for tests.
 //!
 //! A failed lookup is a distinct error, so that callers cannot mistake it for a missing record.
 //!
@@ -15,8 +14,6 @@ pub mod dns_list;
 pub mod https;
 mod name;
 pub mod resolve;
-#[cfg(any(test, feature = "test-server"))]
-pub mod test_server;
 pub mod tlsa;
 
 pub use name::{DnsName, DnsNameError};

@@ -201,9 +201,10 @@ mod tests {
 
     use mailrook_dns::{
         dns_list::DnsList,
-        resolve::{FakeResolver, QueryType, RecordData},
+        resolve::{QueryType, RecordData},
     };
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
+    use mailrook_test_dns::FakeResolver;
 
     use super::*;
     use crate::{DnsListSettings, monitored_resolver::LOOKUP_TIMEOUT, tests::rig::Quiet};

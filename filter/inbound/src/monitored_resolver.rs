@@ -129,7 +129,7 @@ impl Drop for PendingLookup<'_> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_dns::resolve::FakeResolver;
+    use mailrook_test_dns::FakeResolver;
     use tokio::time::{sleep, timeout};
 
     use super::*;

@@ -22,8 +22,6 @@ mod error;
 mod imap;
 mod login;
 mod managesieve;
-#[cfg(any(test, feature = "test-mocks"))]
-pub mod mock;
 mod oauth;
 mod pop3;
 #[cfg(test)]

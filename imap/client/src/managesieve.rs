@@ -252,7 +252,7 @@ impl fmt::Debug for SieveClient {
 }
 
 /// Length of the literal that a line announces at its end.
-pub(crate) fn announced_length(line: &[u8]) -> Option<usize> {
+fn announced_length(line: &[u8]) -> Option<usize> {
     let line = line.strip_suffix(b"}")?;
     let digits = str::from_utf8(&line[memchr::memrchr(b'{', line)? + 1..]).ok()?;
     digits.trim_end_matches('+').parse().ok()

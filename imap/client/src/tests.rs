@@ -1,9 +1,8 @@
-//! Tests against scripted servers (`commands`, `quirks`, `logins`), the mocks (`providers`), and
-//! Debian's Dovecot, Cyrus and Courier (`servers`).
+//! Tests against scripted servers (`commands`, `quirks`, `logins`), and Debian's Dovecot, Cyrus and
+//! Courier (`servers`). Those against Gmail and Microsoft 365 are in `mailrook-test-providers`.
 
 mod commands;
 mod logins;
-mod providers;
 mod quirks;
 mod servers;
 

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_acme::TestAuthority;
+use mailrook_test_authority::TestAuthority;
 use serde_json::Value;
 
 use crate::harness::{HeldPorts, http, mailrook, outcome};

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_dns::test_server::{SimulatedDnsFault, TestDnsServer};
+use mailrook_test_dns::{SimulatedDnsFault, TestDnsServer};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};

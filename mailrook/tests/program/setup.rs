@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_dns::test_server::TestDnsServer;
+use mailrook_test_dns::TestDnsServer;
 use serde_json::Value;
 
 use crate::{

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_oauth::TestSigningKey;
+use mailrook_test_issuer::TestSigningKey;
 use serde_json::{Value, json};
 
 use crate::{

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use mailrook_dns::{
     DnsName, Resolve, ResolverSettings,
     resolve::{DnssecStatus, LookupError},
-    test_server::{SimulatedDnsFault, TestDnsServer},
 };
+use mailrook_test_dns::{SimulatedDnsFault, TestDnsServer};
 
 use crate::{
     dane::{DaneStatus, look_up_dane_status},

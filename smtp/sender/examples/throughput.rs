@@ -13,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use mailrook_dns::resolve::FakeResolver;
 use mailrook_routing::route::{MailRoute, MailRouteTarget, MailRouteTls};
 use mailrook_sender::{
     QueueRunner, QueueRunnerHandle, QueueRunnerSettings, SmtpRoute, SmtpTransport,
@@ -21,11 +20,12 @@ use mailrook_sender::{
 };
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage,
-    memory::MemoryCluster,
     shard::{
         NewDeliveryJob, QueuedEnvelope, QueuedMessageOrigin, QueuedRecipient, TransportRequirements,
     },
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Address, Domain, ReversePath, StoreClientId, Timestamp};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},

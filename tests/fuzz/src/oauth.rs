@@ -3,9 +3,10 @@
 use std::{sync::OnceLock, time::Duration};
 
 use mailrook_oauth::{
-    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, TestSigningKey, TokenVerificationMethod,
-    TokenVerifier, TokenVerifierSettings,
+    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, TokenVerificationMethod, TokenVerifier,
+    TokenVerifierSettings,
 };
+use mailrook_test_issuer::TestSigningKey;
 use serde_json::json;
 use tokio::runtime::Runtime;
 

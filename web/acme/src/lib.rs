@@ -22,8 +22,6 @@ mod record;
 mod renewal_info;
 mod schedule;
 mod state;
-#[cfg(any(test, feature = "test-authority"))]
-mod test_authority;
 
 pub use manager::{
     AcmeSettings, AcmeTiming, CertificateHost, CertificateManager, CertificateProblem,
@@ -31,8 +29,6 @@ pub use manager::{
 };
 pub use order::{ChallengeKind, ExternalAccount};
 pub use state::{SharedState, StateError, StateFuture};
-#[cfg(any(test, feature = "test-authority"))]
-pub use test_authority::TestAuthority;
 
 #[cfg(test)]
 mod tests;

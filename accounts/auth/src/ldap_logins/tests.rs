@@ -6,12 +6,10 @@ mod lockout;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use mailrook_ldap::testing::{self, MemorySource};
 use mailrook_net::BlockingPool;
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, SharedTables,
-    memory::MemoryCluster,
     meta::{
         AccountRecord, Credential,
         CredentialScope::{self, Imap},
@@ -19,6 +17,8 @@ use mailrook_store_api::{
     },
     table_ids::LDAP_PASSWORDS,
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_ldap::MemorySource;
 use mailrook_types::{Address, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -65,7 +65,7 @@ impl Site {
             start: (Timestamp::now(), Instant::now()),
         };
         for (id, user) in [("id-ann", ANN), ("id-bob", BOB)] {
-            (site.source).update(|all| all.users.push(testing::user(id, user)));
+            (site.source).update(|all| all.users.push(mailrook_test_ldap::user(id, user)));
             site.source.set_password(id, "first");
             let new = NewAccount {
                 address: address(user),

@@ -1,5 +1,6 @@
 //! The examples of RFC 7515 and RFC 8037, and sets with keys for other things.
 
+use mailrook_test_issuer::TestSigningKey;
 use serde_json::json;
 
 use super::*;
@@ -202,4 +203,18 @@ fn other_tokens_are_no_tokens() {
         UnverifiedJwt::parse(&unsigned).err(),
         Some(TokenRefusal::Algorithm)
     );
+}
+
+/// Checks the name that says which curve it is (RFC 9864 §2.2).
+#[test]
+fn ed25519_goes_by_both_of_its_names() {
+    let key = TestSigningKey::ed25519("a");
+    let mut jwk = key.jwk();
+    jwk["alg"] = json!("Ed25519");
+    let keys = JwtKeySet::parse(json!({"keys": [jwk]}).to_string().as_bytes()).unwrap();
+    for name in ["Ed25519", "EdDSA"] {
+        let token = key.sign_with(&json!({"alg": name}), &json!({}));
+        let jwt = UnverifiedJwt::parse(&token).unwrap();
+        assert_eq!(keys.verify(&jwt), Ok(()), "{name}");
+    }
 }

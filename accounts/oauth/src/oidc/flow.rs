@@ -43,7 +43,7 @@ impl FlowSecret {
     }
 
     /// PKCE verifier of 43 characters (RFC 7636 §4.1).
-    pub(crate) fn code_verifier(&self) -> String {
+    pub fn code_verifier(&self) -> String {
         self.derive("code_verifier")
     }
 
@@ -54,7 +54,7 @@ impl FlowSecret {
 }
 
 /// PKCE challenge of the method S256 (RFC 7636 §4.2).
-pub(crate) fn code_challenge(verifier: &str) -> String {
+pub(super) fn code_challenge(verifier: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()))
 }
 

@@ -4,9 +4,6 @@
 pub(crate) mod flow;
 mod tokens;
 
-#[cfg(test)]
-mod tests;
-
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use hyper::StatusCode;

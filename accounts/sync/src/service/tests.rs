@@ -1,12 +1,12 @@
 //! Several nodes on one in-memory store, with paused time.
 
 use mailrook_admin_api::{AccountSyncOutcome, AccountSyncSelection, AccountSyncStatus};
-use mailrook_ldap::testing::{MemorySource, user};
 use mailrook_store_api::{
-    memory::MemoryCluster,
     meta::{MetaCommand, NewAccount},
     table_ids::LDAP_SYNC,
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_ldap::{MemorySource, user};
 use mailrook_types::{Address, Domain};
 use tokio::{
     task::JoinHandle,

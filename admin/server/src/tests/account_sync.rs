@@ -1,7 +1,7 @@
 //! Manual changes to accounts and aliases that are synced from LDAP.
 
 use mailrook_account_sync::{Outcome, Progress, RenameServices, SyncOptions, reconcile};
-use mailrook_ldap::testing::{MemorySource, group, user};
+use mailrook_test_ldap::{MemorySource, group, user};
 
 use super::*;
 

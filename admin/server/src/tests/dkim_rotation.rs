@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{AdminRequest, DkimRotationStep, Severity};
-use mailrook_dns::resolve::{FakeResolver, LookupError, QueryType, RecordData};
+use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
 use mailrook_mailauth::DkimSelectorKey;
 use mailrook_net::BlockingPool;
-use mailrook_store_api::memory::MemoryCluster;
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Domain, Timestamp};
 use serde_json::{Value, json};
 

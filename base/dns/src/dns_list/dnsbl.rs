@@ -128,7 +128,6 @@ impl DnsList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolve::{FakeResolver, RecordData};
 
     fn list(default: Option<i32>) -> DnsList {
         DnsList {
@@ -167,34 +166,5 @@ mod tests {
             let read = list(default).interpret_answer(answers.iter().map(|ip| IpAddr::from(*ip)));
             assert_eq!(read, expected, "{answers:?}");
         }
-    }
-
-    #[tokio::test]
-    async fn addresses_and_domains_are_asked_for() {
-        let dns = FakeResolver::new();
-        dns.add("2.0.0.127.bl.test", RecordData::A([127, 0, 0, 2].into()))
-            .add("bad.example.bl.test", RecordData::A([127, 0, 0, 4].into()))
-            .fail("3.0.0.127.bl.test", QueryType::A, LookupError::Timeout);
-        let list = list(None);
-        let address = |text: &str| check_address(&dns, &list, text.parse().unwrap());
-        assert!(matches!(
-            address("127.0.0.2").await,
-            Ok(DnsListStatus::Listed { weight: 10, .. })
-        ));
-        assert_eq!(address("192.0.2.1").await, Ok(DnsListStatus::NotListed));
-        // A failed lookup is not "not listed".
-        let unknown = Err(DnsListError::LookupFailed(LookupError::Timeout));
-        assert_eq!(address("127.0.0.3").await, unknown);
-        let domain = DnsName::parse("bad.example").unwrap();
-        let listed = check_domain(&dns, &list, &domain).await;
-        assert!(matches!(
-            listed,
-            Ok(DnsListStatus::Listed { weight: 3, .. })
-        ));
-        let long = DnsName::parse(&["a".repeat(61).as_str(); 4].join(".")).unwrap();
-        assert_eq!(
-            check_domain(&dns, &list, &long).await,
-            Err(DnsListError::NameTooLong)
-        );
     }
 }

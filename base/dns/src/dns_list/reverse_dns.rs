@@ -77,32 +77,6 @@ pub async fn check_reverse_dns(resolver: &dyn Resolve, address: IpAddr) -> Rever
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resolve::{FakeResolver, RecordData};
-
-    #[tokio::test]
-    async fn a_name_counts_once_it_has_the_address() {
-        let dns = FakeResolver::new();
-        let ptr = |name: &str| RecordData::Ptr(DnsName::parse(name).unwrap());
-        let reversed = "1.2.0.192.in-addr.arpa";
-        let ask = || check_reverse_dns(&dns, "::ffff:192.0.2.1".parse().unwrap());
-        assert_eq!(ask().await, ReverseDnsStatus::NoName);
-        dns.add(reversed, ptr("a.test"));
-        let name = |text: &str| DnsName::parse(text).unwrap();
-        assert_eq!(ask().await, ReverseDnsStatus::Unconfirmed(name("a.test")));
-        dns.fail("a.test", QueryType::A, LookupError::Timeout);
-        assert_eq!(
-            ask().await,
-            ReverseDnsStatus::LookupFailed(LookupError::Timeout)
-        );
-        dns.add(reversed, ptr("b.test"))
-            .add("b.test", RecordData::A([192, 0, 2, 1].into()));
-        assert_eq!(ask().await, ReverseDnsStatus::Confirmed(name("b.test")));
-        dns.fail(reversed, QueryType::Ptr, LookupError::Bogus);
-        assert_eq!(
-            ask().await,
-            ReverseDnsStatus::LookupFailed(LookupError::Bogus)
-        );
-    }
 
     #[test]
     fn addresses_reversed() {

@@ -4,8 +4,6 @@ mod cache;
 mod configured_host;
 mod delegation;
 mod dname;
-#[cfg(any(test, feature = "test-server"))]
-mod fake;
 mod probing;
 mod records;
 mod resolver;
@@ -29,12 +27,8 @@ use thiserror::Error;
 pub use cache::{
     ENTRY_BYTES_MIN, FAILURE_TTL, NEGATIVE_TTL_MAX, NEGATIVE_TTL_MIN, POSITIVE_TTL_MAX,
 };
-#[cfg(any(test, feature = "test-server"))]
-pub use fake::FakeResolver;
 pub use probing::DnssecProbingResolver;
 pub use resolver::{NameServers, Resolver, ResolverError, ResolverSettings};
-#[cfg(any(test, feature = "test-server"))]
-pub(crate) use {records::to_hickory_name, upstream::Upstream, validator::Anchors};
 
 use crate::{DnsName, tlsa::TlsaRecord};
 

@@ -63,7 +63,8 @@ impl DnssecProbingResolver {
         ))
     }
 
-    pub(crate) fn from_resolvers(validating: Resolver, plain: Resolver) -> DnssecProbingResolver {
+    /// Combines a validating resolver and a non-validating one for the same servers.
+    pub fn from_resolvers(validating: Resolver, plain: Resolver) -> DnssecProbingResolver {
         let state = ProbeState {
             generation: validating.generation(),
             signatures: SignatureSupport::Unknown,

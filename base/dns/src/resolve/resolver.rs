@@ -163,17 +163,8 @@ impl Resolver {
             })?,
             None => Anchors::default(),
         };
-        Ok(Resolver::with_anchors(upstream, settings, anchors))
-    }
-
-    /// Creates a resolver with these trust anchors.
-    pub(crate) fn with_anchors(
-        upstream: Upstream,
-        settings: &ResolverSettings,
-        anchors: Anchors,
-    ) -> Resolver {
         let insecure_zones = settings.insecure_zones.iter().filter_map(to_hickory_name);
-        Resolver {
+        Ok(Resolver {
             validator: (settings.validate).then(|| Validator::new(upstream.clone(), anchors)),
             insecure_zones: insecure_zones.collect(),
             hosts_file: settings.hosts_file.clone(),
@@ -183,7 +174,7 @@ impl Resolver {
             upstream,
             cache: AnswerCache::new(settings.cache_bytes_max),
             timeout: settings.timeout,
-        }
+        })
     }
 
     /// Returns the version of the name server list, and clears the caches if it has changed.

@@ -34,9 +34,9 @@ const CUT_LABELS_MAX: usize = 40;
 
 /// Trust anchors and their zones.
 #[derive(Default)]
-pub(crate) struct Anchors {
-    pub(crate) keys: TrustAnchors,
-    pub(crate) zones: Vec<Name>,
+pub(super) struct Anchors {
+    keys: TrustAnchors,
+    zones: Vec<Name>,
 }
 
 impl Anchors {

@@ -7,7 +7,7 @@ use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
 use mailrook_dns::{
     DnsName, Resolve,
-    resolve::{FakeResolver, LookupResult, QueryType, RecordData},
+    resolve::{LookupResult, QueryType, RecordData},
 };
 use mailrook_hooks::{HookSettings, Hooks};
 use mailrook_net::{
@@ -25,10 +25,11 @@ use mailrook_smtp_server::{
 };
 use mailrook_store_api::{
     MailQueue, Mailstore, SharedTables,
-    memory::MemoryCluster,
     meta::{MetaCommand, NewAccount},
     shard::MailboxRef,
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Address, Domain, MailboxName, ShardId, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{

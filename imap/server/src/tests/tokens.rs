@@ -2,12 +2,13 @@
 //! response.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_oauth::{TestIssuer, TestSigningKey, TokenVerifier};
+use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{ChannelBindings, Mechanism, SaslClient, TOKEN_LEN_MAX};
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, MetaReply},
 };
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::Address;
 
 use super::{

@@ -8,11 +8,9 @@ use std::{
     time::Duration,
 };
 
-use mailrook_imap_client::{
-    ClientError, ImapClient, Pop3Client, SieveClient,
-    mock::{Breakage, MockServer},
-};
+use mailrook_imap_client::{ClientError, ImapClient, Pop3Client, SieveClient};
 use mailrook_store_api::shard::{AccountOperation, MailboxRef};
+use mailrook_test_providers::{Breakage, MockServer};
 use mailrook_types::SpecialUse;
 use tokio::time::Instant;
 

@@ -199,7 +199,8 @@ async fn look_up_entry(domain: &DnsName, resolver: TimedResolver<'_>) -> DmarcLo
 
 #[cfg(test)]
 mod tests {
-    use mailrook_dns::resolve::{FakeResolver, RecordData};
+    use mailrook_dns::resolve::RecordData;
+    use mailrook_test_dns::FakeResolver;
 
     use super::*;
 

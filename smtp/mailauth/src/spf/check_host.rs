@@ -363,8 +363,9 @@ mod tests {
 
     use mailrook_dns::{
         Resolve,
-        resolve::{FakeResolver, LookupResult, MxRecord, RecordData},
+        resolve::{LookupResult, MxRecord, RecordData},
     };
+    use mailrook_test_dns::FakeResolver;
     use tokio::time::Instant;
 
     use super::*;

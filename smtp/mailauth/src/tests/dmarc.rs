@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use mailrook_dns::{
     DnsName,
-    resolve::{FakeResolver, LookupError, QueryType, RecordData},
+    resolve::{LookupError, QueryType, RecordData},
 };
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Domain, Timestamp};
 
 use crate::{

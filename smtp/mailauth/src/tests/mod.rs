@@ -15,8 +15,9 @@ use std::{
 
 use mailrook_dns::{
     DnsName,
-    resolve::{FakeResolver, LookupError, MxRecord, QueryType, RecordData},
+    resolve::{LookupError, MxRecord, QueryType, RecordData},
 };
+use mailrook_test_dns::FakeResolver;
 use serde_json::Value;
 
 /// Calls a function of `peers.py` with Debian's Python, which has the packages.

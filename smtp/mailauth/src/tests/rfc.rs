@@ -5,8 +5,9 @@ use std::sync::Arc;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_dns::{
     DnsName,
-    resolve::{FakeResolver, MxRecord, RecordData},
+    resolve::{MxRecord, RecordData},
 };
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Address, ReversePath};
 
 use crate::{

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_dns::{
     DnsName, Resolve,
-    resolve::{FakeResolver, LookupResult, QueryType},
+    resolve::{LookupResult, QueryType},
 };
 use mailrook_mailauth::{
     ArcChain, ArcResult, AuthenticationResults, DkimAlgorithm, DkimSignature, DmarcOutcome,
@@ -28,10 +28,11 @@ use mailrook_routing::tlsrpt::{
 };
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError, StoreFuture, decompress_chunk,
-    memory::MemoryCluster,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
     table_ids::REPORTS,
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Domain, ShardId, Timestamp};
 use parking_lot::Mutex;
 use rustls::RootCertStore;

@@ -96,9 +96,10 @@ mod tests {
     use super::*;
     use crate::route::{HostAddresses, MailRoute, MailRouteSettings, find_destination};
     use mailrook_dns::{
-        resolve::{FakeResolver, RecordData},
+        resolve::RecordData,
         tlsa::{TlsaMatchingType, TlsaSelector, TlsaUsage},
     };
+    use mailrook_test_dns::FakeResolver;
 
     fn record(length: usize) -> TlsaRecord {
         TlsaRecord {

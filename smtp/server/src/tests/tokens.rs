@@ -1,13 +1,14 @@
 //! Logins with a token: OAUTHBEARER and XOAUTH2, with and without an initial response.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_oauth::{TestIssuer, TestSigningKey, TokenVerifier};
+use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{Mechanism, SaslClient, TOKEN_LEN_MAX};
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{MetaCommand, MetaReply},
 };
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::Address;
 
 use super::rig::{Client, Rig};

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use mailrook_test_authority::TestAuthority;
 use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
@@ -13,8 +14,6 @@ use tokio::{
     net::TcpListener,
     task::AbortHandle,
 };
-
-use crate::TestAuthority;
 
 /// Running server. It stops when it is dropped.
 pub struct MockCa {

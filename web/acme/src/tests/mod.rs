@@ -7,10 +7,11 @@ mod shared_entries;
 
 use std::time::Duration;
 
+use mailrook_test_authority::TestAuthority;
 use node::Node;
 use shared_entries::SharedEntries;
 
-use crate::{AcmeTiming, ChallengeKind, TestAuthority};
+use crate::{AcmeTiming, ChallengeKind};
 
 /// Time for anything that takes a second or two here.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -11,6 +11,7 @@ use mailrook_net::{
     CertificatePem, Certificates, ConnectionLimiter, ConnectionLimits, Listener, ListenerSettings,
     SELF_MADE_ISSUER, ShutdownTrigger, TlsAcceptor, TlsHandshakeLimits,
 };
+use mailrook_test_authority::TestAuthority;
 use mailrook_types::Domain;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
@@ -18,10 +19,7 @@ use tokio::{
 };
 
 use super::{shared_entries::SharedEntries, timing};
-use crate::{
-    AcmeSettings, CertificateHost, CertificateManager, ChallengeKind, TestAuthority,
-    WantedCertificate,
-};
+use crate::{AcmeSettings, CertificateHost, CertificateManager, ChallengeKind, WantedCertificate};
 
 /// A node with its certificates.
 pub struct Node {

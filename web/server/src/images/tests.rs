@@ -8,7 +8,8 @@ use axum::{
     response::Redirect,
 };
 use http_body_util::BodyExt;
-use mailrook_dns::resolve::{FakeResolver, RecordData};
+use mailrook_dns::resolve::RecordData;
+use mailrook_test_dns::FakeResolver;
 use parking_lot::Mutex;
 use rustls::RootCertStore;
 use tokio::{net::TcpListener, task::JoinSet};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use mailrook_auth::SingleSignOn;
-use mailrook_oauth::{OidcClient, TestIssuer, TestSigningKey};
+use mailrook_oauth::OidcClient;
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::percent_encode;
 use serde_json::Value;
 

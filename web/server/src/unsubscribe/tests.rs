@@ -3,13 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use axum::{body::Body, http::Request};
-use mailrook_dns::resolve::{FakeResolver, LookupError, QueryType, RecordData};
+use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
 use mailrook_mailauth::{DkimAlgorithm, DkimKeyState, DkimSigner, DomainDkimKeys};
 use mailrook_store_api::{
     AppendRequest, PreparedMessage, default_mailboxes,
-    memory::MemoryCluster,
     shard::{AccountAdminOperation, AccountOperation, MailboxRef, QuotaLimit},
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::{Domain, Flags, MailboxName, Timestamp};
 use parking_lot::Mutex;
 use rustls::{RootCertStore, ServerConfig, crypto::ring, pki_types::PrivatePkcs8KeyDer};

@@ -17,7 +17,7 @@ async fn store_names(site: &Site, names: [&[&str]; 3]) -> usize {
     let entries = [("id-ann", ANN), ("id-bob", BOB), ("id-eve", "eve@b.test")];
     let user = |((id, address), names): ((&str, &str), &[&str])| User {
         logins: names.iter().map(|name| (*name).to_owned()).collect(),
-        ..testing::user(id, address)
+        ..mailrook_test_ldap::user(id, address)
     };
     let users: Vec<User> = entries.into_iter().zip(names).map(user).collect();
     let (ann, bob) = (site.record(ANN).await.id, site.record(BOB).await.id);

@@ -18,13 +18,14 @@ use mailrook_auth::{BrowserLogins, LoginServices, SingleSignOn};
 use mailrook_net::{
     BlockingPool, ConnectionLimiter, ConnectionLimits, LoginThrottle, LoginThrottleSettings,
 };
-use mailrook_oauth::{OidcClient, TestIssuer};
+use mailrook_oauth::OidcClient;
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
-    memory::MemoryCluster,
     meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
 };
+use mailrook_store_memory::MemoryCluster;
+use mailrook_test_issuer::TestIssuer;
 use mailrook_trace::Recorder;
 use serde_json::{Value, json};
 use tower::ServiceExt;

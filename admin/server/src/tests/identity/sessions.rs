@@ -3,7 +3,7 @@
 use axum::http::Request;
 use mailrook_admin_api::CONSOLE_COOKIE;
 use mailrook_auth::BrowserLogin;
-use mailrook_oauth::{TestIssuer, TestSigningKey};
+use mailrook_test_issuer::{TestIssuer, TestSigningKey};
 use mailrook_types::percent_encode;
 use serde_json::json;
 

@@ -1,6 +1,7 @@
 //! Fetches from a web server on loopback.
 
-use mailrook_dns::resolve::{FakeResolver, LookupError, QueryType, RecordData};
+use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
+use mailrook_test_dns::FakeResolver;
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rustls::{
     ServerConfig,

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_dns::resolve::{FakeResolver, RecordData};
+use mailrook_dns::resolve::RecordData;
+use mailrook_test_dns::FakeResolver;
 
 use super::*;
 

@@ -1,6 +1,7 @@
 //! Destinations found with a fake resolver.
 
-use mailrook_dns::resolve::{FakeResolver, RecordData};
+use mailrook_dns::resolve::RecordData;
+use mailrook_test_dns::FakeResolver;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Selection of hosts: their order, and cases in which no other one may be tried.
 
-use mailrook_dns::test_server::SimulatedDnsFault;
+use mailrook_test_dns::SimulatedDnsFault;
 
 use super::*;
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_dns::{https::HttpsError, test_server::TestDnsServer};
+use mailrook_dns::https::HttpsError;
 use mailrook_routing::mta_sts::MtaStsPolicyFetcher;
 use mailrook_store_api::shard::TransportRequirements;
+use mailrook_test_dns::TestDnsServer;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::RootCertStore;

@@ -2,8 +2,8 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_auth::BrowserLogin;
-use mailrook_dns::resolve::FakeResolver;
 use mailrook_store_api::table_ids::PUSH;
+use mailrook_test_dns::FakeResolver;
 use mailrook_types::SystemFlags;
 use parking_lot::Mutex;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hickory_proto::{
     dnssec::{
-        Algorithm, DnssecSigner, PublicKeyBuf, SigningKey, TBS,
+        Algorithm, DnssecSigner, SigningKey, TBS,
         crypto::Ed25519SigningKey,
         rdata::{DNSKEY, DNSSECRData, RRSIG, SigInput},
     },
@@ -19,7 +19,6 @@ const SIGNATURE_VALIDITY: Duration = Duration::from_secs(86_400);
 /// Signing key of the root.
 pub(super) struct RootSigner {
     signer: DnssecSigner,
-    public_key: PublicKeyBuf,
 }
 
 impl RootSigner {
@@ -30,12 +29,7 @@ impl RootSigner {
         let dnskey = DNSKEY::from_key(&public_key);
         RootSigner {
             signer: DnssecSigner::new(dnskey, Box::new(key), Name::root(), SIGNATURE_VALIDITY),
-            public_key,
         }
-    }
-
-    pub(super) fn public_key(&self) -> &PublicKeyBuf {
-        &self.public_key
     }
 
     pub(super) fn dnskey(&self) -> &DNSKEY {

@@ -14,9 +14,9 @@ use hickory_proto::{
     },
     serialize::binary::BinEncodable,
 };
+use mailrook_dns::{DnsName, resolve::RecordData};
 
 use super::{SimulatedDnsFault, TTL, Zone, root_signer::RootSigner};
-use crate::{DnsName, resolve::RecordData};
 
 /// TTL of negative answers.
 const NEGATIVE_TTL: u32 = 60;
@@ -38,7 +38,11 @@ pub(super) fn to_dns_name(name: &Name) -> Option<DnsName> {
 }
 
 fn wire_name(name: &DnsName) -> Name {
-    crate::resolve::to_hickory_name(name).expect("a name of ours is one on the wire")
+    let labels = name.as_str().split('.').filter(|label| !label.is_empty());
+    let mut name =
+        Name::from_labels(labels.map(str::as_bytes)).expect("a name of ours is one on the wire");
+    name.set_fqdn(true);
+    name
 }
 
 /// Answers a query.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    io,
     sync::{Arc, LazyLock},
 };
 
@@ -16,7 +17,7 @@ use rsa::{RsaPrivateKey, pkcs8::EncodePrivateKey, rand_core::OsRng};
 use serde_json::{Value, json};
 
 use super::{CLIENT_ID, CLIENT_SECRET, Provider, State};
-use crate::{Result, connection::Connection};
+use crate::connection::Connection;
 
 const SERVICE_ACCOUNT: &str = "migration@example.iam.gserviceaccount.com";
 
@@ -40,7 +41,7 @@ pub(super) fn google_key_file(token_url: &str) -> String {
     file.to_string()
 }
 
-pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) -> Result<()> {
+pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) -> io::Result<()> {
     let mut length = 0;
     loop {
         let line = connection.read_line(8192).await?;

@@ -1,7 +1,12 @@
 //! Issuer on loopback, for tests: it publishes keys, signs tokens, and answers introspection requests. It can be
 //! unreachable, or answer anything.
+//!
+//! *Architecture Invariant:* only tests depend on this crate, and it uses only the public interface
+//! of `mailrook-oauth`.
 
 mod sign_in;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::HashMap,
@@ -22,6 +27,10 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response, body::Incoming, header, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use mailrook_oauth::{
+    HttpUrl, JwksSource, JwtAlgorithm, TokenVerificationMethod, TokenVerifierSettings,
+};
+use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use ring::{
     rand::SystemRandom,
@@ -29,11 +38,6 @@ use ring::{
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::JoinHandle};
-
-use crate::{
-    HttpUrl, JwksSource, JwtAlgorithm, TokenVerificationMethod, TokenVerifierSettings,
-    verifier::unix_now,
-};
 
 /// Signing key.
 pub struct TestSigningKey {
@@ -379,4 +383,8 @@ async fn introspect(state: &State, request: Request<Incoming>) -> (u16, Vec<u8>)
     let known = state.tokens.lock().get(token).cloned();
     let claims = known.unwrap_or_else(|| json!({"active": false}));
     (200, claims.to_string().into_bytes())
+}
+
+fn unix_now() -> f64 {
+    Timestamp::now().since_epoch().as_secs_f64()
 }

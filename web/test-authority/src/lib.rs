@@ -1,5 +1,7 @@
 //! Pebble, the test server of Let's Encrypt (Debian's package `pebble`), with a DNS server that leads every name to
 //! this machine.
+//!
+//! *Architecture Invariant:* only tests depend on this crate, and it depends on no crate of Mailrook.
 
 #![allow(clippy::unwrap_used, reason = "tests may")]
 
@@ -53,10 +55,7 @@ impl TestAuthority {
     }
 
     /// Starts one that requires this external account: its key ID, and its key in Base64.
-    pub(crate) fn start_with_binding(
-        life: Duration,
-        binding: Option<(&str, &str)>,
-    ) -> TestAuthority {
+    pub fn start_with_binding(life: Duration, binding: Option<(&str, &str)>) -> TestAuthority {
         let folder = tempfile::tempdir().unwrap();
         let roots = own_certificate(&folder);
         let ports = [(); 5].map(|()| reserve_port());

@@ -1,14 +1,16 @@
 //! The resolver against the test server: signed and unsigned names, and faults.
 
 mod delegations;
+mod dns_lists;
 mod knot;
 mod servers;
 mod validation;
 
 use std::time::Duration;
 
+use mailrook_dns::resolve::{DnssecProbingResolver, DnssecStatus, LookupError, Resolve};
+
 use super::*;
-use crate::resolve::{DnssecProbingResolver, DnssecStatus, LookupError, Resolve};
 
 const TLSA: &str = "3 1 1 0707070707070707070707070707070707070707070707070707070707070707";
 
@@ -91,7 +93,7 @@ async fn another_root_key_makes_all_of_it_bogus() {
         (dns.trust_anchor(), "1 Secure"),
         (other.trust_anchor(), "bogus"),
     ] {
-        std::fs::write(&folder, anchor).unwrap();
+        fs::write(&folder, anchor).unwrap();
         let settings = ResolverSettings {
             trust_anchor: Some(folder.clone()),
             ..dns.settings()
@@ -102,7 +104,7 @@ async fn another_root_key_makes_all_of_it_bogus() {
             expected
         );
     }
-    std::fs::remove_file(&folder).unwrap();
+    fs::remove_file(&folder).unwrap();
 }
 
 #[tokio::test]

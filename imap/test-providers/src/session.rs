@@ -1,6 +1,6 @@
-//! An IMAP session of a mock. It knows the commands that [`ImapClient`](crate::ImapClient) sends.
+//! An IMAP session of a mock. It knows the commands that [`ImapClient`](mailrook_imap_client::ImapClient) sends.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, io, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use mailrook_types::{Uid, UidSet};
@@ -9,11 +9,8 @@ use tokio::time::Instant;
 
 use super::{APP_PASSWORD, Breakage, MockAccount, MockMessage, Provider, State};
 use crate::{
-    Result,
     connection::Connection,
-    error::decode_text,
-    imap::lenient::{Reader, uid_set},
-    managesieve::announced_length,
+    reader::{Reader, announced_length, decode_text, uid_set},
 };
 
 const GMAIL_BEFORE_LOGIN: &str = "IMAP4rev1 UNSELECT IDLE NAMESPACE QUOTA ID XLIST CHILDREN \
@@ -42,7 +39,7 @@ struct Session {
     closing: bool,
 }
 
-pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) -> Result<()> {
+pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) -> io::Result<()> {
     let provider = state.lock().provider;
     let greeting = match provider {
         Provider::Gmail => "* OK Gimap ready for requests from 127.0.0.1",
@@ -73,7 +70,7 @@ pub(super) async fn serve(mut connection: Connection, state: Arc<Mutex<State>>) 
     connection.flush().await
 }
 
-async fn read_command(connection: &mut Connection) -> Result<Vec<u8>> {
+async fn read_command(connection: &mut Connection) -> io::Result<Vec<u8>> {
     let mut command = Vec::new();
     loop {
         // Exchange's default limit of a command line.

@@ -1,15 +1,16 @@
 //! A [`UserSource`] in memory, for tests of the sync and of logins.
+//!
+//! *Architecture Invariant:* only tests depend on this crate. It opens no socket and speaks no LDAP.
 
 use std::{collections::HashMap, time::Duration};
 
 use futures::future::BoxFuture;
+use mailrook_ldap::{
+    BindVerdict, EntryId, Explanation, ExplanationStep, Group, Snapshot, SourceError, User,
+    UserSource,
+};
 use mailrook_types::Address;
 use parking_lot::Mutex;
-
-use crate::{
-    BindVerdict, EntryId, Explanation, ExplanationStep, Group, Snapshot, SourceError, User,
-    UserSource, reply,
-};
 
 /// Source whose entries, passwords and availability a test sets.
 #[derive(Default)]
@@ -102,8 +103,8 @@ impl MemorySource {
 impl State {
     fn bind(&mut self, id: &EntryId, password: &str) -> BindVerdict {
         match self.snapshot.users.iter().find(|user| user.id == *id) {
-            None => return reply::NOT_LISTED,
-            Some(user) if user.disabled => return reply::DISABLED,
+            None => return BindVerdict::Refused("the user is no longer listed"),
+            Some(user) if user.disabled => return BindVerdict::Refused("the account is disabled"),
             Some(_) => self.binds += 1,
         }
         if let Some(Some(reason)) = self.refusals.get(&id.0) {
@@ -171,7 +172,11 @@ impl UserSource for MemorySource {
             let found = found.ok_or_else(|| "no entry matches".to_owned());
             let mut steps = vec![step("search for the user", found)];
             if let (Some(user), Some(password)) = (&user, password) {
-                let outcome = reply::describe_verdict(state.bind(&user.id, password));
+                let outcome = match state.bind(&user.id, password) {
+                    BindVerdict::Accepted => Ok("the password is accepted".to_owned()),
+                    BindVerdict::WrongPassword => Err("the password is wrong".to_owned()),
+                    BindVerdict::Refused(reason) => Err(reason.to_owned()),
+                };
                 steps.push(step("bind as the user", outcome));
             }
             Explanation { steps, user }

@@ -240,12 +240,12 @@ async fn a_trust_anchor_outranks_an_insecure_delegation_above_it() {
     let dns = server().await;
     let file = std::env::temp_dir().join(format!("mailrook-anchors-{}", dns.address().port()));
     let root = dns.trust_anchor();
-    std::fs::write(&file, format!("{root}mx.plain.test{root}")).unwrap();
+    fs::write(&file, format!("{root}mx.plain.test{root}")).unwrap();
     let resolver = Resolver::new(ResolverSettings {
         trust_anchor: Some(file.clone()),
         ..dns.settings()
     });
-    std::fs::remove_file(&file).unwrap();
+    fs::remove_file(&file).unwrap();
     let resolver = resolver.unwrap();
     assert_eq!(ask(&resolver, "mx.plain.test", QueryType::A).await, "bogus");
     assert_eq!(

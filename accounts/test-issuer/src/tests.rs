@@ -1,8 +1,15 @@
 //! Tokens against an issuer on loopback: its keys change, it becomes unreachable and comes back, and it answers
 //! nonsense.
 
+mod oidc;
+
 use std::{sync::Arc, time::Duration};
 
+use mailrook_oauth::{
+    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, KEYS_BYTES_MAX, TokenRefusal,
+    TokenVerificationError, TokenVerificationMethod, TokenVerifier, TokenVerifierSettings,
+    TokenVerifierSetupError,
+};
 use rcgen::generate_simple_self_signed;
 use serde_json::json;
 use tokio::{
@@ -12,11 +19,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use crate::{
-    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, KEYS_BYTES_MAX, TestIssuer, TestSigningKey,
-    TokenRefusal, TokenVerificationError, TokenVerificationMethod, TokenVerifier,
-    TokenVerifierSettings, TokenVerifierSetupError,
-};
+use crate::{TestIssuer, TestSigningKey};
 
 const USER: &str = "user1@example.test";
 
@@ -233,20 +236,6 @@ async fn an_id_token_is_no_access_token() {
         by_keys.verify_token(&token, None).await,
         TokenRefusal::WrongType,
     );
-}
-
-/// Checks the name that says which curve it is (RFC 9864 §2.2).
-#[tokio::test]
-async fn ed25519_goes_by_both_of_its_names() {
-    let key = TestSigningKey::ed25519("a");
-    let mut jwk = key.jwk();
-    jwk["alg"] = json!("Ed25519");
-    let keys = JwtKeySet::parse(json!({"keys": [jwk]}).to_string().as_bytes()).unwrap();
-    for name in ["Ed25519", "EdDSA"] {
-        let token = key.sign_with(&json!({"alg": name}), &json!({}));
-        let jwt = crate::jwt::UnverifiedJwt::parse(&token).unwrap();
-        assert_eq!(keys.verify(&jwt), Ok(()), "{name}");
-    }
 }
 
 #[tokio::test]

@@ -3,22 +3,31 @@
 //! All names are in the root zone, which is signed except below the names given to [`TestDnsServer::mark_unsigned`].
 //! [`TestDnsServer::resolver`] queries the server and trusts its key; other processes read
 //! [`TestDnsServer::trust_anchor`] from a file.
+//!
+//! [`FakeResolver`] answers from memory, without a server.
+//!
+//! *Architecture Invariant:* only tests depend on this crate, and it uses only the public interface
+//! of `mailrook-dns`.
 
 mod answer;
+mod fake_resolver;
 mod record_text;
 mod root_signer;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    io,
+    fs, io,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
 use hickory_proto::{
-    dnssec::TrustAnchors,
     op::Message,
     rr::{Record, RecordType},
+};
+use mailrook_dns::{
+    DnsName,
+    resolve::{NameServers, QueryType, RecordData, Resolver, ResolverSettings},
 };
 use parking_lot::Mutex;
 use root_signer::RootSigner;
@@ -28,10 +37,7 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-use crate::{
-    DnsName,
-    resolve::{Anchors, NameServers, QueryType, RecordData, Resolver, ResolverSettings, Upstream},
-};
+pub use fake_resolver::FakeResolver;
 
 /// Simulated fault of queries for a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -282,14 +288,17 @@ impl TestDnsServer {
     }
 
     /// Resolver with other settings that trusts this server's key.
+    ///
+    /// # Panics
+    /// Panics if the key cannot be written to a temporary file.
     pub fn resolver_with(&self, settings: &ResolverSettings) -> Resolver {
-        let mut keys = TrustAnchors::empty();
-        keys.insert(self.shared.signer.public_key());
-        let anchors = Anchors {
-            keys,
-            zones: Vec::new(),
+        let anchor = tempfile::NamedTempFile::new().expect("a temporary file");
+        fs::write(&anchor, self.trust_anchor()).expect("room for a key");
+        let settings = ResolverSettings {
+            trust_anchor: Some(anchor.path().to_owned()),
+            ..settings.clone()
         };
-        Resolver::with_anchors(Upstream::new(settings), settings, anchors)
+        Resolver::new(settings).expect("the server's key is a valid trust anchor")
     }
 }
 

@@ -3,10 +3,11 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use mailrook_dns::{
+    DnsName,
+    resolve::{DnsAnswer, DnssecStatus, LookupError, LookupResult, QueryType, RecordData, Resolve},
+};
 use parking_lot::Mutex;
-
-use super::{DnsAnswer, DnssecStatus, LookupError, LookupResult, QueryType, RecordData, Resolve};
-use crate::DnsName;
 
 /// Resolver that serves records added by a test. Unknown names return NXDOMAIN, and other types of
 /// a known name return no records. Answers are [`DnssecStatus::Insecure`] unless the test sets

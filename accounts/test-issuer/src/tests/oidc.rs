@@ -1,9 +1,12 @@
 //! The client against the test issuer.
 
-use serde_json::json;
+use mailrook_oauth::{
+    AuthorizationResponse, FlowSecret, JwksSource, JwtAlgorithm, OidcClient, OidcClientSettings,
+    OidcError, TokenRefusal, TokenVerificationMethod, TokenVerifier,
+};
+use serde_json::{Value, json};
 
-use super::*;
-use crate::{TestIssuer, TestSigningKey, TokenVerificationMethod, TokenVerifier};
+use crate::{TestIssuer, TestSigningKey, unix_now};
 
 struct Rig {
     issuer: TestIssuer,

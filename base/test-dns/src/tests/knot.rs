@@ -1,6 +1,6 @@
 //! Chains of trust that a real signer made: Knot DNS, with the zones of `knot.sh`.
 
-use std::{fs, process::Stdio};
+use std::process::Stdio;
 
 use tokio::process::Command;
 

@@ -7,23 +7,32 @@
 //! let mut client = ImapClient::connect(&gmail.endpoint()).await?;
 //! client.login(&gmail.login("a@example.org")).await?;
 //! ```
+//!
+//! *Architecture Invariant:* only tests depend on this crate, and it uses only the public interface
+//! of `mailrook-imap-client`.
 
 mod account;
+mod connection;
+mod reader;
 mod session;
+#[cfg(test)]
+mod tests;
 mod tokens;
 
 use std::{
     collections::{BTreeMap, HashMap},
+    io,
     sync::Arc,
     time::Duration,
 };
 
+use mailrook_imap_client::{Endpoint, Login, Security, TokenSource};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinSet, time::Instant};
 
 pub use account::{Breakage, MockAccount, MockMessage};
 
-use crate::{Endpoint, Login, Security, TokenSource, connection::Connection};
+use crate::connection::Connection;
 
 /// Password that the Gmail mock accepts for every account. Microsoft 365 accepts none.
 pub const APP_PASSWORD: &str = "abcdefghijklmnop";
@@ -33,9 +42,6 @@ pub const TENANT: &str = "example.onmicrosoft.com";
 pub const CLIENT_ID: &str = "00000000-1111-2222-3333-444444444444";
 /// Secret of its application, with characters that a form must encode.
 pub const CLIENT_SECRET: &str = "mock~secret+&=";
-
-/// Timeout of the mocks' reads and writes: longer than any test, even with paused time.
-const TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// A running mock. Stopped, with all its connections, when dropped.
 pub struct MockServer {
@@ -202,14 +208,11 @@ async fn accept<F>(
     state: Arc<Mutex<State>>,
     serve: fn(Connection, Arc<Mutex<State>>) -> F,
 ) where
-    F: Future<Output = crate::Result<()>> + Send + 'static,
+    F: Future<Output = io::Result<()>> + Send + 'static,
 {
     let mut sessions = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         let _ = stream.set_nodelay(true);
-        sessions.spawn(serve(
-            Connection::new(Box::new(stream), TIMEOUT),
-            state.clone(),
-        ));
+        sessions.spawn(serve(Connection::new(stream), state.clone()));
     }
 }

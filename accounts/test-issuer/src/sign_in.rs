@@ -2,17 +2,20 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use http_body_util::BodyExt;
 use hyper::{Request, body::Incoming, header};
+use mailrook_oauth::{
+    AuthorizationResponse, JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClientSettings,
+};
 use mailrook_types::percent_decode;
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::{TestIssuer, TestSigningKey};
-use crate::{
-    AuthorizationResponse, JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClientSettings,
-    oidc::flow::code_challenge, verifier::unix_now,
-};
+use super::{TestIssuer, TestSigningKey, unix_now};
 
 const CLIENT_ID: &str = "webmail";
 
@@ -171,6 +174,11 @@ impl SignInState {
             _ => (400, json!({"error": "invalid_grant"})),
         }
     }
+}
+
+/// PKCE challenge of the method S256 (RFC 7636 §4.2).
+fn code_challenge(verifier: &str) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()))
 }
 
 fn fields(form: &str) -> HashMap<String, String> {

@@ -148,7 +148,7 @@ async fn the_systems_servers_are_read_again_when_they_change() {
     let name_server = |dns: &TestDnsServer| {
         let address = dns.address();
         let line = format!("nameserver [{}]:{}\n", address.ip(), address.port());
-        std::fs::write(&file, line).unwrap();
+        fs::write(&file, line).unwrap();
     };
     name_server(&first);
     let settings = ResolverSettings {
@@ -166,7 +166,7 @@ async fn the_systems_servers_are_read_again_when_they_change() {
         ask(&resolver, "second.test", QueryType::A).await,
         "1 Secure"
     );
-    std::fs::remove_file(&file).unwrap();
+    fs::remove_file(&file).unwrap();
 }
 
 #[tokio::test]

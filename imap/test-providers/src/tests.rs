@@ -2,15 +2,24 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{strings, uids};
-use crate::{
+use mailrook_imap_client::{
     ClientError, FetchItems, ImapClient, Login, NewMessage, StoreMode, TokenSource, all_uids,
-    mock::{APP_PASSWORD, Breakage, CLIENT_ID, MockServer, TENANT},
 };
+use mailrook_types::UidSet;
+
+use crate::{APP_PASSWORD, Breakage, CLIENT_ID, MockServer, TENANT, reader::uid_set};
 
 const USER: &str = "alice@example.org";
 const ALL_MAIL: &[u8] = b"[Gmail]/Alle Nachrichten";
 const BODY: &[u8] = b"Subject: hello\r\n\r\ntext\r\n";
+
+fn uids(text: &str) -> UidSet {
+    uid_set(text.as_bytes()).unwrap()
+}
+
+fn strings(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
 
 async fn log_in(server: &MockServer, login: &Login) -> Result<ImapClient, ClientError> {
     let mut client = ImapClient::connect(&server.endpoint()).await?;

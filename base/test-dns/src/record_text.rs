@@ -1,6 +1,6 @@
 //! Text form of records in tests.
 
-use crate::{
+use mailrook_dns::{
     DnsName,
     resolve::{MxRecord, QueryType, RecordData, SrvRecord},
     tlsa::TlsaRecord,
