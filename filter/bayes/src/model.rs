@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use mailrook_cache::Cache;
 use mailrook_filter_tokens::MessageTokens;
 use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
-use moka::sync::Cache;
 
 use crate::{
     classification::{ClassificationError, JunkClassification, classify},

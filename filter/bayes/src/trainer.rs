@@ -14,9 +14,9 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError, shard::MessageDetail};
 use mailrook_types::{AccountId, BlobHash, MailboxId, UidSet};
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::sleep};
 
@@ -244,7 +244,7 @@ async fn read_tokens(
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_types::Uid;
 
     use super::*;

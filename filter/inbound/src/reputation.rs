@@ -17,9 +17,9 @@ use std::{
 };
 
 use futures::future::try_join_all;
+use mailrook_cache::Cache;
 use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableOp, table_ids::REPUTATION};
 use mailrook_types::Timestamp;
-use moka::sync::Cache;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -34,7 +34,7 @@ pub const CACHE_LIFETIME: Duration = Duration::from_secs(60);
 /// Timeout for a reputation lookup, after which the message is scored without it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Capacity of the cache: about 20 MB.
+/// Capacity of the cache: about 25 MB.
 const CACHED_SUBJECTS_MAX: u64 = 100_000;
 
 /// Maximum number of domains and networks with unflushed counts; further ones are not counted. A
@@ -223,7 +223,7 @@ fn key(origin: &ReputationSubject, week: i64) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::future::join_all;
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_filter_api::count;
 use mailrook_net::BlockingPool;
 use mailrook_sieve_store::SieveStore;
@@ -18,7 +19,6 @@ use mailrook_store_api::{
     shard::{CommandRefusal, DeliveryOutcome, SieveDeliveryRefusal, TrackingId},
 };
 use mailrook_types::{AccountId, Domain, MailboxName, Timestamp};
-use moka::{policy::EvictionPolicy, sync::Cache};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
@@ -47,7 +47,7 @@ const HEAVY_QUEUE_MAX: usize = 256;
 /// group.
 const EDITED_BYTES_MAX: u64 = 256 << 20;
 
-/// Maximum tracking IDs that this process caches: about 20 MB.
+/// Maximum tracking IDs that this process caches: about 25 MB.
 const GUESSES_MAX: u64 = 100_000;
 
 /// Time for which a failed site or domain script is reported as a problem, unless the scripts
@@ -153,7 +153,7 @@ impl SieveDelivery {
             edited_bytes_max: EDITED_BYTES_MAX,
             guesses: Cache::builder()
                 .max_capacity(GUESSES_MAX)
-                .eviction_policy(EvictionPolicy::lru())
+                .eviction_policy(EvictionPolicy::Lru)
                 .build(),
             shared_failure: Mutex::default(),
         }

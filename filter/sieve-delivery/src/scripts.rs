@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_sieve::{CompileErrors, CompileOptions, Script, ScriptRef, SetCompiler, compile};
 use mailrook_sieve_mail::Setting;
 use mailrook_sieve_store::{
@@ -12,7 +13,6 @@ use mailrook_sieve_store::{
 };
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Domain};
-use moka::{policy::EvictionPolicy, sync::Cache};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 use crate::account_locks::AccountLocks;
@@ -303,7 +303,7 @@ async fn compile_off_thread(
 fn new_cache<K: std::hash::Hash + Eq + Send + Sync + 'static>() -> Cache<K, Arc<ScriptSet>> {
     Cache::builder()
         .max_capacity(CACHE_BYTES_MAX)
-        .eviction_policy(EvictionPolicy::lru())
+        .eviction_policy(EvictionPolicy::Lru)
         .weigher(|_, set: &Arc<ScriptSet>| u32::try_from(set.memory_bytes()).unwrap_or(u32::MAX))
         .build()
 }

@@ -10,9 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_metrics::CacheStats;
 use mailrook_types::{AccountId, BlobHash};
-use moka::{policy::EvictionPolicy, sync::Cache};
 
 /// Estimated memory of an entry apart from its bytes: the key, and moka's nodes and counters.
 const ENTRY_OVERHEAD: usize = 512;
@@ -52,7 +52,7 @@ impl BodyCache {
         let for_chunks = capacity - slots * size_of::<AtomicU16>();
         // TinyLFU would prefer mail that all devices have fetched to mail that they are fetching.
         let chunks = Cache::builder()
-            .eviction_policy(EvictionPolicy::lru())
+            .eviction_policy(EvictionPolicy::Lru)
             .max_capacity(for_chunks as u64)
             .weigher(weigh);
         BodyCache {

@@ -7,9 +7,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_store_api::{Mailstore, StoreError, shard::MailboxStatus};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
-use moka::sync::Cache;
 
 use crate::sequence_map::SequenceMap;
 

@@ -5,9 +5,9 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_search::{IndexSegment, SearchSignature, SegmentUids, SignatureSource, TextQuery};
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
-use moka::{policy::EvictionPolicy, sync::Cache};
 use tokio::{sync::Semaphore, task};
 
 use crate::{Mailstore, StoreError};
@@ -54,7 +54,7 @@ impl SearchIndex {
         let segments = Cache::builder()
             .max_capacity(capacity_bytes as u64)
             .weigher(weight)
-            .eviction_policy(EvictionPolicy::lru())
+            .eviction_policy(EvictionPolicy::Lru)
             .time_to_idle(IDLE_MAX);
         SearchIndex {
             segments: segments.build(),

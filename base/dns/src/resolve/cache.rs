@@ -1,9 +1,9 @@
 //! Size-bounded cache of lookup results. It also caches negative answers (RFC 2308) and, briefly,
 //! failures (RFC 9520), so that a full queue does not query a dead server once per message.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use moka::{Expiry, sync::Cache};
+use mailrook_cache::Cache;
 
 use super::{LookupError, LookupResult, QueryType, RecordData};
 use crate::DnsName;
@@ -41,35 +41,12 @@ pub(super) struct AnswerCache {
     entries: Cache<CacheKey, CachedLookup>,
 }
 
-struct EntryExpiry;
-
-impl Expiry<CacheKey, CachedLookup> for EntryExpiry {
-    fn expire_after_create(
-        &self,
-        _: &CacheKey,
-        entry: &CachedLookup,
-        _: Instant,
-    ) -> Option<Duration> {
-        Some(entry.ttl)
-    }
-
-    fn expire_after_update(
-        &self,
-        _: &CacheKey,
-        entry: &CachedLookup,
-        _: Instant,
-        _: Option<Duration>,
-    ) -> Option<Duration> {
-        Some(entry.ttl)
-    }
-}
-
 impl AnswerCache {
     pub(super) fn new(bytes_max: u64) -> AnswerCache {
         let entries = Cache::builder()
             .max_capacity(bytes_max)
             .weigher(weight)
-            .expire_after(EntryExpiry)
+            .expire_after(|entry: &CachedLookup| entry.ttl)
             .build();
         AnswerCache { entries }
     }

@@ -21,7 +21,7 @@ use hickory_proto::{
     op::{DnsRequest, DnsResponse, Query, ResponseCode},
     rr::RecordType,
 };
-use moka::{Expiry, sync::Cache};
+use mailrook_cache::Cache;
 use parking_lot::Mutex;
 
 use super::{
@@ -85,7 +85,7 @@ pub(super) struct TrackedLookup<T> {
 
 /// Handle to the name servers. Clones share servers and caches.
 #[derive(Clone)]
-pub(crate) struct Upstream(Arc<Inner>);
+pub(super) struct Upstream(Arc<Inner>);
 
 struct Inner {
     servers: ServerList,
@@ -102,31 +102,8 @@ struct CachedAnswer {
     ttl: Duration,
 }
 
-struct AnswerExpiry;
-
-impl Expiry<Query, CachedAnswer> for AnswerExpiry {
-    fn expire_after_create(
-        &self,
-        _: &Query,
-        cached: &CachedAnswer,
-        _: Instant,
-    ) -> Option<Duration> {
-        Some(cached.ttl)
-    }
-
-    fn expire_after_update(
-        &self,
-        _: &Query,
-        cached: &CachedAnswer,
-        _: Instant,
-        _: Option<Duration>,
-    ) -> Option<Duration> {
-        Some(cached.ttl)
-    }
-}
-
 impl Upstream {
-    pub(crate) fn new(settings: &ResolverSettings) -> Upstream {
+    pub(super) fn new(settings: &ResolverSettings) -> Upstream {
         let timeouts = QueryTimeouts {
             attempt_timeout: settings.attempt_timeout,
             retries: settings.retries,
@@ -138,7 +115,7 @@ impl Upstream {
         let chain = Cache::builder()
             .max_capacity(CHAIN_BYTES_MAX)
             .weigher(weight)
-            .expire_after(AnswerExpiry);
+            .expire_after(|cached: &CachedAnswer| cached.ttl);
         Upstream(Arc::new(Inner {
             servers: ServerList::new(&settings.servers, timeouts),
             chain_cache: chain.build(),

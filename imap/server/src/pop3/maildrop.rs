@@ -5,13 +5,13 @@
 
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_imap_proto::pop3::Pop3ResponseCode;
 use mailrook_store_api::{
     StoreError,
     shard::{AccountOperation, MailboxStatus, Uidl},
 };
 use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet, UidValidity};
-use moka::sync::Cache;
 
 use super::{ErrorReply, lock::MaildropGuard, uidls::StoredUidls};
 use crate::{MailAccessContext, uid_pages::uid_pages};

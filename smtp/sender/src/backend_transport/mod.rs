@@ -19,13 +19,13 @@ mod verification;
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_smtp_proto::ForwardPath;
 use mailrook_store_api::{
     AccountDirectory,
     meta::{AccountHome, BACKENDS_MAX, ExternalRecipient},
 };
 use mailrook_types::{Address, Domain, LocalPart};
-use moka::sync::Cache;
 
 pub use self::{
     loops::was_routed_to, relay_denials::RelayDenial, verification::VerifiedResolution,

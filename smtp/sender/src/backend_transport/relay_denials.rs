@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use mailrook_cache::Cache;
 use mailrook_types::Domain;
-use moka::sync::Cache;
 
 /// Time for which a relay denial is reported. Each denied retry of queued mail restarts it.
 const LIFETIME: Duration = Duration::from_secs(3600);
@@ -63,7 +63,7 @@ impl RelayDenials {
     }
 
     pub(super) fn list(&self) -> Vec<RelayDenial> {
-        let mut denials: Vec<_> = self.0.iter().map(|(_, denial)| denial).collect();
+        let mut denials = self.0.values();
         denials.sort_by_cached_key(|denial| (denial.backend.clone(), denial.domain.to_string()));
         denials
     }

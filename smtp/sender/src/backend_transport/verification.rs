@@ -10,12 +10,12 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
+use mailrook_cache::Cache;
 use mailrook_net::LogLineLimiter;
 use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_smtp_proto::client::RemoteReply;
 use mailrook_store_api::meta::{ExternalRecipient, RecipientResolution};
 use mailrook_types::{Address, Domain};
-use moka::sync::Cache;
 use tokio::time::{Instant, timeout};
 
 use super::{

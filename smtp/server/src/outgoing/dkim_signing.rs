@@ -7,13 +7,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use mailrook_cache::Cache;
 use mailrook_mailauth::{AuthenticationResults, DomainDkimKeys};
 use mailrook_store_api::{
     AccountDirectory, StoreError, StoreFuture,
     meta::{MetaAnswer, MetaQuery},
 };
 use mailrook_types::Domain;
-use moka::sync::Cache;
 
 use super::{DomainSigner, SignerLookup};
 
@@ -167,7 +167,8 @@ impl DomainSigner for CachedSigner {
 #[cfg(test)]
 mod tests {
     use mailrook_mailauth::{DkimAlgorithm, DkimKeyState};
-    use mailrook_store_api::{memory::MemoryCluster, meta::MetaCommand};
+    use mailrook_store_api::meta::MetaCommand;
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_types::Timestamp;
 
     use super::*;

@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
 use mailrook_store_api::{
     Mailstore,
     shard::{CardId, ContactsPage, ContactsQuery, ContactsState, limits::CARD_CHANGES_MAX},
 };
 use mailrook_types::AccountId;
-use moka::sync::Cache;
 use tokio::task::spawn_blocking;
 
 use crate::{found, indexed_card::IndexedCard};

@@ -32,12 +32,12 @@ use std::sync::Arc;
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_bayes::JunkTrainer;
+use mailrook_cache::Cache;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use mailrook_store_api::{
     AccountDirectory, Mailstore, SharedTables, StoreError, shard::LEVEL_EMAILS,
 };
 use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
-use moka::sync::Cache;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 

@@ -6,9 +6,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_store_api::{AccountDirectory, StoreError, policies::PolicyCache};
 use mailrook_types::Domain;
-use moka::{policy::EvictionPolicy, sync::Cache};
 use parking_lot::Mutex;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
@@ -50,7 +50,7 @@ impl ListingCache {
             .max_capacity(PRINCIPALS_MAX)
             .weigher(|_: &Domain, slot: &Arc<Slot>| slot.weight())
             // The default policy may refuse a new listing, which would then be read for each call.
-            .eviction_policy(EvictionPolicy::lru())
+            .eviction_policy(EvictionPolicy::Lru)
             .time_to_idle(IDLE_MAX);
         ListingCache {
             directory,
@@ -60,7 +60,7 @@ impl ListingCache {
     }
 
     pub(crate) async fn get(self: &Arc<Self>, domain: &Domain) -> Result<Arc<Listing>, StoreError> {
-        let slot = self.domains.get_with_by_ref(domain, Arc::default);
+        let slot = self.domains.get_with(domain.clone(), Arc::default);
         let refresh = |turn| {
             // In a task, because clients abandon a request at the next keystroke.
             tokio::spawn(Arc::clone(self).refresh(domain.clone(), Arc::clone(&slot), turn))

@@ -3,13 +3,13 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{Date, SearchKey};
 use mailrook_store_api::{
     Mailstore,
     shard::{LEVEL_KEYWORD_SEARCH, LEVEL_SHORT_READS, MessageIndexEntry},
 };
 use mailrook_types::{AccountId, Keyword, MailboxId, SystemFlags, Timestamp, Uid, UidSet};
-use moka::sync::Cache;
 
 use super::scan::INDEX_PAGE;
 use crate::{
@@ -214,7 +214,7 @@ fn uids_of_group(group: u32) -> RangeInclusive<Uid> {
     Uid::new(first).unwrap_or(Uid::MIN)..=Uid::new(last).unwrap_or(Uid::MAX)
 }
 
-/// Maximum number of UID groups with a cached date range: about 10 MB, covering 200 million
+/// Maximum number of UID groups with a cached date range: about 12 MB, covering 200 million
 /// messages.
 const GROUPS_MAX: u64 = 50_000;
 

@@ -5,12 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_imap_proto::command::{SortCriterion, SortField, Tag};
 use mailrook_net::SessionEndSignal;
 use mailrook_search::{SortIndex, SortKeyTable, SortableMessage};
 use mailrook_store_api::Mailstore;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
-use moka::sync::Cache;
 
 use crate::{
     command::search::{acquire_search_memory, run_on_blocking_pool},

@@ -8,6 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use mailrook_cache::{Cache, EvictionPolicy};
 use mailrook_imap_proto::command::Tag;
 use mailrook_mime::{SearchScope, extract_base_subject, parse_message_ids, parse_references};
 use mailrook_net::SessionEndSignal;
@@ -16,7 +17,6 @@ use mailrook_search::{
 };
 use mailrook_store_api::{Mailstore, StoreError};
 use mailrook_types::{AccountId, BlobHash, MailboxId, Uid, UidSet};
-use moka::{policy::EvictionPolicy, sync::Cache};
 use parking_lot::Mutex;
 
 use super::ThreadResult;
@@ -83,7 +83,7 @@ impl Default for ThreadCache {
                 .weigher(len)
                 // The default policy would admit a large entry only if it is requested more often
                 // than all the entries that it evicts.
-                .eviction_policy(EvictionPolicy::lru())
+                .eviction_policy(EvictionPolicy::Lru)
                 .time_to_idle(CACHE_IDLE)
                 .build(),
         }

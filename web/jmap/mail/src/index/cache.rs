@@ -9,12 +9,12 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
+use mailrook_cache::Cache;
 use mailrook_store_api::{
     Mailstore, StoreError,
     shard::{EmailLocation, EmailRecord, MessageIndexEntry},
 };
 use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId, Uid, UidSet};
-use moka::sync::Cache;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::{AccountIndex, MailboxCounts};
@@ -64,7 +64,12 @@ impl IndexCache {
     /// Adds an empty entry for the index of all of an account's mailboxes, which the next read
     /// loads. Returns false if the entry already existed.
     pub(crate) fn mark_used(&self, account: AccountId) -> bool {
-        self.0.entry((account, None)).or_default().is_fresh()
+        let mut is_new = false;
+        self.0.get_with((account, None), || {
+            is_new = true;
+            Arc::default()
+        });
+        is_new
     }
 
     /// Returns the index of an account including every change committed before the call; `None` if there is no

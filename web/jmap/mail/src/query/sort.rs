@@ -2,11 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_cache::Cache;
 use mailrook_jmap::{Comparator, MethodError, MethodErrorType};
 use mailrook_search::{SortField, collation_key, sort_text};
 use mailrook_store_api::{Mailstore, ParsedMessageDetail, StoreError};
 use mailrook_types::{AccountId, MessageId, ThreadId};
-use moka::sync::Cache;
 
 use super::{
     filter::{ThreadMatch, match_threads},

@@ -11,10 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use mailrook_cache::Cache;
 use mailrook_jmap::{MethodError, MethodErrorType};
 use mailrook_store_api::shard::{EmailChanges, EmailRecord, MailboxChanges};
 use mailrook_types::{AccountId, MailboxId, MessageId, ModSeq, ThreadId, Uid};
-use moka::sync::Cache;
 
 use super::GuestView;
 use crate::{account::MailAccount, error::store_error, ids::parse_state};
@@ -29,7 +29,7 @@ const CHANGES_MAX: u32 = 5_000;
 /// Number of mailboxes whose changes are read concurrently.
 const IN_FLIGHT_MAX: usize = 16;
 
-/// Capacity of [`KnownCopies`]; about 40 MB.
+/// Capacity of [`KnownCopies`]; about 50 MB.
 const KNOWN_COPIES_MAX: u64 = 200_000;
 
 /// Emails that guests have read through this process, by the location of each copy. UIDs are never
