@@ -1,7 +1,6 @@
 //! Accounts that are imported from another server.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
@@ -10,7 +9,8 @@ use crate::Secret;
 pub const IMPORTED_ACCOUNTS_MAX: usize = 50;
 
 /// Account to add, or to bring up to date.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ImportedAccount {
     pub address: Address,
@@ -36,7 +36,8 @@ pub struct ImportedAccount {
 }
 
 /// Password of an imported account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ImportedSecret {
     /// The password itself. Only its hash is stored.
@@ -46,7 +47,8 @@ pub enum ImportedSecret {
 }
 
 /// Result of importing one account, or the expected result of a dry run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ImportOutcome {
     pub result: ImportResult,
     /// Changes to an existing account, values that were not applied, or the reason for a failure.
@@ -54,7 +56,8 @@ pub struct ImportOutcome {
 }
 
 /// Effect of importing one item.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ImportResult {
     Added,

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Secret, subject::some};
 
 /// Request about the sync of accounts from LDAP.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AccountSyncRequest {
     /// Starts a sync on this node, and waits a few seconds for its result.
@@ -34,7 +34,8 @@ pub enum AccountSyncRequest {
 }
 
 /// Options of one sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct AccountSyncOptions {
     pub dry_run: bool,
@@ -45,7 +46,8 @@ pub struct AccountSyncOptions {
 }
 
 /// Accounts, aliases and groups that a request applies to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncSelection {
     All,
@@ -53,7 +55,8 @@ pub enum AccountSyncSelection {
 }
 
 /// Reply to an [`AccountSyncRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncReply {
     /// The sync is running, or is waiting for another sync to end. Poll for its result.
@@ -69,7 +72,8 @@ pub enum AccountSyncReply {
 }
 
 /// Finished sync.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountSyncRun {
     pub id: String,
     pub node: String,
@@ -83,7 +87,8 @@ pub struct AccountSyncRun {
 }
 
 /// Changes and problems of a sync or an unlink.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct AccountSyncReport {
     pub outcome: AccountSyncOutcome,
@@ -105,7 +110,8 @@ pub struct AccountSyncReport {
 }
 
 /// Outcome of a sync.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AccountSyncOutcome {
     /// All LDAP entries were processed, except those that are reported as problems.
@@ -119,7 +125,8 @@ pub enum AccountSyncOutcome {
 }
 
 /// Change to an account, an alias or a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountSyncChange {
     /// Kind of change, such as `account_added`.
     pub kind: String,
@@ -128,7 +135,8 @@ pub struct AccountSyncChange {
 }
 
 /// LDAP entry or address that could not be synced. Both fields may contain unescaped LDAP data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountSyncProblem {
     /// Distinguished name or address.
     pub subject: String,
@@ -136,7 +144,8 @@ pub struct AccountSyncProblem {
 }
 
 /// State of the cluster's account sync from LDAP.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct AccountSyncStatus {
     /// Node that is syncing now.
@@ -153,7 +162,8 @@ pub struct AccountSyncStatus {
 }
 
 /// Step of the login lookup that `explain` traces.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountSyncStep {
     pub action: String,
     pub ok: bool,

@@ -1,7 +1,6 @@
 //! Requests and replies of `mailrook admin`: administrators and API tokens.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{RoleGrant, Secret};
@@ -10,7 +9,8 @@ use crate::{RoleGrant, Secret};
 pub const ADMIN_TOKEN_PREFIX: &str = "mailrook_admin_";
 
 /// Request about administrators or API tokens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdministratorRequest {
     /// Lists all administrators.
@@ -38,7 +38,8 @@ pub enum AdministratorRequest {
 }
 
 /// Reply to a request about administrators or API tokens.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AdministratorReply {
     pub changed: bool,
     /// The administrator that the request named, or all administrators.
@@ -52,7 +53,8 @@ pub struct AdministratorReply {
 }
 
 /// An administrator: an account that has an administrative role.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AdministratorInfo {
     pub address: Address,
     pub grant: RoleGrant,
@@ -63,7 +65,8 @@ pub struct AdministratorInfo {
 }
 
 /// API token, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AdminTokenInfo {
     pub name: String,
     pub grant: RoleGrant,
@@ -75,7 +78,8 @@ pub struct AdminTokenInfo {
 }
 
 /// Secrets of a new second factor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NewSecondFactor {
     /// TOTP key in Base32, for an authenticator app.
     pub key: Secret,

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
 /// Backup repository to use instead of the configured one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupDestination {
     /// Directory, or `s3://BUCKET/PREFIX`.
     pub to: String,
@@ -22,7 +22,8 @@ pub struct BackupDestination {
 }
 
 /// Connection settings and credentials for an S3-compatible store.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct S3Access {
     /// URL of the store; defaults to Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,7 +47,8 @@ pub struct S3Access {
 }
 
 /// State of a running or finished backup job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupRun {
     /// ID for querying the job.
     pub id: String,
@@ -64,7 +66,8 @@ pub struct BackupRun {
 }
 
 /// Outcome of a backup job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum BackupOutcome {
     /// The snapshot is complete.
@@ -74,7 +77,8 @@ pub enum BackupOutcome {
 }
 
 /// Snapshot in a repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupSnapshot {
     pub id: String,
     /// Point in time up to which the snapshot is complete (RFC 3339).
@@ -86,7 +90,8 @@ pub struct BackupSnapshot {
 }
 
 /// Result of pruning old snapshots, or of a dry run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupPruned {
     pub to: String,
     /// True for a dry run, which removes nothing.
@@ -100,7 +105,8 @@ pub struct BackupPruned {
 }
 
 /// State of scheduled backups, as shown by `status`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupStatus {
     pub to: String,
     /// Node that coordinates the backups.

@@ -1,11 +1,11 @@
 //! Training of the spam classifier. The server receives only tokens, never the messages.
 
 use mailrook_types::BlobHash;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A message to train on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BayesTrainingMessage {
     /// BLAKE3 digest of the message.
@@ -15,7 +15,8 @@ pub struct BayesTrainingMessage {
 }
 
 /// Size of the spam classifier's training data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BayesStatistics {
     /// Number of spam messages.
     pub junk: u32,
@@ -28,7 +29,8 @@ pub struct BayesStatistics {
 }
 
 /// Classification of a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BayesClassification {
     /// `junk`, `good` or `unsure`.
     pub verdict: String,

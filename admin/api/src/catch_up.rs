@@ -1,10 +1,10 @@
 //! Progress of replicas that are too far behind to catch up from the leader's Raft log.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A replica that is fetching missing data from its leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReplicaCatchUp {
     /// Name of the node that holds the replica.
     pub node: String,

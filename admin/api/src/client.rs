@@ -3,12 +3,12 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    pin::Pin,
     time::Duration,
 };
 
 use hyper::{Request, StatusCode, body::Bytes, header, http::request::Builder};
 use mailrook_net::{HttpResponse, send_http_request};
-use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::{net::UnixStream, time::timeout};
 
@@ -77,7 +77,7 @@ impl AdminClient {
     pub async fn session(&self) -> Result<ConsoleSession, AdminClientError> {
         let sent = self.send(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);
         match timeout(SESSION_TIMEOUT, sent).await {
-            Ok(body) => self.parse(&body?),
+            Ok(body) => serde_json::from_slice(&body?).map_err(|error| self.unparsable(&error)),
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
         }
     }
@@ -116,7 +116,7 @@ impl AdminClient {
     }
 
     async fn exchange(&self, request: &AdminRequest) -> Result<AdminReply, AdminClientError> {
-        let body = serde_json::to_vec(request);
+        let body = request.to_json();
         let body = body.map_err(|error| self.unreachable(error.to_string()))?;
         self.post("/v1/command", "application/json", body).await
     }
@@ -128,38 +128,41 @@ impl AdminClient {
         body: Vec<u8>,
     ) -> Result<AdminReply, AdminClientError> {
         let http = Request::post(path).header(header::CONTENT_TYPE, content_type);
-        self.parse(&self.send(http, body, REPLY_BYTES_MAX).await?)
+        let reply = self.send(http, body, REPLY_BYTES_MAX).await?;
+        AdminReply::from_json(&reply).map_err(|error| self.unparsable(&error))
     }
 
-    fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, AdminClientError> {
-        serde_json::from_slice(body).map_err(|error| match self.endpoint {
+    fn unparsable(&self, error: &serde_json::Error) -> AdminClientError {
+        match self.endpoint {
             Endpoint::Remote(_) if !error.is_data() => self.other_service(StatusCode::OK),
             _ => AdminClientError::Refused(format!(
                 "cannot parse the server's response ({error}); is the server running a different version?"
             )),
-        })
+        }
     }
 
-    /// Sends a request, and returns the body of a successful response.
-    async fn send(
+    /// Sends a request, and returns the body of a successful response. The future is boxed so that
+    /// the HTTP client is compiled here, and not in each crate that awaits a request.
+    fn send(
         &self,
         request: Builder,
         body: Vec<u8>,
         reply_bytes_max: usize,
-    ) -> Result<Bytes, AdminClientError> {
-        let response = match &self.endpoint {
-            Endpoint::Socket(path) => send_to_socket(path, request, body.into()).await,
-            // Boxed, because the TLS state would enlarge the future of every caller.
-            Endpoint::Remote(server) => Box::pin(server.send(request, body.into())).await,
-        };
-        let response = response.map_err(|why| self.unreachable(why))?;
-        let status = response.status();
-        let body = response.body(reply_bytes_max).await;
-        let body = body.map_err(|error| self.unreachable(error.to_string()))?;
-        match status.is_success() {
-            true => Ok(body),
-            false => Err(self.failure(status, &body)),
-        }
+    ) -> Pin<Box<dyn Future<Output = Result<Bytes, AdminClientError>> + Send + '_>> {
+        Box::pin(async move {
+            let response = match &self.endpoint {
+                Endpoint::Socket(path) => send_to_socket(path, request, body.into()).await,
+                Endpoint::Remote(server) => server.send(request, body.into()).await,
+            };
+            let response = response.map_err(|why| self.unreachable(why))?;
+            let status = response.status();
+            let body = response.body(reply_bytes_max).await;
+            let body = body.map_err(|error| self.unreachable(error.to_string()))?;
+            match status.is_success() {
+                true => Ok(body),
+                false => Err(self.failure(status, &body)),
+            }
+        })
     }
 
     /// Interprets an HTTP error response, which may come from a load balancer or another service.

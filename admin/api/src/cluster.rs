@@ -1,13 +1,13 @@
 //! Status of a cluster, its nodes and its replicas.
 
 use mailrook_types::{NodeRole, ShardId};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::shards;
 
 /// One node's view of the cluster while the account directory is unreachable.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LocalClusterView {
     /// Reason why the directory is unreachable.
     pub error: String,
@@ -18,7 +18,8 @@ pub struct LocalClusterView {
 }
 
 /// Another node, as the reporting node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PeerNodeStatus {
     pub id: u64,
     pub name: String,
@@ -47,7 +48,8 @@ impl PeerNodeStatus {
 }
 
 /// Self-reported state of a replica on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LocalReplicaStatus {
     pub shard: u32,
     /// Raft role: `leader`, `follower`, `learner`, `candidate` or `stopped`.
@@ -62,7 +64,8 @@ pub struct LocalReplicaStatus {
 }
 
 /// Point-in-time status of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterStatus {
     /// Target number of replicas per shard.
     pub copies: u8,
@@ -131,7 +134,8 @@ impl ClusterStatus {
 }
 
 /// Shards that are under-replicated for the same reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MissingReplicas {
     /// Shard numbers; zero is the meta group.
     pub shards: Vec<u32>,
@@ -144,7 +148,8 @@ pub struct MissingReplicas {
 }
 
 /// Replicas that cannot be moved off a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BlockedReplicaMoves {
     /// Name of the node.
     pub node: String,
@@ -155,7 +160,8 @@ pub struct BlockedReplicaMoves {
 }
 
 /// CA that signs the nodes' certificates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterCaStatus {
     /// SHA-256 of the CA certificate, in hexadecimal.
     pub fingerprint: String,
@@ -164,7 +170,8 @@ pub struct ClusterCaStatus {
 }
 
 /// A node of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterNodeStatus {
     pub id: u64,
     pub name: String,
@@ -220,7 +227,8 @@ impl ClusterNodeStatus {
 }
 
 /// Progress of draining client sessions from a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClientDrainStatus {
     /// Time at which the remaining sessions are closed (RFC 3339); `None` leaves them open.
     #[serde(default)]
@@ -228,7 +236,8 @@ pub struct ClientDrainStatus {
 }
 
 /// A Raft group of the cluster: a shard, or the meta group (number 0).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RaftGroupStatus {
     pub shard: u32,
     /// Name of the leader. The following fields also hold node names.
@@ -242,7 +251,8 @@ pub struct RaftGroupStatus {
 }
 
 /// Impact of losing a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeLossImpact {
     /// Name of the node.
     pub node: String,
@@ -259,7 +269,8 @@ pub struct NodeLossImpact {
 }
 
 /// Impact of losing all nodes of a zone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ZoneLossImpact {
     /// Name of the zone; empty for the nodes without one.
     pub zone: String,
@@ -283,7 +294,8 @@ impl ZoneLossImpact {
 }
 
 /// State of automatic rebalancing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AutoRebalanceStatus {
     /// Limit on the average transfer rate of the account moves that automatic rebalancing starts.
     pub bytes_per_second: u64,
@@ -292,7 +304,8 @@ pub struct AutoRebalanceStatus {
 }
 
 /// Verification result for the replicas of one group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardVerification {
     pub shard: u32,
     pub verdict: VerificationVerdict,
@@ -300,7 +313,8 @@ pub struct ShardVerification {
 }
 
 /// Result of comparing a group's replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum VerificationVerdict {
     /// All replicas were read and are identical.
@@ -315,7 +329,8 @@ pub enum VerificationVerdict {
 }
 
 /// Digest of one replica.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReplicaDigest {
     pub node: String,
     pub applied_index: Option<u64>,

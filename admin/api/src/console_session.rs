@@ -1,6 +1,5 @@
 //! Request and response bodies of `/v1/session` and `/v1/sign-in`.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{RoleGrant, Secret};
@@ -9,7 +8,8 @@ use crate::{RoleGrant, Secret};
 pub const CONSOLE_COOKIE: &str = "__Host-mailrook-console";
 
 /// Identity and permissions of the caller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ConsoleSession {
     /// Address of the administrator, or name of the token.
     pub name: String,
@@ -21,14 +21,16 @@ pub struct ConsoleSession {
 }
 
 /// Sign-in methods besides the password.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SignInOptions {
     /// True if `/v1/single-sign-on` leads to an identity provider.
     pub single_sign_on: bool,
 }
 
 /// Credentials of an administrator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SignInRequest {
     /// Address or login name of the account.
@@ -40,7 +42,8 @@ pub struct SignInRequest {
 }
 
 /// Reason why a sign-in was refused.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SignInRefusal {
     pub error: String,
     /// True if the password is correct, and the request must be repeated with a valid code.

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about grants. A grantee or member is an account, or an alias that serves as a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DelegationRequest {
     /// Lets the grantee send from the address of an account or alias.
@@ -96,7 +96,8 @@ impl DelegationRequest {
 }
 
 /// Reply to a [`DelegationRequest`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DelegationReply {
     /// True if the request created the team's account.
     pub account_created: bool,
@@ -110,7 +111,8 @@ pub struct DelegationReply {
 }
 
 /// A permission that has been granted to an account or group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Grant {
     /// Shared account, or address to send from.
     pub address: Address,
@@ -122,7 +124,8 @@ pub struct Grant {
 }
 
 /// Permission that a [`Grant`] gives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum GrantPermission {
     /// Permission to send from the address.

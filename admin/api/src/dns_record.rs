@@ -1,12 +1,12 @@
 //! DNS records that a domain should publish.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Finding;
 
 /// A DNS record to publish.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DnsRecord {
     /// Fully qualified name, without the trailing dot.
     pub name: String,
@@ -19,7 +19,8 @@ pub struct DnsRecord {
 }
 
 /// Comparison of the records that a domain should publish with those found in DNS.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DnsCheck {
     pub records: Vec<CheckedDnsRecord>,
     /// Findings of `mailrook doctor` about the domain's DNS, the worst first.
@@ -27,7 +28,8 @@ pub struct DnsCheck {
 }
 
 /// A record to publish, with the records that are actually published for it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CheckedDnsRecord {
     pub expected: DnsRecord,
     /// Published values with the same name, type and purpose. SRV values omit priority and weight.
@@ -38,7 +40,8 @@ pub struct CheckedDnsRecord {
 }
 
 /// Result of comparing one record with the DNS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum DnsVerdict {
     /// The suggested value is published.

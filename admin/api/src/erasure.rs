@@ -1,10 +1,10 @@
 //! Result of `mailrook erase-deleted`.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Result of erasing deleted mail from the files of all nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErasureReport {
     /// Names of the nodes that have erased the deleted mail from all their replicas.
     pub erased_on: Vec<String>,
@@ -13,7 +13,8 @@ pub struct ErasureReport {
 }
 
 /// A location where deleted mail may remain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErasureGap {
     /// Name of the node; `None` means all nodes.
     pub node: Option<String>,

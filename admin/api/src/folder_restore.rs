@@ -1,13 +1,13 @@
 //! Server-side restore of a folder, for clients that cannot read the backup repository.
 
 use mailrook_types::{Address, Timestamp};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
 
 /// Request to read the configured backup repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum FolderRestoreRequest {
     /// Lists the snapshots, newest first. Does not require the backup's secret key.
@@ -31,7 +31,8 @@ pub enum FolderRestoreRequest {
 }
 
 /// Mail to compare or restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FolderSelection {
     /// Current address of an existing account.
@@ -47,7 +48,8 @@ pub struct FolderSelection {
 }
 
 /// Reply to a [`FolderRestoreRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FolderRestoreReply {
     /// Reply to `snapshots`.
@@ -57,7 +59,8 @@ pub enum FolderRestoreReply {
 }
 
 /// Snapshot to restore from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RecoveryPoint {
     /// Name of the snapshot.
     pub id: String,
@@ -66,7 +69,8 @@ pub struct RecoveryPoint {
 }
 
 /// Running or finished preview or restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FolderRestoreJob {
     pub id: String,
     /// Node that runs the job.
@@ -77,7 +81,8 @@ pub struct FolderRestoreJob {
 }
 
 /// State of a [`FolderRestoreJob`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum FolderRestoreState {
     /// The job is running; contains a description of the current step.
@@ -89,7 +94,8 @@ pub enum FolderRestoreState {
 }
 
 /// Result of a preview or restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FolderRestoreReport {
     pub folders: Vec<RestoredFolder>,
     pub warnings: Vec<String>,
@@ -100,7 +106,8 @@ pub struct FolderRestoreReport {
 }
 
 /// Message counts of one folder.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredFolder {
     /// Full name of the folder that receives the messages.
     pub name: String,

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request about journals.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum JournalRequest {
     /// Starts journaling: sending a copy of each message, with its envelope, to an archive.
@@ -19,7 +19,8 @@ pub enum JournalRequest {
 }
 
 /// Journal for a domain, for an account or, if neither is set, for the whole site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct JournalInfo {
     /// Local account or remote address that receives the journal reports.
@@ -31,7 +32,8 @@ pub struct JournalInfo {
 }
 
 /// Reply to a [`JournalRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JournalReply {
     pub changed: bool,
     /// The journal that was added or removed, or all journals.
@@ -41,7 +43,8 @@ pub struct JournalReply {
 }
 
 /// Reports for one journal address that are deferred or on hold.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JournalBacklog {
     pub to: Address,
     /// Number of reports; a lower bound, because only the oldest jobs of each shard are read.

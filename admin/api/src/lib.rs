@@ -1,8 +1,8 @@
 //! Admin API of a running server: request and reply types, and a client.
 //!
-//! The protocol is JSON over HTTP, as `docs/admin-api.md` describes. [`openapi()`] generates its
-//! reference from these types, so their doc comments are written for users of the API. Each request
-//! has a row in [`OPERATIONS`]. Fields are only ever added.
+//! The protocol is JSON over HTTP, as `docs/admin-api.md` describes. Its reference, [`openapi()`],
+//! is generated from these types, so their doc comments are written for users of the API. Each
+//! request has a row in [`OPERATIONS`]. Fields are only ever added.
 //!
 //! *Architecture Invariant:* this crate depends on neither the store nor the server, so admin tools
 //! do not have to build them.
@@ -30,6 +30,7 @@ mod erasure;
 mod finding;
 mod folder_restore;
 mod journal;
+mod json;
 mod lifecycle;
 mod lockout;
 mod message;

@@ -1,13 +1,13 @@
 //! Alias domains, renames that keep the old name, and offboarding.
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::SessionsEnded;
 
 /// Request that manages an alias domain, renames a domain or an account, or offboards a user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LifecycleRequest {
     /// Makes a new or empty domain an alias of `domain`, and gives it DKIM keys.
@@ -41,7 +41,8 @@ pub enum LifecycleRequest {
 }
 
 /// Settings to apply to the account of a user who is being offboarded.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct OffboardingRequest {
     pub address: Address,
@@ -115,7 +116,8 @@ impl LifecycleRequest {
 }
 
 /// Reply to a [`LifecycleRequest`]. An account rename returns the renamed account instead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum LifecycleReply {
     DomainAlias(DomainAliasChange),
@@ -126,7 +128,8 @@ pub enum LifecycleReply {
 }
 
 /// Descriptions of the settings that depend on an account, an alias or a domain.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DependentSettings {
     /// Grants and settings that are deleted or renamed together with the account, alias or domain.
     pub attached: Vec<String>,
@@ -136,7 +139,8 @@ pub struct DependentSettings {
 }
 
 /// Result of adding or removing an alias domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DomainAliasChange {
     pub alias: Domain,
     /// Primary domain.
@@ -147,7 +151,8 @@ pub struct DomainAliasChange {
 }
 
 /// Counts of the records that refer to a domain.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DomainRecordCounts {
     pub accounts: u64,
     pub aliases: u64,
@@ -170,7 +175,8 @@ impl std::ops::AddAssign for DomainRecordCounts {
 }
 
 /// Effects that the rename of a domain would have.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DomainRenamePlan {
     /// Number of accounts that have not been moved to the new domain yet.
     pub accounts: u64,
@@ -184,7 +190,8 @@ pub struct DomainRenamePlan {
 }
 
 /// Result of one step of a domain's rename.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DomainRenameProgress {
     pub moved: DomainRecordCounts,
     /// True if the rename is complete; false if the request must be repeated.
@@ -193,7 +200,8 @@ pub struct DomainRenameProgress {
 }
 
 /// Result of an offboarding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Offboarding {
     pub user: Address,
     pub steps: Vec<OffboardingStep>,
@@ -204,7 +212,8 @@ pub struct Offboarding {
 }
 
 /// One step of an offboarding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct OffboardingStep {
     /// Step name: `login`, `script`, `forwarding`, `auto-reply`, `hand-over` or `references`.
     pub step: String,
@@ -214,7 +223,8 @@ pub struct OffboardingStep {
 }
 
 /// Outcome of an [`OffboardingStep`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
     Changed,

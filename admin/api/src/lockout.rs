@@ -1,12 +1,12 @@
 //! Result of locking an intruder out of an account.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, MailboxShare, SessionsEnded};
 
 /// Changes made by a lockout.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountLockout {
     /// The account after the lockout. An account without a password does not get one, and a
     /// disabled account stays disabled. A synced account keeps its LDAP password, and is disabled.

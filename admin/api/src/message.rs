@@ -1,14 +1,14 @@
 //! Requests and replies of `mailrook message`.
 
 use mailrook_types::{AccountId, Address, Domain, MailboxId, Timestamp, Uid, UidSet, UidValidity};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of messages that one request removes.
 pub const MESSAGES_REMOVED_MAX: usize = 1000;
 
 /// Request to search, read or remove stored messages across accounts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MessageRequest {
     /// Searches for messages, and returns one page of results.
@@ -32,7 +32,8 @@ pub enum MessageRequest {
 }
 
 /// Search in a domain, in specific accounts or, if neither is set, in all accounts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct MessageSearch {
     pub domain: Option<Domain>,
@@ -55,7 +56,8 @@ pub struct MessageSearch {
 }
 
 /// Progress of a search.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MessageCursor {
     /// Last account that has been searched completely.
     pub account: Option<Address>,
@@ -66,7 +68,8 @@ pub struct MessageCursor {
 }
 
 /// Reply to a [`MessageRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MessageReply {
     /// Page of a search.
@@ -78,7 +81,8 @@ pub enum MessageReply {
 }
 
 /// Part of a stored message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MessageChunk {
     /// Content of the chunk, in Base64.
     pub octets: String,
@@ -87,7 +91,8 @@ pub struct MessageChunk {
 }
 
 /// Results of a search, or one page of them. A page may be empty even if more pages follow.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MessagePage {
     pub messages: Vec<FoundMessage>,
     pub searched_accounts: u64,
@@ -98,7 +103,8 @@ pub struct MessagePage {
 }
 
 /// Full identity of a mailbox, which ensures that a UID still refers to the same message.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MailboxLocation {
     pub account: Address,
     pub account_id: AccountId,
@@ -108,7 +114,8 @@ pub struct MailboxLocation {
 }
 
 /// Message that matches a search.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FoundMessage {
     #[serde(flatten)]
     pub location: MailboxLocation,
@@ -126,7 +133,8 @@ pub struct FoundMessage {
 }
 
 /// An account or domain whose mail could not be searched.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnsearchedMail {
     /// Address of the account, or `@domain` for users who have no account in this cluster.
     pub account: String,

@@ -1,10 +1,10 @@
 //! Time series of metrics that the cluster records about itself.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Period that a metric history covers, up to now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HistoryRange {
     /// 24 hours, in steps of five minutes.
@@ -15,7 +15,8 @@ pub enum HistoryRange {
 }
 
 /// Cluster-wide metrics at regular intervals.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MetricHistory {
     pub step_seconds: u32,
     /// One point per time step, oldest first. The last step may still be in progress.
@@ -25,7 +26,8 @@ pub struct MetricHistory {
 }
 
 /// Metrics for one time step. Counts are totals for the step. An unmeasured value is null.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MetricPoint {
     /// Start of the step (RFC 3339).
     pub time: String,

@@ -1,7 +1,6 @@
 //! Migrations of accounts from an external back end.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
@@ -13,7 +12,8 @@ pub const MIGRATION_BATCH_MAX: usize = 200;
 pub const MIGRATION_PREVIEW_MAX: usize = 4;
 
 /// Account to migrate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct MigrationAccount {
     pub user: Address,
@@ -26,7 +26,8 @@ pub struct MigrationAccount {
 }
 
 /// Change to a running migration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationAction {
     /// Switches the account from its back end to this cluster.
@@ -54,9 +55,8 @@ pub enum MigrationAction {
 }
 
 /// Stage of a migration.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrationState {
     /// The initial copy of the account's mail is queued or running.
@@ -103,7 +103,8 @@ impl MigrationState {
 }
 
 /// Migration of one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MigrationInfo {
     pub user: Address,
     pub backend: String,
@@ -154,7 +155,8 @@ impl MigrationInfo {
 }
 
 /// Result of a migration request for one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MigrationOutcome {
     pub user: Address,
     /// Reason why the request was refused for this account.
@@ -169,7 +171,8 @@ pub struct MigrationOutcome {
 }
 
 /// Contents of an account at its back end.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MigrationPreview {
     pub folders: u64,
     pub messages: u64,
@@ -182,7 +185,8 @@ pub struct MigrationPreview {
 }
 
 /// Summary of the migrations that have not ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MigrationSummary {
     /// Name of the node that runs the migrations; `None` if no node does.
     pub node: Option<String>,

@@ -1,11 +1,11 @@
 //! Account moves between shards.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Destination of an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub enum AccountMoveTarget {
     /// A specific shard.
@@ -50,7 +50,8 @@ impl From<AccountMoveTarget> for String {
 }
 
 /// Result of a move request for one account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountMoveRequest {
     pub user: Address,
     pub from: u32,
@@ -67,7 +68,8 @@ pub struct AccountMoveRequest {
 }
 
 /// Outcome of a move request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum AccountMoveRequestOutcome {
     /// The move was queued by this request or an earlier one.
@@ -81,7 +83,8 @@ pub enum AccountMoveRequestOutcome {
 }
 
 /// State of an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountMoveInfo {
     pub id: u64,
     /// The account's address; its id if the account was removed.
@@ -108,7 +111,8 @@ pub struct AccountMoveInfo {
 }
 
 /// Load of a shard, before and after the planned account moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ShardLoad {
     pub shard: u32,
     pub accounts: u64,

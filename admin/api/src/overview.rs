@@ -1,12 +1,12 @@
 //! Summary of a server's health, for frequent polling.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Finding, ServerStatus, Severity};
 
 /// Health of the site, as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Overview {
     /// One-sentence summary of whether mail is being delivered and is protected against loss.
     pub verdict: String,

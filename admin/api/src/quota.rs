@@ -3,7 +3,6 @@
 use std::fmt;
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{AccountInfo, AccountUsage};
@@ -13,7 +12,8 @@ use crate::{AccountInfo, AccountUsage};
 pub const QUOTA_UNLIMITED: u64 = u64::MAX;
 
 /// Request about quotas or autoexpunge. Omitted settings are left unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum QuotaRequest {
     /// Lists the default quotas of the site and of all domains, or of the site and one domain.
@@ -34,7 +34,7 @@ pub enum QuotaRequest {
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[schemars(range(min = 1))]
+        #[cfg_attr(test, schemars(range(min = 1)))]
         limit: Option<u32>,
     },
     /// Like `usage`, but also makes the shards enforce the current quotas of the listed accounts.
@@ -104,7 +104,8 @@ impl QuotaRequest {
 }
 
 /// Reply to a [`QuotaRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaReply {
     /// Default quotas, starting with the site-wide default.
@@ -129,7 +130,8 @@ pub enum QuotaReply {
 }
 
 /// Limit as set for an account, a domain or the site. In JSON: `"default"`, `"none"` or a number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum LimitSetting {
     /// The domain's or the site's value applies.
     #[serde(rename = "default")]
@@ -173,7 +175,8 @@ impl fmt::Display for LimitSetting {
 }
 
 /// Default quota of a domain, or of the site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DefaultQuotaInfo {
     pub domain: Option<Domain>,
     pub bytes: LimitSetting,
@@ -181,7 +184,8 @@ pub struct DefaultQuotaInfo {
 }
 
 /// Autoexpunge setting of an account, of a domain, or of the site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AutoexpungeInfo {
     pub domain: Option<Domain>,
     pub account: Option<Address>,
@@ -190,14 +194,16 @@ pub struct AutoexpungeInfo {
 }
 
 /// Limits that apply to an account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EffectiveQuota {
     pub bytes: EffectiveLimit,
     pub messages: EffectiveLimit,
 }
 
 /// Limit that applies to an account, with its origin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EffectiveLimit {
     /// The limit; `None` is unlimited.
     pub limit: Option<u64>,
@@ -206,7 +212,8 @@ pub struct EffectiveLimit {
 }
 
 /// Level at which a limit is set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum QuotaSource {
     /// The account itself.
@@ -218,7 +225,8 @@ pub enum QuotaSource {
 }
 
 /// An account and its usage, as an entry of a listing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountWithUsage {
     #[serde(flatten)]
     pub account: AccountInfo,

@@ -1,7 +1,6 @@
 //! Replies of a server.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,7 +14,8 @@ use crate::{
 };
 
 /// A reply from the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum AdminReply {
     /// Grants, and changes to them.
@@ -263,7 +263,8 @@ pub enum AdminReply {
 }
 
 /// Result of reloading the configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReloadResult {
     /// Settings that were applied.
     pub reloaded: Vec<String>,
@@ -275,7 +276,8 @@ pub struct ReloadResult {
 }
 
 /// Body of an error response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ErrorBody {
     pub error: String,
 }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of an imported file, chosen so that its Base64 encoding fits in a request.
@@ -12,7 +11,8 @@ pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
 pub const REPORT_ROWS_MAX: u32 = 10_000;
 
 /// Request about received DMARC and TLS reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ReportRequest {
     /// Processes new mail in the report mailboxes, for a few seconds at most.
@@ -41,7 +41,8 @@ pub enum ReportRequest {
 }
 
 /// Reports to summarise.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReportSelection {
     /// Local domain; `None` for all.
@@ -95,7 +96,8 @@ impl ReportRequest {
 }
 
 /// Reply to a [`ReportRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ReportReply {
     CatchUp {
@@ -113,7 +115,8 @@ pub enum ReportReply {
 }
 
 /// Period and reports that a summary covers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReportCoverage {
     /// Start of the first day (RFC 3339).
     pub since: String,
@@ -128,7 +131,8 @@ pub struct ReportCoverage {
 }
 
 /// Message with an unusable report, which is not counted in the statistics.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnreadableReportInfo {
     /// Time of receipt (RFC 3339).
     pub received: String,
@@ -138,7 +142,8 @@ pub struct UnreadableReportInfo {
 }
 
 /// DMARC results by source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DmarcSummary {
     #[serde(flatten)]
     pub coverage: ReportCoverage,
@@ -150,7 +155,8 @@ pub struct DmarcSummary {
 }
 
 /// DMARC results of one host's mail for one domain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DmarcSource {
     pub domain: Domain,
     /// IP address of the sending host; `None` in the row that sums up the hosts whose addresses are
@@ -166,7 +172,8 @@ pub struct DmarcSource {
 }
 
 /// TLS results by reporter and MX host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TlsSummary {
     #[serde(flatten)]
     pub coverage: ReportCoverage,
@@ -179,7 +186,8 @@ pub struct TlsSummary {
 }
 
 /// TLS session counts for a given reporter and policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TlsSessions {
     pub domain: Domain,
     pub reporter: String,
@@ -192,7 +200,8 @@ pub struct TlsSessions {
 }
 
 /// Failed TLS sessions that have the same reporter, MX host and cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TlsFailure {
     pub domain: Domain,
     pub reporter: String,
@@ -203,7 +212,8 @@ pub struct TlsFailure {
 }
 
 /// Outcome for one report of an imported file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum ImportedReport {
     /// The report was added to the statistics.
@@ -215,7 +225,8 @@ pub enum ImportedReport {
 }
 
 /// Identity and totals of a report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReportDescription {
     /// `DMARC` or `TLS`.
     pub kind: String,
@@ -229,7 +240,8 @@ pub struct ReportDescription {
 }
 
 /// Account whose mail is searched for DMARC and TLS reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReportMailbox {
     pub account: Address,
     /// True if an administrator added the account.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mailrook_types::{Address, Domain, TrainingLabel};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -13,7 +12,8 @@ use crate::{
 };
 
 /// A request to the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum AdminRequest {
     /// Adds a domain.
@@ -29,7 +29,7 @@ pub enum AdminRequest {
         after: Option<Domain>,
         /// Maximum number of records, if fewer than a full page are wanted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[schemars(range(min = 1))]
+        #[cfg_attr(test, schemars(range(min = 1)))]
         limit: Option<u32>,
     },
     /// Removes an empty domain.
@@ -132,7 +132,7 @@ pub enum AdminRequest {
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[schemars(range(min = 1))]
+        #[cfg_attr(test, schemars(range(min = 1)))]
         limit: Option<u32>,
     },
     /// Shows one account.
@@ -199,7 +199,7 @@ pub enum AdminRequest {
         prefix: Option<String>,
         /// Maximum number of records, if fewer than a full page are wanted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[schemars(range(min = 1))]
+        #[cfg_attr(test, schemars(range(min = 1)))]
         limit: Option<u32>,
     },
     /// Removes targets from an alias, or removes the whole alias.
@@ -421,7 +421,7 @@ pub enum AdminRequest {
         after: Option<QueueCursor>,
         /// Maximum number of records, if fewer than a full page are wanted.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[schemars(range(min = 1))]
+        #[cfg_attr(test, schemars(range(min = 1)))]
         limit: Option<u32>,
     },
     /// Shows one queued message.

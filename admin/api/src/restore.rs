@@ -2,7 +2,6 @@
 //! sends the server the messages that the account is missing.
 
 use mailrook_types::{Address, Domain, Uid};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ForwardingInfo, PasswordScope, Secret};
@@ -14,7 +13,8 @@ pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 pub const RESTORE_STAGING_PREFIX: &str = "restoring-";
 
 /// Step of a restore.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "step", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum RestoreStep {
     /// Lists a page of a mailbox's messages in ascending UID order.
@@ -86,7 +86,8 @@ pub enum RestoreStep {
 }
 
 /// Policy record from a backup, such as a rule or a grant, in the store's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredPolicy {
     pub kind: u8,
     pub owner: RestoredSubject,
@@ -97,7 +98,8 @@ pub struct RestoredPolicy {
 }
 
 /// Owner or target of a policy record, by its current name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoredSubject {
     Site,
@@ -107,7 +109,8 @@ pub enum RestoredSubject {
 }
 
 /// State of a backed-up policy record in the running cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum PolicyState {
     Unchanged,
@@ -117,7 +120,8 @@ pub enum PolicyState {
 }
 
 /// POP3 UIDL that a message had on another server, with its position in the maildrop.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredUidl {
     pub uid: Uid,
     pub order: u32,
@@ -125,14 +129,16 @@ pub struct RestoredUidl {
 }
 
 /// Contact card from a backup, in the store's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredCard {
     pub key: u64,
     pub content: String,
 }
 
 /// Password of a restored account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredPassword {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
@@ -141,7 +147,8 @@ pub struct RestoredPassword {
 }
 
 /// Second factor of a restored account, in the store's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoredSecondFactor {
     /// TOTP key, in Base64.
     pub totp_key: Secret,
@@ -150,7 +157,8 @@ pub struct RestoredSecondFactor {
 }
 
 /// Reply to a restore step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum RestoreReply {
     /// Messages in a mailbox; empty if the mailbox does not exist.
@@ -177,7 +185,8 @@ pub enum RestoreReply {
 }
 
 /// Identity of a stored message, used to detect duplicates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoredMessageInfo {
     pub uid: u32,
     /// EMAILID, which is the same in all mailboxes of the account.
@@ -188,7 +197,8 @@ pub struct StoredMessageInfo {
 
 /// Header of a batch of messages to add to a mailbox. The messages follow in the store's format, so
 /// they need not be parsed or compressed again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RestoreBatch {
     pub user: Address,
     pub mailbox: String,

@@ -1,10 +1,10 @@
 //! Status of a node's background scrub.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Progress and findings of the scrub of one node's replicas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ScrubStatus {
     /// Interval between passes; 0 if passes run only on request.
@@ -27,7 +27,8 @@ pub struct ScrubStatus {
 }
 
 /// Unrepaired corruption in one replica.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReplicaDamage {
     /// Shard of the replica.
@@ -41,7 +42,8 @@ pub struct ReplicaDamage {
 }
 
 /// Message with a damaged body.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DamagedMessage {
     /// Address of the account, or its id if the directory has no address for it.
     pub account: String,

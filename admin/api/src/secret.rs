@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 /// A plaintext password or token. It is zeroized on drop and never printed.
-#[derive(Clone, PartialEq, Eq, JsonSchema)]
-#[schemars(description = "A password or token.", extend("format" = "password"))]
-pub struct Secret(#[schemars(with = "String")] Zeroizing<String>);
+#[derive(Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(description = "A password or token.", extend("format" = "password")))]
+pub struct Secret(#[cfg_attr(test, schemars(with = "String"))] Zeroizing<String>);
 
 impl Serialize for Secret {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

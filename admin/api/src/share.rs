@@ -1,11 +1,11 @@
 //! Mailboxes that are shared with other users.
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// User or users with whom a mailbox is shared.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub enum ShareGrantee {
     /// One user, or the members of an alias.
@@ -48,7 +48,8 @@ impl From<ShareGrantee> for String {
 }
 
 /// A grantee's rights to a mailbox.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MailboxShare {
     /// The mailbox; `*` for a share of the whole account.
     pub mailbox: String,

@@ -3,11 +3,11 @@
 use std::{fmt, str::FromStr};
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Owner of Sieve scripts, written as an address, a domain, or `site`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub enum ScriptOwner {
     Account(Address),
@@ -54,7 +54,8 @@ impl From<ScriptOwner> for String {
 }
 
 /// Sieve script without its text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SieveScriptInfo {
     pub name: String,
     /// True if the script runs at delivery without being included.
@@ -65,7 +66,8 @@ pub struct SieveScriptInfo {
 }
 
 /// Vacation response.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct VacationInfo {
     pub enabled: bool,
@@ -79,7 +81,8 @@ pub struct VacationInfo {
 }
 
 /// Forwarding of an account's mail; off if there are no targets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ForwardingInfo {
     pub targets: Vec<Address>,
     pub keep_copy: bool,
@@ -97,7 +100,8 @@ impl fmt::Display for ForwardingInfo {
 }
 
 /// Scripts, vacation and forwarding of an account.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountSieveInfo {
     /// Scripts, ascending by name.
     pub scripts: Vec<SieveScriptInfo>,

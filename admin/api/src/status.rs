@@ -1,13 +1,13 @@
 //! Status of a server.
 
 use mailrook_types::Domain;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{BackupStatus, ClusterStatus, Finding, LocalClusterView, QueueOverview};
 
 /// Status of a server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServerStatus {
     pub version: String,
     pub pid: u32,
@@ -65,7 +65,8 @@ pub struct ServerStatus {
 }
 
 /// Health check result: the server's readiness to serve clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServerHealth {
     /// True if the server is ready.
     pub ready: bool,
@@ -77,7 +78,8 @@ pub struct ServerHealth {
 }
 
 /// A certificate presented to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CertificateInfo {
     /// File name of the certificate.
     pub name: String,
@@ -91,7 +93,8 @@ pub struct CertificateInfo {
 }
 
 /// A certificate that could not be ordered or renewed. Any existing certificate stays in use.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailedOrderInfo {
     /// First DNS name of the certificate.
     pub certificate: String,
@@ -111,7 +114,8 @@ pub struct FailedOrderInfo {
 }
 
 /// A listening service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListenerInfo {
     pub service: String,
     pub address: String,

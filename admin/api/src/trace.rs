@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use mailrook_types::Address;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of messages in one trace.
 pub const TRACED_MESSAGES_MAX: u32 = 500;
 
 /// Request about past events. Times are milliseconds since 1970, and inclusive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum TraceRequest {
     /// Shows the traces of the latest matching messages.
@@ -76,7 +76,8 @@ impl TraceRequest {
 }
 
 /// Reply to a [`TraceRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TraceReply {
     /// Message traces.
@@ -94,7 +95,8 @@ pub enum TraceReply {
 }
 
 /// Result of searching the message traces.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceResult {
     /// Matching messages, the oldest first.
     pub messages: Vec<MessageTrace>,
@@ -111,7 +113,8 @@ pub struct TraceResult {
 }
 
 /// Trace of a single message, with its bounces and automatic replies.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MessageTrace {
     pub log_id: String,
     /// Events of the SMTP session, then those of the queue.
@@ -119,7 +122,8 @@ pub struct MessageTrace {
 }
 
 /// An event in the processing of a message on one node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceEventInfo {
     /// Time of the event (RFC 3339).
     pub at: String,
@@ -139,7 +143,8 @@ pub struct TraceEventInfo {
 }
 
 /// Client that sent, or tried to send, a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceClientInfo {
     /// Name of the listener that the client used, or `sendmail` or `jmap`.
     pub service: String,
@@ -151,7 +156,8 @@ pub struct TraceClientInfo {
 }
 
 /// One step within a trace event: a check on the message, or a processing result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceStepInfo {
     /// Kind of the step, such as `filter`, `stored` or `rejected`.
     pub step: String,
@@ -160,7 +166,8 @@ pub struct TraceStepInfo {
 }
 
 /// Retention of trace events, in days; 0 if tracing is off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TraceRetention {
     pub retention_days: u32,
     /// True if the request changed the retention.
@@ -168,7 +175,8 @@ pub struct TraceRetention {
 }
 
 /// Logins of an account, the newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AccountLoginsInfo {
     /// Last successful login for each protocol.
     pub last: Vec<LoginInfo>,
@@ -176,7 +184,8 @@ pub struct AccountLoginsInfo {
 }
 
 /// A successful login.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LoginInfo {
     /// Time of the login (RFC 3339).
     pub at: String,
@@ -187,7 +196,8 @@ pub struct LoginInfo {
 }
 
 /// Failed logins with the same protocol, client and cause.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailedLoginInfo {
     /// Time of the most recent failed login (RFC 3339).
     pub at: String,
@@ -198,7 +208,8 @@ pub struct FailedLoginInfo {
 }
 
 /// Entry of the audit log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AuditEntryInfo {
     /// Time at which the command began (RFC 3339).
     pub at: String,

@@ -125,7 +125,7 @@ fn remove(domain: &Domain, yes: bool, context: &Context) -> Result<(), CliError>
         domain: domain.clone(),
     };
     let reply = context.ask(&request)?;
-    let mut result = json!(reply);
+    let mut result = reply.to_json_value().unwrap_or_default();
     result["settings"] = json!(settings);
     context.output.print(&result, || {
         let note = match &reply {

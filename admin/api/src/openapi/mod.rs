@@ -1,6 +1,11 @@
-//! OpenAPI 3.1 document of the admin API, generated from the types of this crate.
+//! OpenAPI 3.1 document of the admin API. A test generates `openapi.json` from the types of this
+//! crate, so that the program does not contain the generator.
 
+#[cfg(test)]
+mod document;
+#[cfg(test)]
 mod routes;
+#[cfg(test)]
 mod schemas;
 #[cfg(test)]
 mod tests;
@@ -9,49 +14,22 @@ mod typescript;
 
 use std::sync::LazyLock;
 
-use serde_json::{Value, json};
-
-use self::schemas::Schemas;
-use crate::CONSOLE_COOKIE;
-
-const DESCRIPTION: &str = "Administration of a Mailrook server or cluster. Each request is checked \
-    against the caller's role. Operations marked `x-read-only` change nothing and can be retried. \
-    Later versions add operations, optional request fields, reply fields and enum values.";
+use serde_json::Value;
 
 /// Returns the document that `GET /v1/openapi.json` serves.
 pub fn openapi() -> &'static Value {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(generate);
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
+        #[cfg(not(test))]
+        let mut document = committed();
+        // The file may be stale, and one run of the tests must update all generated files.
+        #[cfg(test)]
+        let mut document = document::generate();
+        document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
+        document
+    });
     &DOCUMENT
 }
 
-fn generate() -> Value {
-    let schemas = Schemas::generate();
-    json!({
-        "openapi": "3.1.0",
-        "info": {
-            "title": "Mailrook admin API",
-            "version": env!("CARGO_PKG_VERSION"),
-            "description": DESCRIPTION,
-            "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
-        },
-        "security": [{"token": []}, {"session": []}],
-        "paths": routes::paths(&schemas),
-        "components": {
-            "schemas": schemas.0,
-            "responses": routes::error_responses(),
-            "securitySchemes": {
-                "token": {
-                    "type": "http",
-                    "scheme": "bearer",
-                    "description": "Token from `mailrook admin token add`.",
-                },
-                "session": {
-                    "type": "apiKey",
-                    "in": "cookie",
-                    "name": CONSOLE_COOKIE,
-                    "description": "Cookie from `POST /v1/session`, for the console.",
-                },
-            },
-        },
-    })
+fn committed() -> Value {
+    serde_json::from_str(include_str!("../../openapi.json")).expect("a test parses this file")
 }

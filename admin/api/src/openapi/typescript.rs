@@ -4,11 +4,13 @@ use std::{env, fs, path::Path};
 
 use serde_json::Value;
 
-use super::schemas::{referenced_name, variants};
+use super::{
+    document::UPDATE_COMMAND,
+    schemas::{referenced_name, variants},
+};
 use crate::{OPERATIONS, openapi};
 
 const FILE: &str = "web/client/src/console/api-types.ts";
-const UPDATE_COMMAND: &str = "MAILROOK_UPDATE_API_TYPES=1 cargo test -p mailrook-admin-api";
 
 #[test]
 fn the_committed_types_are_current() {

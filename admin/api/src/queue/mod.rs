@@ -5,7 +5,6 @@ mod name;
 mod overview;
 mod page;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use filter::{DeliveryState, QueueAddressFilter, QueueFilter};
@@ -21,7 +20,8 @@ pub use page::{
 pub const CHANGED_MAX: usize = 1_000;
 
 /// Action to apply to queued mail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum QueueAction {
     /// Suspends delivery attempts and expiry until the mail is released.

@@ -9,14 +9,12 @@ use std::{fmt, str::FromStr};
 
 use mailrook_net::SessionId;
 use mailrook_types::{DeliveryJobId, QueuedMessageId, ShardId};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// ID of a queued message, such as `3-1f4a`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedMessageName {
     /// Shard that holds the message.
@@ -26,9 +24,8 @@ pub struct QueuedMessageName {
 }
 
 /// ID of a job, the delivery of a message to one destination, such as `3-1f4a.0`.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct QueuedJobName {
     /// Shard that holds the message.

@@ -1,13 +1,13 @@
 //! Size of the queue, and its largest destinations and senders.
 
 use mailrook_types::{Address, Domain};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::UnreachedShard;
 
 /// Size of the queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueueOverview {
     pub queued_messages: u64,
     /// Number of jobs, one per message and destination.
@@ -34,7 +34,8 @@ pub struct QueueOverview {
 }
 
 /// Senders with the most queued recipients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueueSenders {
     pub top: Vec<SenderBacklog>,
     /// Number of senders among the counted jobs.
@@ -44,7 +45,8 @@ pub struct QueueSenders {
 }
 
 /// Queued mail that has the same envelope sender and authenticated user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SenderBacklog {
     /// Envelope sender; `None` for the null sender of bounces.
     pub sender: Option<Address>,
@@ -58,7 +60,8 @@ pub struct SenderBacklog {
 }
 
 /// Queued mail for one destination.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DestinationBacklog {
     pub destination: Domain,
     pub jobs: u64,

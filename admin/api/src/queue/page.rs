@@ -3,13 +3,13 @@
 use std::fmt;
 
 use mailrook_types::{Address, DeliveryJobId, Domain, ShardId};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{DeliveryState, QueuedJobName, QueuedMessageName};
 
 /// A page of queued mail, ordered by shard, then oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuePage {
     /// Matching jobs. May be empty even if more pages follow, when few jobs match the filter.
     pub queued: Vec<QueuedJobInfo>,
@@ -22,7 +22,8 @@ pub struct QueuePage {
 }
 
 /// A shard that did not respond.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UnreachedShard {
     /// Shard number; `None` if the list of shards is unavailable.
     pub shard: Option<u32>,
@@ -31,7 +32,8 @@ pub struct UnreachedShard {
 
 /// Cursor in a queue listing: `3` is the start of shard 3, and `3-1f4a.0` is the position after
 /// that job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(try_from = "String", into = "String")]
 pub struct QueueCursor {
     /// The shard.
@@ -41,7 +43,8 @@ pub struct QueueCursor {
 }
 
 /// A job: the delivery of a message to one destination.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuedJobInfo {
     pub id: QueuedJobName,
     /// ID of the message in the log, in `Received` and in the SMTP reply to the sender; `None` if
@@ -69,7 +72,8 @@ pub struct QueuedJobInfo {
 }
 
 /// A recipient whose delivery is still pending.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuedRecipientInfo {
     pub address: Address,
     /// Result of the last delivery attempt.
@@ -77,7 +81,8 @@ pub struct QueuedRecipientInfo {
 }
 
 /// A queued message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct QueuedMessageInfo {
     pub id: QueuedMessageName,
     pub sender: Option<Address>,

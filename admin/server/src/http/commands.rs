@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
     extract::{Path, Request, State, rejection::PathRejection},
-    http::StatusCode,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
 };
 use mailrook_admin_api::{AdminReply, AdminRequest, OperationError, RestoreBatch};
 use mailrook_migrate_mailbox::{MailError, MailRequest, response_error};
@@ -19,7 +19,19 @@ use super::{
 };
 use crate::{AdminEntryPoint, AdminError, access::check_role, audit::AuditedRequest, peer::Peer};
 
-type Reply = Result<Json<AdminReply>, HttpError>;
+type Reply = Result<JsonReply, HttpError>;
+
+/// Equivalent of `axum::Json` that does not compile the reply's serializer again.
+pub(super) struct JsonReply(AdminReply);
+
+impl IntoResponse for JsonReply {
+    fn into_response(self) -> Response {
+        match self.0.to_json() {
+            Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        }
+    }
+}
 
 /// Read-only requests that local tools poll every few seconds.
 const POLLED: [&str; 6] = [
@@ -97,7 +109,7 @@ pub(super) async fn restore(
         entry.finish(outcome.as_ref().err()).await;
     }
     log(name, Some(&about), &peer, outcome.as_ref().err());
-    Ok(Json(outcome?))
+    Ok(JsonReply(outcome?))
 }
 
 /// Handles a request sent by `mailrook import` or `mailrook export`.
@@ -188,7 +200,7 @@ async fn run_audited(
         entry.finish(outcome.as_ref().err()).await;
     }
     log(name, about.as_deref(), &caller.peer, outcome.as_ref().err());
-    Ok(Json(outcome?))
+    Ok(JsonReply(outcome?))
 }
 
 async fn run_read(entry_point: &AdminEntryPoint, caller: &Caller, request: AdminRequest) -> Reply {
@@ -206,7 +218,7 @@ async fn run_read(entry_point: &AdminEntryPoint, caller: &Caller, request: Admin
         }
         _ => log(name, about.as_deref(), actor, outcome.as_ref().err()),
     }
-    Ok(Json(outcome?))
+    Ok(JsonReply(outcome?))
 }
 
 async fn run(
