@@ -41,10 +41,10 @@ impl SessionHandler for InProcessSessionHandler {
         };
         match protocol {
             MailAccessProtocol::Imap | MailAccessProtocol::Imaps => {
-                Box::pin(serve_imap(client, Arc::clone(&self.mail)))
+                serve_imap(client, Arc::clone(&self.mail))
             }
             MailAccessProtocol::Pop3 | MailAccessProtocol::Pop3s => {
-                Box::pin(serve_pop3(client, Arc::clone(&self.mail)))
+                serve_pop3(client, Arc::clone(&self.mail))
             }
             MailAccessProtocol::ManageSieve => {
                 Box::pin(serve_managesieve(client, Arc::clone(&self.sieve)))

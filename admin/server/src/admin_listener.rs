@@ -9,6 +9,7 @@ use std::{
 };
 
 use axum::{Extension, Router};
+use futures::future::BoxFuture;
 use mailrook_config::ListenAddress;
 use mailrook_net::{
     BindAddress, ConnectionLimiter, Listener, ListenerSettings, ShutdownSignal, remove_stale_socket,
@@ -117,7 +118,16 @@ impl AdminListener {
 
     /// Serves an [`admin_router`](crate::admin_router) until shutdown. The loopback ports share
     /// `limiter`; the Unix socket has no limit.
-    pub async fn serve(
+    pub fn serve(
+        self,
+        router: Router,
+        limiter: Arc<ConnectionLimiter>,
+        shutdown: ShutdownSignal,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.run(router, limiter, shutdown))
+    }
+
+    async fn run(
         self,
         mut router: Router,
         limiter: Arc<ConnectionLimiter>,

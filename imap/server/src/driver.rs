@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc};
 
+use futures::future::BoxFuture;
 use mailrook_imap_proto::{
     command::{
         AppendCommandHead, AppendMessage, AppendPiece, ImapCommand, SortCommand, Tag,
@@ -36,7 +37,14 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const BAD_COMMANDS_MAX: u32 = 20;
 
 /// Runs one IMAP session to completion.
-pub async fn serve_imap(client: MailClientConnection, context: Arc<MailAccessContext>) {
+pub fn serve_imap(
+    client: MailClientConnection,
+    context: Arc<MailAccessContext>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(drive_session(client, context))
+}
+
+async fn drive_session(client: MailClientConnection, context: Arc<MailAccessContext>) {
     let mut session = ImapSession::new(client, context);
     command::capability::greet(&mut session);
     let observer = StallObserver::new(session.client_info.registration.stall_recorder());

@@ -15,6 +15,7 @@ mod uidls;
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_imap_proto::pop3::{
     Pop3Command, Pop3Framer, Pop3FramerEvent, Pop3ParseError, Pop3ReplyWriter, Pop3ResponseCode,
     Pop3State,
@@ -119,7 +120,14 @@ impl ErrorReply {
 }
 
 /// Runs one POP3 session to completion.
-pub async fn serve_pop3(client: MailClientConnection, context: Arc<MailAccessContext>) {
+pub fn serve_pop3(
+    client: MailClientConnection,
+    context: Arc<MailAccessContext>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(drive_session(client, context))
+}
+
+async fn drive_session(client: MailClientConnection, context: Arc<MailAccessContext>) {
     // A client that loses its network would keep the maildrop locked, and lock itself out when it
     // reconnects.
     let stream = &client.connection.stream;

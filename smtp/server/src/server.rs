@@ -2,6 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_filter_api::SmtpFilter;
 use mailrook_net::{
@@ -231,7 +232,7 @@ impl SmtpServer {
         &self,
         endpoint: Arc<SmtpEndpoint>,
         connection: ClientConnection,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    ) -> BoxFuture<'static, ()> {
         let permission = self.relay_permission_for(&endpoint, &connection);
         self.run_permitted_session(endpoint, connection, permission)
     }
@@ -242,7 +243,7 @@ impl SmtpServer {
         endpoint: Arc<SmtpEndpoint>,
         connection: ClientConnection,
         permission: Option<Arc<RelayPermission>>,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    ) -> BoxFuture<'static, ()> {
         if endpoint.service == SmtpServiceKind::Mx {
             self.0.rate.notify_activity();
         }
@@ -260,7 +261,7 @@ impl SmtpServer {
             connection,
             permission,
         );
-        driver.run()
+        Box::pin(driver.run())
     }
 
     /// Runs the session for a user who authenticated outside SMTP.

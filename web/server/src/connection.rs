@@ -3,7 +3,7 @@
 use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
 use axum::{Router, http::header};
-use futures::{FutureExt, TryFutureExt};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use hyper::{
     Request,
     body::Incoming,
@@ -35,7 +35,15 @@ pub fn connection_refusal_reply(_: ConnectionRefusal) -> &'static str {
 
 /// Serves a connection from a browser or mail client. The connection appears in the session list,
 /// and is terminated like other sessions.
-pub async fn serve_connection(
+pub fn serve_connection(
+    connection: ClientConnection,
+    site: Router,
+    sessions: &Arc<SessionRegistry>,
+) -> BoxFuture<'_, ()> {
+    Box::pin(drive_connection(connection, site, sessions))
+}
+
+async fn drive_connection(
     connection: ClientConnection,
     site: Router,
     sessions: &Arc<SessionRegistry>,

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use axum::{Router, http::Request};
+use futures::future::BoxFuture;
 use hyper::{
     body::Incoming,
     service::{Service, service_fn},
@@ -35,7 +36,14 @@ impl LocalToken {
 
 /// Serves a connection with an [`admin_router`](super::admin_router). It is not a client session, so
 /// draining the node does not close it.
-pub async fn serve_admin_connection(connection: ClientConnection, router: Router) {
+pub fn serve_admin_connection(
+    connection: ClientConnection,
+    router: Router,
+) -> BoxFuture<'static, ()> {
+    Box::pin(drive_connection(connection, router))
+}
+
+async fn drive_connection(connection: ClientConnection, router: Router) {
     let Some(ip) = connection.peer.ip() else {
         return tracing::warn!("admin.listen_tls accepts only TCP connections");
     };

@@ -17,7 +17,7 @@ async fn the_size_of_a_waiting_session() {
     let future = crate::serve_imap(client, rig.context.clone());
     // Memory of each of 10,000 idle clients, without TLS and the sequence map; IDLE adds a box of
     // its own.
-    let waiting = size_of_val(&future);
+    let waiting = size_of_val(&*future);
     let mut session = ImapSession::new(rig.client(door).0, rig.context.clone());
     let idling = size_of_val(&command::idle::run(&mut session));
     assert!(

@@ -82,6 +82,6 @@ async fn a_session_is_small() {
     let session = rig
         .front
         .run_session(rig.endpoint(SmtpServiceKind::Mx).into(), connection);
-    let size = size_of_val(&session);
+    let size = size_of_val(&*session);
     assert!(size < 8 * 1024, "{size} bytes");
 }
