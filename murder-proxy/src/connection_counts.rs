@@ -200,7 +200,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use mailrook_net::{ConnectionLimits, ConnectionPermit, ShutdownTrigger, UserSessionPermit};
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

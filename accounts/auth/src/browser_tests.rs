@@ -12,9 +12,9 @@ use mailrook_sasl::{
 };
 use mailrook_store_api::{
     AccountDirectory, SharedTables,
-    memory::MemoryCluster,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount, TotpKey},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Timestamp};
 
 use crate::{

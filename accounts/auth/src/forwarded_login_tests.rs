@@ -3,12 +3,12 @@
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{
         AccountHome, Backend, BackendEndpoint, BackendTls, CredentialScope, ExternalHome,
         MetaCommand, MetaReply, NewAccount,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::Address;
 use tokio::time::Instant;
 

@@ -10,7 +10,6 @@ use mailrook_net::{
 use mailrook_sasl::{ChannelBindings, Password};
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{
         AccountHome, AccountRecord, Backend, BackendEndpoint, BackendRecord, BackendTls,
         Credential,
@@ -18,6 +17,7 @@ use mailrook_store_api::{
         ExternalHome, MetaCommand, MetaReply, NewAccount,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain};
 use parking_lot::Mutex;
 

@@ -303,7 +303,7 @@ fn decode(row: Option<&[u8]>) -> Vec<LoginRecord> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -13,12 +13,12 @@ use mailrook_net::{
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
-    memory::MemoryCluster,
     meta::{
         CredentialScope, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
         REVOCATIONS_KEPT,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::AccountId;
 use tokio::{task::JoinHandle, time::sleep};
 

@@ -233,7 +233,7 @@ fn location_key(account: LoginNameHash, location: IpAddr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use mailrook_net::{LoginAttemptFacts, LoginThrottleSettings};
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

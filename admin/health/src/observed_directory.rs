@@ -97,7 +97,7 @@ impl AccountDirectory for ObservedDirectory {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -110,9 +110,9 @@ mod tests {
     use futures::{FutureExt, future::ready};
     use mailrook_store_api::{
         StoreError, StoreFuture,
-        memory::MemoryCluster,
         shard::{ShardAnswer, ShardCommand, ShardQuery, ShardReply},
     };
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_types::Timestamp;
 
     use super::*;

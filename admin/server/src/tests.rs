@@ -26,7 +26,8 @@ use mailrook_net::{
     BlockingPool, ConnectionLimiter, ConnectionLimits, SessionEndMessage, ShutdownTrigger,
 };
 use mailrook_sender::DsnGenerator;
-use mailrook_store_api::{AccountDirectory, Mailstore, memory::MemoryCluster};
+use mailrook_store_api::{AccountDirectory, Mailstore};
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain};
 use murder_proxy::{SessionFilter, SessionTarget};
 use serde_json::{Value, json};

@@ -5,12 +5,10 @@ use std::ops::ControlFlow;
 use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::{ApplyError, KvError, StateMachine, StateView};
+use mailrook_mailbox::{AccountReplay, ShardStateMachine, begin_partial_replay};
 use mailrook_store_api::{
     default_mailboxes,
-    shard::{
-        AccountAdminOperation, AccountOperation, AccountReplay, QuotaLimit, ShardCommand,
-        ShardReply, ShardStateMachine, begin_partial_replay,
-    },
+    shard::{AccountAdminOperation, AccountOperation, QuotaLimit, ShardCommand, ShardReply},
 };
 use mailrook_types::{AccountId, ShardId, Timestamp};
 

@@ -7,6 +7,9 @@ use std::{
 
 use mailrook_admin_cli::{CliError, one_line};
 use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
+use mailrook_mailbox::{
+    account_keys, body_chunk_keys, check_account_digests, execute_query, single_chunk_key,
+};
 use mailrook_mime::decode_header;
 use mailrook_store_api::{
     ParsedMessageDetail, StoreError, copy_body_range,
@@ -17,8 +20,7 @@ use mailrook_store_api::{
     shard::{
         AdoptionAnswer, AdoptionQuery, BodyChunk, BodySource, ContactsPage, ContactsQuery,
         MailboxInfo, MailboxList, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody,
-        ScriptSelection, ShardAnswer, ShardQuery, SieveSnapshot, StoredUidl, account_keys,
-        body_chunk_keys, check_account_digests, execute_query, single_chunk_key,
+        ScriptSelection, ShardAnswer, ShardQuery, SieveSnapshot, StoredUidl,
     },
 };
 use mailrook_types::{

@@ -25,6 +25,7 @@ use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, 
 use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
 };
+use mailrook_mailbox::{ShardStateMachine, execute_query, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
         AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
@@ -32,8 +33,8 @@ use mailrook_store_api::{
     },
     shard::{
         AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueueAnswer,
-        QueueCommand, QueueQuery, ShardAnswer, ShardCommand, ShardQuery, ShardStateMachine,
-        SharedTableId, execute_query, limits::JOBS_LISTED_MAX, visit_chunk_keys,
+        QueueCommand, QueueQuery, ShardAnswer, ShardCommand, ShardQuery, SharedTableId,
+        limits::JOBS_LISTED_MAX,
     },
 };
 use mailrook_types::{ShardId, Timestamp};

@@ -10,11 +10,11 @@ use std::ops::ControlFlow;
 use mailrook_admin_cli::CliError;
 use mailrook_cluster::{ImportPosition, ImportedEntry};
 use mailrook_kv::StateMachine;
+use mailrook_mailbox::ShardStateMachine;
 use mailrook_store_api::{
     meta::MetaStateMachine,
     shard::{
         AccountAdminOperation, AccountOperation, AdoptionChange, AdoptionOperation, ShardCommand,
-        ShardStateMachine,
     },
 };
 use mailrook_types::{ShardId, Timestamp};

@@ -8,11 +8,12 @@ use std::collections::HashSet;
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, ReadView, StateView};
+use mailrook_mailbox::{body_chunk_keys, execute_query};
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
         AccountOperation, DeliveryJobAction, QueueAnswer, QueueCommand, QueueQuery, ShardAnswer,
-        ShardCommand, ShardQuery, ShardReply, body_chunk_keys, execute_query,
+        ShardCommand, ShardQuery, ShardReply,
         limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
     },
 };

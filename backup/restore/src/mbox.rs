@@ -11,11 +11,9 @@ use std::{
 use clap::Args;
 use mailrook_admin_cli::{CliError, Context, counted, table};
 use mailrook_kv::{KeySpace, prefix_end};
+use mailrook_mailbox::account_keys;
 use mailrook_migrate_formats::mbox::{folder_path, write_plain};
-use mailrook_store_api::{
-    copy_body_range,
-    shard::{BodySource, account_keys},
-};
+use mailrook_store_api::{copy_body_range, shard::BodySource};
 use mailrook_types::{AccountId, Address, ShardId};
 use serde_json::json;
 use tempfile::NamedTempFile;

@@ -4,9 +4,8 @@ use mailrook_admin_cli::CliError;
 use mailrook_kv::{
     ApplyError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOp, WriteOverlay,
 };
-use mailrook_store_api::shard::{
-    AccountCommand, AccountOperation, ShardCommand, ShardReply, ShardStateMachine,
-};
+use mailrook_mailbox::ShardStateMachine;
+use mailrook_store_api::shard::{AccountCommand, AccountOperation, ShardCommand, ShardReply};
 use mailrook_types::{AccountId, OperationId, StoreClientId};
 
 /// Store client ID reserved for restores. The directory allocates IDs from 1 upward, and never

@@ -8,7 +8,7 @@ use std::{
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, prefix_end};
-use mailrook_store_api::shard::is_cleanup_key;
+use mailrook_mailbox::is_cleanup_key;
 use mailrook_types::ShardId;
 
 use super::source::{GroupSource, ReadError, RecordVisitor};

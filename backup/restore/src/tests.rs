@@ -18,6 +18,7 @@ use mailrook_kv::{
     KeySpace, KvStore, MemorySnapshot, MemoryStore, ReadView, ScanDirection, StateMachine,
     WriteOverlay,
 };
+use mailrook_mailbox::{ShardStateMachine, execute_query};
 use mailrook_store_api::{
     PreparedMessage, default_mailboxes,
     meta::{
@@ -28,7 +29,6 @@ use mailrook_store_api::{
         AccountAdminOperation, AccountCommand, AccountMoveCommand, AccountMoveStep,
         AccountOperation, BodySource, DeliverCommand, DeliverCommandRecipient, MailboxRef,
         MoveFencingToken, QuotaLimit, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
-        ShardStateMachine, execute_query,
     },
 };
 use mailrook_types::{

@@ -220,7 +220,8 @@ impl SharedRecords<'_> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::{StoreFuture, memory::MemoryCluster};
+    use mailrook_store_api::StoreFuture;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -22,7 +22,7 @@ use std::{
 };
 
 use mailrook_bayes::{JunkClassifier, JunkVerdict, MessageTokens, TrainingSample};
-use mailrook_store_api::memory::MemoryCluster;
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{BlobHash, TrainingLabel};
 
 /// Number of random splits into training and test messages.

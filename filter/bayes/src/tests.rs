@@ -12,9 +12,9 @@ use std::{
 use futures::FutureExt;
 use mailrook_store_api::{
     SharedTables, StoreError, StoreFuture,
-    memory::MemoryCluster,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 use proptest::prelude::*;
 use tokio::time::advance;

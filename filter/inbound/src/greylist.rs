@@ -196,7 +196,7 @@ fn entry(kind: u8, key: &[u8; 16]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{memory::MemoryCluster, meta::PolicySubject, policies::Stored};
+use mailrook_store_api::{meta::PolicySubject, policies::Stored};
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, ReversePath, Timestamp};
 
 use super::*;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use mailrook_sieve::{ActionKind, ChainEntry, Envelope, Facts, Input, Message, Run};
 use mailrook_store_api::{
     AccountDirectory, Mailstore,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
 use super::*;

@@ -19,9 +19,9 @@ use mailrook_sasl::{
 use mailrook_sieve_store::{LEVEL_SIEVE, SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Timestamp};
 use rustls::{RootCertStore, pki_types::ServerName};
 use tokio::{

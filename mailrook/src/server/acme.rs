@@ -410,7 +410,7 @@ pub(super) async fn renew(
 mod tests {
     use std::path::Path;
 
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use mailrook_store_api::{
     AccountDirectory, ShareAudience, SharingOwners,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, Address, Domain, Flags, MailboxName, ModSeq, Rights, SystemFlags, Timestamp, Uid,
     UidSet, UidValidity,

@@ -15,12 +15,12 @@ use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{
         AccountHome, Backend, BackendEndpoint, BackendTls, ExternalHome, MetaCommand, MetaReply,
         NewAccount,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::Domain;
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::client::TlsStream;

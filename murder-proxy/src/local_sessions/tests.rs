@@ -13,9 +13,9 @@ use mailrook_sasl::{
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Timestamp};
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::client::TlsStream;

@@ -177,7 +177,8 @@ impl QueuedBodyReader {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::{OutgoingMessage, memory::MemoryCluster, shard::NewDeliveryJob};
+    use mailrook_store_api::{OutgoingMessage, shard::NewDeliveryJob};
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
     use crate::testing::{job, recipient};

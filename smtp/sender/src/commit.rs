@@ -67,12 +67,12 @@ mod tests {
 
     use mailrook_store_api::{
         OutgoingMessage, PreparedMessage,
-        memory::MemoryCluster,
         shard::{
             ClaimedDeliveryJob, DeliveryJobReport, JobClaimRequest, NewDeliveryJob,
             limits::LAST_TEXT_MAX,
         },
     };
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_types::{StoreClientId, Timestamp};
 
     use super::*;

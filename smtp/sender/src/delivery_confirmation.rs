@@ -10,7 +10,9 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     Mailstore, SharedTables,
-    shard::{DeduplicationKey, DeliveryAckConfirmation, has_unconfirmed_transmissions},
+    shard::{
+        DeduplicationKey, DeliveryAckConfirmation, transmissions::has_unconfirmed_transmissions,
+    },
     table_ids::TRANSMISSIONS,
 };
 use tokio::time::{sleep, timeout};

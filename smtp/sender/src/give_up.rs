@@ -219,11 +219,11 @@ mod tests {
 
     use mailrook_store_api::{
         OutgoingMessage, PreparedMessage,
-        memory::MemoryCluster,
         shard::{
             JobClaimRequest, NewDeliveryJob, QueuedDsnNotify, QueuedEnvelope, QueuedRecipient,
         },
     };
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_types::StoreClientId;
 
     use super::*;

@@ -12,7 +12,6 @@ use futures::FutureExt;
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
     StoreFuture, Transmission,
-    memory::MemoryCluster,
     shard::{
         BodyChunk, ClaimedDeliveryJob, DeduplicationKey, DeliveryJobId, EnqueueAckConfirmation,
         JobClaimRequest, JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand, QueueQuery,
@@ -20,6 +19,7 @@ use mailrook_store_api::{
         TransportRequirements,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, BlobHash, Domain, ReversePath, ShardId, StoreClientId, Timestamp};
 use tokio::time::Instant;
 

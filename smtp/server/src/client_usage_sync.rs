@@ -132,7 +132,7 @@ fn append_usage(pending: &mut ClientUsage, mut changes: ClientUsage) {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
     use crate::ClientRateLimits;

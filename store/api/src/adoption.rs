@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_mailbox::{
+use mailrook_shard::{
     AccountOperation, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionQuery,
     AppendBatch, BodySource, LEVEL_ADOPTION, MailboxRef, MailboxStatus, NewMessage,
     ReplacementMessage, ShardAnswer, ShardQuery, StoredUidl, UidChoice,

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, ops::Range, task::Poll};
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join};
-use mailrook_mailbox::BodyChunk;
+use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, BlobHash};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use mailrook_mailbox::{BodyChunk, BodyChunkCodec};
+use mailrook_shard::{BodyChunk, BodyChunkCodec};
 
 use crate::StoreError;
 

@@ -13,7 +13,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_mailbox::{SharedTableId, SharedTableOp, SharedTableReply};
+use mailrook_shard::{SharedTableId, SharedTableOp, SharedTableReply};
 use mailrook_types::Timestamp;
 
 use crate::{SharedTables, StoreError, unexpected_reply};
@@ -173,82 +173,52 @@ fn row_key(row: i64) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
+    use mailrook_shard::TablePage;
+
     use super::*;
-    use crate::memory::MemoryCluster;
+    use crate::StoreFuture;
 
-    const TABLE: SharedTableId = SharedTableId(77);
-    const KEPT: Duration = Duration::from_secs(60);
+    /// Tables for a test that makes no calls.
+    struct UnusedTables;
 
-    fn part(process: &MemoryCluster) -> ClusterBroadcast {
-        ClusterBroadcast::new(Arc::new(process.clone()), TABLE, KEPT)
-    }
-
-    async fn hears(part: &mut ClusterBroadcast) -> String {
-        String::from_utf8(part.receive().await.unwrap().concat()).unwrap()
-    }
-
-    #[tokio::test]
-    async fn each_hears_once_what_others_tell() {
-        let cluster = MemoryCluster::new();
-        let (mut first, mut second) = (part(&cluster), part(&cluster.connect_process()));
-        assert_eq!(hears(&mut second).await, "");
-        for text in ["a", "b"] {
-            first.publish(text.into()).await.unwrap();
+    impl SharedTables for UnusedTables {
+        fn update(
+            &self,
+            _: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,
+        ) -> StoreFuture<'_, Vec<SharedTableReply>> {
+            unreachable!()
         }
-        second.publish("c".into()).await.unwrap();
-        assert_eq!(hears(&mut second).await, "ab");
-        assert_eq!(hears(&mut second).await, "");
-        assert_eq!(hears(&mut first).await, "c");
-        // A process that starts later receives the rows that are kept.
-        drop((first, second));
-        assert_eq!(hears(&mut part(&cluster)).await, "abc");
-        cluster.advance_log_time(2 * KEPT);
-        assert_eq!(hears(&mut part(&cluster)).await, "");
-    }
 
-    #[tokio::test]
-    async fn who_could_not_hear_has_not_missed_it_nor_hears_itself() {
-        let cluster = MemoryCluster::new();
-        let process = cluster.connect_process();
-        let (mut first, mut second) = (part(&cluster), part(&process));
-        second.publish("own".into()).await.unwrap();
-        process.set_reachable(false);
-        first.publish("a".into()).await.unwrap();
-        assert!(second.receive().await.is_err());
-        process.set_reachable(true);
-        assert_eq!(hears(&mut second).await, "a");
-    }
+        fn get(&self, _: SharedTableId, _: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
+            unreachable!()
+        }
 
-    /// A row is counted before it is stored.
-    #[tokio::test]
-    async fn a_row_that_comes_late_is_heard_and_one_that_never_comes_is_forgotten() {
-        let cluster = MemoryCluster::new();
-        let (begins, mut second) = (part(&cluster), part(&cluster.connect_process()));
-        for _ in 0..2 {
-            let add = SharedTableOp::Add {
-                delta: 1,
-                expires: None,
-            };
-            begins.update(b"h".to_vec(), add).await.unwrap();
+        fn scan(
+            &self,
+            _: SharedTableId,
+            _: Vec<u8>,
+            _: u32,
+        ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
+            unreachable!()
         }
-        assert_eq!(hears(&mut second).await, "");
-        let put = SharedTableOp::Put {
-            value: b"late".to_vec(),
-            expires: None,
-        };
-        begins.update(row_key(1), put).await.unwrap();
-        assert_eq!(hears(&mut second).await, "late");
-        for _ in 0..ROW_READS_MAX {
-            assert_eq!(hears(&mut second).await, "");
+
+        fn scan_descending(
+            &self,
+            _: SharedTableId,
+            _: Range<Vec<u8>>,
+            _: u32,
+        ) -> StoreFuture<'_, TablePage> {
+            unreachable!()
         }
-        assert!(second.pending_rows.is_empty());
     }
 
     /// After a million seconds without a read, expired rows are not read one by one.
-    #[tokio::test]
-    async fn what_has_expired_is_not_asked_for() {
-        let cluster = MemoryCluster::new();
-        let mut part = part(&cluster);
+    #[test]
+    fn what_has_expired_is_not_asked_for() {
+        let kept = Duration::from_secs(60);
+        let mut part = ClusterBroadcast::new(Arc::new(UnusedTables), SharedTableId(77), kept);
         part.schedule_rows(5);
         part.pending_rows.clear();
         part.schedule_rows(1_000_000);

@@ -1,6 +1,6 @@
 //! Reading and writing an account's contact cards.
 
-use mailrook_mailbox::{
+use mailrook_shard::{
     CardWrite, ContactsPage, ContactsQuery, LEVEL_CONTACTS, ShardAnswer, ShardQuery,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
 };

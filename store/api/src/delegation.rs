@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_mailbox::{AclEntry, AclGrantee, effective_rights};
 use mailrook_meta::{PolicyKey, PolicyKind, PolicySelection, PolicySubject};
+use mailrook_shard::{AclEntry, AclGrantee, effective_rights};
 use mailrook_types::{AccountId, Address, Rights};
 use serde::{Deserialize, Serialize};
 

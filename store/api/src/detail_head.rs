@@ -91,7 +91,7 @@ fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, RecordError> 
 
 #[cfg(test)]
 mod tests {
-    use mailrook_mailbox::BodySource;
+    use mailrook_shard::BodySource;
     use mailrook_types::{Envelope, HeaderAddress};
 
     use super::*;

@@ -2,7 +2,7 @@
 //! happen before the account gets an address in another domain, whose users would otherwise inherit
 //! those rights.
 
-use mailrook_mailbox::{AccountOperation, AclGrantee, CommandRefusal, LEVEL_SHARING, MailboxRef};
+use mailrook_shard::{AccountOperation, AclGrantee, CommandRefusal, LEVEL_SHARING, MailboxRef};
 use mailrook_types::{AccountId, MailboxId, Rights, RightsUpdate};
 
 use crate::{Mailstore, StoreError};

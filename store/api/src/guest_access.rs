@@ -7,8 +7,8 @@ use std::{
 };
 
 use futures::{FutureExt, StreamExt, stream};
-use mailrook_mailbox::{AclGrantee, SharedMailbox};
 use mailrook_meta::{AccountRecord, PolicySubject};
+use mailrook_shard::{AclGrantee, SharedMailbox};
 use mailrook_types::{AccountId, Address, MailboxId, Rights};
 
 use crate::{

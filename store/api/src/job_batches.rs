@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_mailbox::{
+use mailrook_shard::{
     NewDeliveryJob, QueuedRecipient,
     limits::{JOBS_PER_MESSAGE_MAX, RECIPIENTS_PER_JOB_MAX},
 };

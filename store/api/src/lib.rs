@@ -1,13 +1,12 @@
-//! Traits and types through which the servers use the store, with an in-memory implementation for
-//! tests.
+//! Traits and types through which the servers use the store.
 //!
 //! [`Mailstore`] holds the accounts' mail, [`AccountDirectory`] the accounts and addresses,
 //! [`SharedTables`] the cluster-wide tables, and [`MailQueue`] the outbound mail. The real
-//! implementation sends each call to the shard's leader; the one in `memory` (feature `test-store`)
-//! runs the same state machines over a map.
+//! implementation sends each call to the shard's leader; the one in `mailrook-store-memory` runs
+//! the same state machines over a map.
 //!
-//! *Architecture Invariant:* this crate depends on neither RocksDB nor Raft, so that everything
-//! above it compiles and tests quickly.
+//! *Architecture Invariant:* this crate depends on neither RocksDB, Raft nor the shard's state
+//! machine, so that everything above it compiles and tests quickly.
 
 mod adoption;
 mod body_read_ahead;
@@ -24,8 +23,6 @@ pub mod guest_access;
 mod job_batches;
 mod mail_queue;
 mod mailstore;
-#[cfg(any(test, feature = "test-store"))]
-pub mod memory;
 mod operation_fingerprint;
 mod operation_sequence;
 pub mod policies;
@@ -67,8 +64,8 @@ pub use stall_observer::{StallObserver, current_stall_observer, with_stall_obser
 pub use transmission_begin::TransmissionBegin;
 pub use uploaded_files::{UploadError, UploadedFile, UploadedFiles};
 
-pub use mailrook_mailbox as shard;
 pub use mailrook_meta as meta;
+pub use mailrook_shard as shard;
 
 use futures::future::BoxFuture;
 

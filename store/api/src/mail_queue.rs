@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use mailrook_mailbox::{
+use mailrook_shard::{
     BodyChunk, BodySource, ClaimedJobBatch, DeduplicationKey, DeliveryJobAction, DeliveryJobId,
     DeliveryJobInfo, DeliveryJobReport, EnqueueAckConfirmation, EnqueueResult, JobClaimId,
     JobClaimRequest, JobReportOutcome, NewDeliveryJob, NewMessageBody, NewQueuedMessage,

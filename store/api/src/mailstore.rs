@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_mailbox::{
+use mailrook_shard::{
     AccountChanges, AccountOperation, AccountOperationReply, AclEntry, AclGrantee, Annotation,
     AppendResult, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
     EmailChanges, EmailRecord, LEVEL_SHORT_READS, MailboxChangeCursor, MailboxChanges, MailboxList,
@@ -48,7 +48,7 @@ pub trait Mailstore: Send + Sync + 'static {
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
     /// Appends a message and expunges the one that it replaces in the same step (RFC 8508). Refused
-    /// below feature level [`LEVEL_SHARING`](mailrook_mailbox::LEVEL_SHARING).
+    /// below feature level [`LEVEL_SHARING`](mailrook_shard::LEVEL_SHARING).
     fn replace<'a>(
         &'a self,
         sequence: &'a mut OperationTracker,
@@ -58,7 +58,7 @@ pub trait Mailstore: Send + Sync + 'static {
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
     /// Adds messages from a backup to a mailbox: all or none. From feature level
-    /// [`LEVEL_RESTORE`](mailrook_mailbox::LEVEL_RESTORE) on, they keep their UIDs unless the
+    /// [`LEVEL_RESTORE`](mailrook_shard::LEVEL_RESTORE) on, they keep their UIDs unless the
     /// mailbox's UIDNEXT has passed them.
     fn restore<'a>(
         &'a self,
@@ -68,7 +68,7 @@ pub trait Mailstore: Send + Sync + 'static {
     ) -> StoreFuture<'a, Result<AppendResult, CommandRefusal>>;
 
     /// Adopts the messages that a mailbox does not have yet, and returns the same reply as
-    /// [`AdoptionChange::AddMessages`](mailrook_mailbox::AdoptionChange::AddMessages). By default,
+    /// [`AdoptionChange::AddMessages`](mailrook_shard::AdoptionChange::AddMessages). By default,
     /// all bodies are sent in the command, which suits only a store that does not limit the size of
     /// commands.
     fn adopt_messages<'a>(
@@ -437,7 +437,7 @@ impl dyn Mailstore {
     }
 
     /// Returns a superset of the messages that have a keyword. Requires feature level
-    /// [`LEVEL_KEYWORD_SEARCH`](mailrook_mailbox::LEVEL_KEYWORD_SEARCH).
+    /// [`LEVEL_KEYWORD_SEARCH`](mailrook_shard::LEVEL_KEYWORD_SEARCH).
     pub async fn keyword_candidates(
         &self,
         account: AccountId,
@@ -638,7 +638,7 @@ impl dyn Mailstore {
     }
 
     /// Returns the annotations of one mailbox or of the server
-    /// ([`SERVER_MAILBOX_ID`](mailrook_mailbox::SERVER_MAILBOX_ID)), or all of the account's
+    /// ([`SERVER_MAILBOX_ID`](mailrook_shard::SERVER_MAILBOX_ID)), or all of the account's
     /// annotations.
     pub async fn annotations(
         &self,
@@ -686,7 +686,7 @@ impl dyn Mailstore {
     }
 
     /// Returns emails by ID, in the given order; unknown IDs are omitted. Requires feature level
-    /// [`LEVEL_EMAILS`](mailrook_mailbox::LEVEL_EMAILS), as do the following methods.
+    /// [`LEVEL_EMAILS`](mailrook_shard::LEVEL_EMAILS), as do the following methods.
     ///
     /// The details of one email can reach 300 KiB, so request details in small batches.
     pub async fn emails(

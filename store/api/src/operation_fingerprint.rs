@@ -2,7 +2,7 @@
 //! sequence may serve several accounts.
 
 use mailrook_kv::encode;
-use mailrook_mailbox::{AccountOperation, MailboxRef};
+use mailrook_shard::{AccountOperation, MailboxRef};
 use mailrook_types::AccountId;
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mailrook_mailbox::{CommandRefusal, MaildropLockHolder};
+use mailrook_shard::{CommandRefusal, MaildropLockHolder};
 use mailrook_types::{OperationId, StoreClientId};
 use tokio::time::Instant;
 
@@ -155,7 +155,7 @@ impl OperationTracker {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_mailbox::AccountOperation;
+    use mailrook_shard::AccountOperation;
     use mailrook_types::{AccountId, MailboxName};
 
     use super::*;

@@ -196,7 +196,7 @@ mod tests {
     use std::fmt::Debug;
 
     use mailrook_kv::encode;
-    use mailrook_mailbox::{AclGrantee, QueuedMessageOrigin};
+    use mailrook_shard::{AclGrantee, QueuedMessageOrigin};
     use mailrook_types::Rights;
 
     use super::*;

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 
 use mailrook_kv::RecordError;
-use mailrook_mailbox::{BodyChunk, BodySource, NewMessageBody, read_thread_keys};
 use mailrook_mime::{SentDate, count_bare_lfs, to_crlf};
+use mailrook_shard::{BodyChunk, BodySource, NewMessageBody, read_thread_keys};
 use mailrook_types::{BlobHash, BodyPart, Envelope};
 use serde::{Deserialize, Serialize};
 
@@ -182,14 +182,14 @@ pub struct ParsedMessageDetail {
     /// The date of the `Date` field, if it can be read.
     pub sent: Option<SentDate>,
     /// Beginning of the message text (RFC 8970); empty if there is none. `None` for messages stored
-    /// below feature level [`LEVEL_SHARING`](mailrook_mailbox::LEVEL_SHARING).
+    /// below feature level [`LEVEL_SHARING`](mailrook_shard::LEVEL_SHARING).
     pub preview: Option<String>,
     /// IDs of the messages that this one refers to, see
     /// [`ThreadingHeaders`](mailrook_mime::ThreadingHeaders). Stored since the same feature level
     /// as the preview.
     pub references: Option<Vec<Box<[u8]>>>,
     /// Keys that determine the message's thread. Stored since feature level
-    /// [`LEVEL_EMAILS`](mailrook_mailbox::LEVEL_EMAILS).
+    /// [`LEVEL_EMAILS`](mailrook_shard::LEVEL_EMAILS).
     pub thread_keys: Option<Vec<u64>>,
 }
 

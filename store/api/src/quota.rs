@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{try_join, try_join_all};
-use mailrook_mailbox::QuotaLimit;
 use mailrook_meta::{AccountRecord, PolicyKey, PolicyKind, PolicySubject};
+use mailrook_shard::QuotaLimit;
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use mailrook_mailbox::{SharedTableId, SharedTableOp, SharedTableReply, TablePage};
+use mailrook_shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage};
 
 use crate::StoreFuture;
 

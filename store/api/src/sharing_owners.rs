@@ -7,7 +7,7 @@
 //! shared. The index may therefore list extra owners, but never misses one.
 
 use mailrook_kv::{decode, encode};
-use mailrook_mailbox::{SharedTableOp, SharedTableReply};
+use mailrook_shard::{SharedTableOp, SharedTableReply};
 use mailrook_types::{AccountId, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -173,51 +173,5 @@ impl SharingOwners {
             }
             _ => Ok(None),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::memory::MemoryCluster;
-
-    async fn owners(cluster: &MemoryCluster, audience: &ShareAudience) -> Vec<u64> {
-        let read = SharingOwners::read(cluster, audience).await.unwrap();
-        read.owners().map(|owner| owner.0).collect()
-    }
-
-    #[tokio::test]
-    async fn owners_are_noted_once_and_forgotten_late() {
-        let cluster = MemoryCluster::new();
-        let audience = ShareAudience::Account(AccountId(7));
-        for owner in [1, 2, 1] {
-            let noted = SharingOwners::record_owner(&cluster, &audience, AccountId(owner)).await;
-            assert!(noted.unwrap());
-        }
-        assert_eq!(owners(&cluster, &audience).await, [1, 2]);
-        let domain = ShareAudience::Domain(Domain::parse("example.test").unwrap());
-        assert!(owners(&cluster, &domain).await.is_empty());
-        // The owner was added just now: the access list may still be on its way.
-        let read = SharingOwners::read(&cluster, &audience).await.unwrap();
-        read.remove_idle_owners(&cluster, &[AccountId(1)])
-            .await
-            .unwrap();
-        assert_eq!(owners(&cluster, &audience).await, [1, 2]);
-        let mut read = SharingOwners::read(&cluster, &audience).await.unwrap();
-        read.sharers[0].noted_secs -= RETENTION_SECS;
-        assert!(read.compare_and_put(&cluster).await.unwrap().is_none());
-        let old = SharingOwners::read(&cluster, &audience).await.unwrap();
-        let late = SharingOwners::read(&cluster, &audience).await.unwrap();
-        // An owner that is added again is not removed because of an older read.
-        SharingOwners::record_owner(&cluster, &audience, AccountId(1))
-            .await
-            .unwrap();
-        old.remove_idle_owners(&cluster, &[AccountId(1)])
-            .await
-            .unwrap();
-        late.remove_idle_owners(&cluster, &[AccountId(1), AccountId(2)])
-            .await
-            .unwrap();
-        assert_eq!(owners(&cluster, &audience).await, [1, 2]);
     }
 }

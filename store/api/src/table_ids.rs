@@ -1,7 +1,7 @@
 //! IDs of the cluster-wide tables. The IDs are stored, so they are never reused. Each table's
 //! comment names the crate that defines its content.
 
-use mailrook_mailbox::SharedTableId;
+use mailrook_shard::SharedTableId;
 
 /// Recent transmissions of queued mail, by deduplication key. Each entry is kept until the sender
 /// has received the acknowledgement. Written by the shards; other code only reads the table.

@@ -169,7 +169,8 @@ mod tests {
     use std::future::ready;
 
     use bytes::Bytes;
-    use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
+    use mailrook_test_network::MemoryNetworkHub;
+    use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
 
     use serde_json::{Value, json};
 

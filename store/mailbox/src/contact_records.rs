@@ -38,7 +38,7 @@ pub(crate) struct CardRecord {
     pub content: String,
 }
 
-versioned!(ContactsRecord, CardRecord, CardId);
+versioned!(ContactsRecord, CardRecord);
 
 /// Returns the counters of an account's cards.
 pub(crate) fn read(view: &dyn ReadView, account: AccountId) -> Result<ContactsRecord, KvError> {

@@ -67,10 +67,7 @@
 
 use mailrook_types::{AccountId, BlobHash, MailboxId, MailboxName, StoreClientId, UploadId};
 
-use crate::{
-    DeduplicationKey, MessageOrigin, ScriptId, SharedTableId, field_reader::Damage,
-    limits::TABLE_SLOTS,
-};
+use crate::{DeduplicationKey, MessageOrigin, ScriptId, SharedTableId, field_reader::Damage};
 
 const SHARD: u8 = 0x01;
 pub(crate) const ACCOUNT: u8 = 0x10;
@@ -404,15 +401,6 @@ pub(crate) fn chunk(hash: &BlobHash, place: Option<UploadId>, chunk: u32) -> Vec
     .0
 }
 
-/// Slot of a table entry, which determines its shard. The result never changes, on any node.
-pub fn slot_of_table_key(table: SharedTableId, key: &[u8]) -> u16 {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&table.0.to_be_bytes()).update(key);
-    let digest = hasher.finalize();
-    let [low, high, ..] = *digest.as_bytes();
-    u16::from_le_bytes([low, high]) % TABLE_SLOTS
-}
-
 pub(crate) fn table_entry(slot: u16, table: SharedTableId, key: &[u8]) -> Vec<u8> {
     KeyBuilder::new(TABLE)
         .with(&slot.to_be_bytes())
@@ -656,16 +644,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    #[test]
-    fn slots_never_change() {
-        // A changed result would lose entries: these numbers are part of the format.
-        let slots = [(1, &b""[..]), (1, b"192.0.2.1"), (2, b"192.0.2.1")];
-        assert_eq!(
-            slots.map(|(table, key)| slot_of_table_key(SharedTableId(table), key)),
-            [123, 3877, 2319]
-        );
-    }
 
     #[test]
     fn times_sort_as_numbers() {

@@ -23,7 +23,7 @@ struct DeliveryStateRecord(u64);
 #[derive(Serialize, Deserialize)]
 struct ScriptRecord(#[serde(with = "serde_bytes")] Vec<u8>);
 
-versioned!(AccountSieve, DeliveryStateRecord, ScriptRecord);
+versioned!(DeliveryStateRecord, ScriptRecord);
 
 /// Returns [`AccountSieve::delivery_state`] without reading the scripts or settings.
 pub(crate) fn delivery_state(view: &dyn ReadView, account: AccountId) -> Result<u64, KvError> {

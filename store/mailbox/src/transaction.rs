@@ -1,12 +1,13 @@
 //! Write access for commands: the shard with its log time, and accounts whose digests are kept up
 //! to date.
 
-use mailrook_kv::{KeySpace, KvError, ReadView, StateView};
+use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, StateView};
 use mailrook_types::{AccountId, MailboxId, ModSeq, Timestamp};
 
 use crate::{
     CommandRefusal,
     account_move_record::AccountMoveRecord,
+    field_reader::Damage,
     key,
     record::{AccountRecord, PRESENT, ShardRecord},
 };
@@ -46,9 +47,21 @@ impl From<CommandRefusal> for HandlerError {
     }
 }
 
-impl<E: Into<KvError>> From<E> for HandlerError {
-    fn from(error: E) -> HandlerError {
+impl From<KvError> for HandlerError {
+    fn from(error: KvError) -> HandlerError {
+        HandlerError::Engine(error)
+    }
+}
+
+impl From<RecordError> for HandlerError {
+    fn from(error: RecordError) -> HandlerError {
         HandlerError::Engine(error.into())
+    }
+}
+
+impl From<Damage> for HandlerError {
+    fn from(damage: Damage) -> HandlerError {
+        HandlerError::Engine(damage.into())
     }
 }
 

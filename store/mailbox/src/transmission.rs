@@ -8,33 +8,20 @@
 
 use mailrook_kv::{KvError, ReadView};
 use mailrook_types::Timestamp;
-use serde::{Deserialize, Serialize};
 
-use crate::{CommandRefusal, apply::rewind_time::has_rewound};
+use crate::{CommandRefusal, apply::rewind_time::has_rewound, transmissions::AcceptedTransmission};
 
-/// Message that was accepted from a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AcceptedTransmission {
-    /// Log time of the message's last transmission before the confirmation. Clients retry
-    /// sequentially, so all earlier attempts started before this time.
-    pub accepted_ms: i64,
-    /// True once the client has seen the acknowledgement.
-    pub is_confirmed: bool,
-}
-
-impl AcceptedTransmission {
-    /// True if the record was dated by a clock that ran ahead. It then counts as absent; otherwise
-    /// every transmission would look like an earlier one and be dropped.
-    ///
-    /// Only a shard that has been rewound applies this rule. A move can carry a future timestamp to
-    /// any other shard, where versions below the rewind's feature level honour the record.
-    pub(crate) fn is_stale(
-        known: Option<AcceptedTransmission>,
-        view: &dyn ReadView,
-        now: i64,
-    ) -> Result<bool, KvError> {
-        Ok(known.is_some_and(|known| known.accepted_ms > now) && has_rewound(view)?)
-    }
+/// True if the record was dated by a clock that ran ahead. It then counts as absent; otherwise
+/// every transmission would look like an earlier one and be dropped.
+///
+/// Only a shard that has been rewound applies this rule. A move can carry a future timestamp to
+/// any other shard, where versions below the rewind's feature level honour the record.
+pub(crate) fn is_stale(
+    known: Option<AcceptedTransmission>,
+    view: &dyn ReadView,
+    now: i64,
+) -> Result<bool, KvError> {
+    Ok(known.is_some_and(|known| known.accepted_ms > now) && has_rewound(view)?)
 }
 
 /// Start time of the transmission that a command belongs to.

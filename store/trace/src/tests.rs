@@ -9,12 +9,11 @@ use std::{
 };
 
 use mailrook_store_api::{
-    SharedTables, StoreFuture,
-    memory::MemoryCluster,
-    policies,
+    SharedTables, StoreFuture, policies,
     shard::{SharedTableId, SharedTableReply, TablePage},
     table_ids::TRACE_INDEX,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Timestamp};
 use tokio::time::sleep;
 

@@ -6,7 +6,7 @@
 //!
 //! [`TlsNetwork`] connects nodes over TCP, and authenticates them with certificates from the
 //! [`ClusterCa`]. A new node obtains its certificate with a [`JoinToken`] and [`request_join`].
-//! `MemoryNetwork` (feature `test-network`) is an in-process network whose links can be cut.
+//! `mailrook-test-network` has an in-process network whose links can be cut.
 //!
 //! If the direct path between two nodes is down, a third node relays their connections
 //! ([`LinkRoute`]).
@@ -17,8 +17,6 @@
 mod ca;
 mod certificate;
 mod join_token;
-#[cfg(any(test, feature = "test-network"))]
-mod memory_network;
 mod network;
 mod node_names;
 mod rejection;
@@ -27,8 +25,6 @@ mod tls;
 pub use ca::{CA_VALIDITY, ClusterCa, NODE_VALIDITY, NodePrivateKey};
 pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_node_name};
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
-#[cfg(any(test, feature = "test-network"))]
-pub use memory_network::{MemoryNetwork, MemoryNetworkHub};
 pub use network::{
     ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
     NodeRequestHandler, PeerCallError, RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork,

@@ -4,6 +4,7 @@
 use std::sync::OnceLock;
 
 use mailrook_kv::{ApplyError, KvStore, MemoryStore, ReadView, StateMachine, WriteOverlay};
+use mailrook_mailbox::{ShardStateMachine, check_invariants, execute_query, shard_digest};
 use mailrook_store_api::{
     PreparedMessage,
     meta::{
@@ -15,9 +16,9 @@ use mailrook_store_api::{
         BodySource, DeduplicationKey, DeliverCommand, DeliverCommandRecipient,
         DeliveryAckConfirmation, EmailUpdate, MailboxChangeCursor, MailboxRef, MailboxesUpdate,
         MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MovedTableEntry, NewMailbox,
-        NewMessage, NewMessageBody, QuotaLimit, ShardCommand, ShardQuery, ShardStateMachine,
-        SharedTableCommand, SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep,
-        UploadChunkCommand, check_invariants, execute_query, shard_digest, slot_of_table_key,
+        NewMessage, NewMessageBody, QuotaLimit, ShardCommand, ShardQuery, SharedTableCommand,
+        SharedTableId, SharedTableOp, SlotMoveCommand, SlotMoveStep, UploadChunkCommand,
+        slot_of_table_key,
     },
 };
 use mailrook_types::{

@@ -20,10 +20,10 @@ use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, PreparedMessage,
-    memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
     shard::MailboxRef,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Flags, MailboxName, Timestamp};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

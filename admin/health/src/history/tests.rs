@@ -10,9 +10,9 @@ use mailrook_admin_api::MetricPoint;
 use mailrook_net::ShutdownTrigger;
 use mailrook_store_api::{
     StoreError, StoreFuture,
-    memory::MemoryCluster,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Domain, NodeId, millis};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};

@@ -225,7 +225,7 @@ fn truncate(list: &mut Vec<impl Serialize>) -> u64 {
 mod tests {
     use std::sync::mpsc;
 
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
     use serde_json::json;
     use tokio::{runtime::Handle, time::sleep};
 

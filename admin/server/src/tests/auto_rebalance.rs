@@ -5,10 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use mailrook_admin_api::{ClusterStatus, Finding, ServerStatus, Severity, Subsystem};
 use mailrook_net::BlockingPool;
-use mailrook_store_api::{
-    memory::MemoryCluster,
-    meta::{AccountMove, MetaAnswer, MetaCommand, MetaQuery},
-};
+use mailrook_store_api::meta::{AccountMove, MetaAnswer, MetaCommand, MetaQuery};
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, ShardId};
 use serde_json::json;
 

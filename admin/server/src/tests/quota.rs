@@ -6,7 +6,6 @@ use mailrook_admin_api::{AdminRequest, Severity};
 use mailrook_net::BlockingPool;
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, PreparedMessage, SharedTables,
-    memory::MemoryCluster,
     meta::{PolicyChange, PolicyKey, PolicyKind, PolicySubject, RENAME_STEP_RECORDS},
     policies,
     shard::{
@@ -15,6 +14,7 @@ use mailrook_store_api::{
     },
     table_ids::QUOTA_WARNINGS,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp, Uid, UidSet};
 use serde_json::{Value, json};
 

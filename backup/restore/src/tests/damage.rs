@@ -6,13 +6,14 @@ use mailrook_admin_cli::CliError;
 use mailrook_backup::{BackupTarget, Identity};
 use mailrook_cluster::{DataDirImport, ImportPosition, import_folder};
 use mailrook_kv::{KeySpace, prefix_end};
+use mailrook_mailbox::{account_keys, check_invariants, single_chunk_key};
 use mailrook_store_api::{
     PreparedMessage,
     meta::{AccountRecord, MetaCommand},
     shard::{
         AccountOperation, AdoptionChange, AdoptionOperation, BodySource, CardWrite,
         ContactsOperation, Forwarding, ScriptRef, ScriptText, SieveChange, SieveOperation,
-        StoredUidl, Uidl, Vacation, account_keys, check_invariants, single_chunk_key,
+        StoredUidl, Uidl, Vacation,
     },
 };
 use mailrook_types::{AccountId, ShardId, Timestamp, Uid};

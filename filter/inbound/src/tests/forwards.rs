@@ -18,9 +18,10 @@ use mailrook_mailauth::{
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_smtp_server::{DomainSigner, SignerLookup};
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, StoreError, StoreFuture, decompress_chunk, memory::MemoryCluster,
-    meta::MetaCommand, shard::QueuedEnvelope,
+    AccountDirectory, MailQueue, StoreError, StoreFuture, decompress_chunk, meta::MetaCommand,
+    shard::QueuedEnvelope,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, ShardId, Timestamp};
 use serde_json::{Value, json};
 

@@ -13,13 +13,13 @@ use mailrook_sieve_store::{ScriptRef, SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, DeliveryRequest, MailQueue, MailboxRecipient, Mailstore, PreparedMessage,
     StoreError, StoreFuture, TransmissionBegin,
-    memory::MemoryCluster,
     meta::{MetaCommand, NewAccount},
     shard::{
         DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome, Forwarding, MailboxRef,
         MessageProvenance,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, Address, Domain, Flags, MailboxName, ReversePath, ShardId, Timestamp, Uid, UidSet,
 };

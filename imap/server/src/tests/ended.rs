@@ -19,13 +19,13 @@ use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
     current_stall_observer,
-    memory::MemoryCluster,
     meta::MetaCommand,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, MaildropLockCommand, ShardAnswer, ShardQuery,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, Address, BlobHash, NodeId, ShardId, StalledCall, StalledCallCause,
 };

@@ -12,13 +12,13 @@ use futures::{FutureExt, TryFutureExt};
 use mailrook_store_api::{
     AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore, MessageLocation,
     OperationTracker, RestoreRequest, SearchIndex, StoreError, StoreFuture,
-    memory::MemoryCluster,
     shard::{
         AccountOperation, AccountOperationReply, AppendResult, CommandRefusal,
         DeliveryAckConfirmation, DeliveryOutcome, LEVEL_SHARING, MailboxRef, MaildropLockCommand,
         ShardAnswer, ShardQuery,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, BlobHash, FlagUpdate, Flags, MailboxName, SystemFlags, Uid, UidSet,
 };

@@ -27,10 +27,10 @@ use mailrook_oauth::TokenVerifier;
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, PreparedMessage, SearchIndex,
-    memory::MemoryCluster,
     meta::{Credential, CredentialScope, MetaCommand, MetaReply, NewAccount},
     shard::MailboxRef,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

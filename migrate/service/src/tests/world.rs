@@ -13,13 +13,13 @@ use mailrook_migrate_sync::{Survey, SyncError, SyncItem, SyncOptions, SyncReport
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError, StoreFuture,
-    memory::MemoryCluster,
     meta::{
         AccountHome, AccountRecord, Backend, BackendEndpoint, BackendTls, ExternalHome, MetaAnswer,
         MetaCommand, MetaQuery, MetaReply, NewAccount,
     },
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Timestamp};
 use parking_lot::Mutex;
 use tokio::{

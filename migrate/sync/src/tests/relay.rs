@@ -5,9 +5,9 @@ use std::{ops::Range, sync::Arc};
 
 use mailrook_store_api::{
     SharedTables, StoreFuture,
-    memory::MemoryCluster,
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
+use mailrook_store_memory::MemoryCluster;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},

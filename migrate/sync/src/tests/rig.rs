@@ -9,10 +9,10 @@ use mailrook_migrate_mailbox::{AccountMail, Folder};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, PreparedMessage,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
     shard::{AccountOperation, CommandRefusal, MailboxRef},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_tests::old_server;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp, Uid, UidSet};
 use tokio::task::JoinSet;

@@ -6,11 +6,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::DeflateEncoder};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, PreparedMessage, SharedTables,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
     shard::{MailboxRef, SharedTableOp},
     table_ids::{RECEIVED_REPORTS, REPORT_CURSORS},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp};
 use tokio::time::Instant;
 

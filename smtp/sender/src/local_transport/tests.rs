@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use mailrook_store_api::{
     OutgoingMessage,
-    memory::MemoryCluster,
     meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
     shard::{
         JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, ShardAnswer, ShardQuery,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{ShardId, StoreClientId, Timestamp};
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! Connections to a scripted remote.
 
-use mailrook_store_api::memory::MemoryCluster;
+use mailrook_store_memory::MemoryCluster;
 use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, duplex};
 
 use super::*;

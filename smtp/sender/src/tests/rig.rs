@@ -12,9 +12,9 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_store_api::{
     MailQueue, OutgoingMessage, PreparedMessage,
-    memory::MemoryCluster,
     shard::{NewDeliveryJob, QueueSummary},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Domain, ShardId, StoreClientId, Timestamp};
 use parking_lot::Mutex;
 use tokio::{

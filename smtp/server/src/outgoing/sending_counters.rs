@@ -160,7 +160,7 @@ impl SendingCounters {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::memory::MemoryCluster;
+    use mailrook_store_memory::MemoryCluster;
     use tokio::time::sleep;
 
     use super::*;

@@ -236,7 +236,8 @@ fn author_refusal(text: String) -> SmtpReply {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::{memory::MemoryCluster, meta::MetaCommand};
+    use mailrook_store_api::meta::MetaCommand;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -83,7 +83,8 @@ fn relay_refusal(text: String) -> SmtpReply {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::{memory::MemoryCluster, meta::MetaCommand};
+    use mailrook_store_api::meta::MetaCommand;
+    use mailrook_store_memory::MemoryCluster;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_store_api::memory::MemoryCluster;
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::StoreClientId;
 
 use super::rig::{Client, Rig};

@@ -21,10 +21,10 @@ use mailrook_sender::BackendTransport;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{
     AccountDirectory, Mailstore,
-    memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
     shard::MailboxRef,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, MailboxName, Timestamp, Uid, UidSet};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},

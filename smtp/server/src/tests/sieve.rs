@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_sieve_store::{ScriptRef, SieveConfig, SieveStore};
 use mailrook_smtp_proto::SmtpServiceKind::{self, Lmtp, Mx};
-use mailrook_store_api::{AccountDirectory, memory::MemoryCluster, meta::MetaCommand};
+use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain};
 
 use super::{

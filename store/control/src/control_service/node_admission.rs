@@ -172,7 +172,8 @@ mod tests {
     };
 
     use mailrook_meta::{ClusterSettings, FeatureLevels, NodeDescription, StorelessNodeRoles};
-    use mailrook_store_api::{AccountDirectory, StoreFuture, memory::MemoryCluster};
+    use mailrook_store_api::{AccountDirectory, StoreFuture};
+    use mailrook_store_memory::MemoryCluster;
     use mailrook_transport::{ClusterCertificateError, NodePrivateKey, TlsCredentials};
     use mailrook_types::Timestamp;
 

@@ -35,9 +35,10 @@ use mailrook_store_api::{
 use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
+use mailrook_test_network::MemoryNetworkHub;
 use mailrook_transport::{
-    ClusterCa, ClusterCertificateError, ClusterNetwork, MemoryNetworkHub, NodePrivateKey,
-    RequestHandlers, TlsCredentials,
+    ClusterCa, ClusterCertificateError, ClusterNetwork, NodePrivateKey, RequestHandlers,
+    TlsCredentials,
 };
 use mailrook_types::{
     AccountId, Address, Domain, Flags, MailboxId, NodeId, ShardId, Timestamp, UidSet,

@@ -9,7 +9,7 @@ use crate::{
     limits::{CONFIRMED_KEY_RETENTION, millis},
     record::DeduplicationRecord,
     transaction::ShardTransaction,
-    transmission::AcceptedTransmission,
+    transmissions::AcceptedTransmission,
 };
 
 /// Result of applying a batch of delivery confirmations.

@@ -24,7 +24,7 @@ use crate::{
     reply_cache::{self, OperationLookup},
     sieve_records,
     transaction::{AccountEdit, HandlerResult, ShardTransaction, split_refusal},
-    transmission::{AcceptedTransmission, TransmissionTime},
+    transmission::{TransmissionTime, is_stale},
 };
 
 /// Role of Sieve in a delivery. The slices hold the actions for each recipient.
@@ -247,7 +247,7 @@ fn find_duplicate(
     for mailbox in places.chain(junk.map(|(_, id)| *id)) {
         let stored = StoredDelivery::read(account, mailbox, key)?;
         if let Some(stored) = stored.filter(|stored| stored.record.expires_ms > account.now)
-            && !AcceptedTransmission::is_stale(stored.record.transmission, view, account.now)?
+            && !is_stale(stored.record.transmission, view, account.now)?
             && begun.repeats(stored.record.transmission)?
         {
             return Ok(Some(stored));

@@ -10,13 +10,12 @@ use mailrook_kv::{KeySpace, KvError, prefix_end};
 use mailrook_types::{MailboxId, MessageId};
 
 use crate::{
-    AccountOperationReply,
+    AccountOperationReply, distinct_thread_keys,
     field_reader::Damage,
     key::{self, account_table},
     limits::CARRIED_EMAILS_MAX,
     record::{EmailIndex, IndexRecord, MessageRecord},
     scan::{continue_if, first_key_values, scan},
-    thread_keys::distinct_keys,
     threads,
     transaction::{AccountEdit, HandlerResult},
 };
@@ -99,7 +98,7 @@ fn join_threads(
             let message = u64::from_be_bytes(*message);
             match known.get(&message) {
                 Some(thread_keys) if waiting.len() < STEP => {
-                    let thread_keys = distinct_keys(thread_keys.iter().copied());
+                    let thread_keys = distinct_thread_keys(thread_keys.iter().copied());
                     waiting.push((message, stored.to_vec(), thread_keys));
                 }
                 _ => is_last = false,

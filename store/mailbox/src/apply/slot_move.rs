@@ -5,9 +5,9 @@ use mailrook_kv::KvError;
 use super::table::install;
 use crate::{
     CommandRefusal, MovedTableEntry, SlotMoveCommand, SlotMoveReply, SlotMoveStep,
-    key::slot_of_table_key,
     limits::{SLOT_BYTES_MAX, SLOT_ENTRIES_MAX, SLOTS_PER_MOVE_MAX, TABLE_SLOTS},
     record::{SlotRecord, SlotState},
+    slot_of_table_key,
     table_slots::{self, SlotStepBudget},
     transaction::{HandlerResult, ShardTransaction},
 };

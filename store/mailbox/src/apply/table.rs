@@ -8,10 +8,10 @@ use mailrook_types::Timestamp;
 use crate::{
     CommandRefusal, MovedTableEntry, ShardReply, SharedTableCommand, SharedTableId, SharedTableOp,
     SharedTableReply,
-    key::{self, ExpiringEntry, slot_of_table_key},
+    key::{self, ExpiringEntry},
     record::{CachedReply, PRESENT, SharedTableRecord},
     reply_cache::{self, OperationLookup},
-    table_slots,
+    slot_of_table_key, table_slots,
     transaction::{ShardTransaction, WriteView},
 };
 

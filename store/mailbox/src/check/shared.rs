@@ -8,13 +8,14 @@ use mailrook_types::{BlobHash, StoreClientId, UploadId};
 use super::{InvariantCheck, account::check_reply_cache};
 use crate::{
     field_reader::Damage,
-    key::{self, ExpiringEntry, parse_table_entry, slot_of_table_key},
+    key::{self, ExpiringEntry, parse_table_entry},
     limits::TABLE_SLOTS,
     record::{
         BodyRecord, ReplyCacheRecord, SharedTableRecord, SlotRecord, SlotRecordsGuard, SlotState,
         UploadRecord,
     },
     scan::{KeyValue, all_key_values, scan},
+    slot_of_table_key,
 };
 
 pub(super) fn check(check: &mut InvariantCheck<'_>) -> Result<(), KvError> {

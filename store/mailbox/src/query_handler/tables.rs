@@ -7,11 +7,11 @@ use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, prefix_e
 use crate::{
     ShardAnswer, SharedTableId,
     field_reader::Damage,
-    key::{self, parse_table_entry, slot_of_table_key},
+    key::{self, parse_table_entry},
     limits::TABLE_SLOTS,
     record::SharedTableRecord,
     scan::skip_scan,
-    table_slots,
+    slot_of_table_key, table_slots,
 };
 
 /// Returns the value of an entry, unless it has expired.

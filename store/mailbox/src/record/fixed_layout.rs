@@ -5,7 +5,7 @@ use mailrook_types::{BlobHash, MailboxId, SystemFlags};
 
 use crate::{
     field_reader::{Damage, FieldReader},
-    transmission::AcceptedTransmission,
+    transmissions::AcceptedTransmission,
     uid_bitmap::UidBitmap,
 };
 

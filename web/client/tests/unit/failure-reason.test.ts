@@ -15,7 +15,7 @@ const SERVER_FILES = [
   "filter/sieve-store/src/error.rs",
   "filter/sieve-store/src/redirects.rs",
   "filter/sieve-store/src/settings.rs",
-  "store/mailbox/src/reply.rs",
+  "store/shard/src/reply.rs",
   "web/jmap/mail/src/error.rs",
   "web/jmap/sieve/src/apply/filing.rs",
 ];

@@ -9,10 +9,10 @@ use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
 use mailrook_store_api::{
     AppendRequest, PreparedMessage,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
     shard::MailboxRef,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Flags, MailboxName, Timestamp};
 use serde_json::Map;
 

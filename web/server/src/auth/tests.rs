@@ -9,9 +9,9 @@ use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
     AccountDirectory,
-    memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Timestamp};
 use tower::ServiceExt;
 

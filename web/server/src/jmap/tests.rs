@@ -26,10 +26,10 @@ use mailrook_net::{
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, PreparedMessage,
-    memory::MemoryCluster,
     meta::{Credential, MetaCommand, MetaReply, NewAccount},
     shard::{AccountOperation, MailboxRef, NewMailbox},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Flags, MailboxName, Timestamp};
 use serde_json::{Value, json};
 use tokio::{

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mailrook_store_api::{
     AccountDirectory, MailQueue, Mailstore,
-    memory::MemoryCluster,
     meta::{
         AccountHome, Backend, BackendDelivery, BackendEndpoint, BackendTls,
         ClientAddressForwarding, DeliveryProtocol, ExternalHome, MetaCommand, MetaReply,
@@ -12,6 +11,7 @@ use mailrook_store_api::{
     },
     shard::{DeduplicationKey, MailboxRef, MessageProvenance, QueuedEnvelope, QueuedMessageOrigin},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{MailboxName, ShardId};
 
 use super::*;

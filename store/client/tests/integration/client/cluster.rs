@@ -26,9 +26,8 @@ use mailrook_store_api::{
 use mailrook_store_client::{
     KnownPeers, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
-use mailrook_transport::{
-    ITEM_BYTES_MAX, MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers,
-};
+use mailrook_test_network::MemoryNetworkHub;
+use mailrook_transport::{ITEM_BYTES_MAX, NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{
     AccountId, Flags, MailboxName, NodeId, ShardId, StalledCallCause, Timestamp, Uid, UidSet,
 };

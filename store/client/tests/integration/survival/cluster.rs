@@ -20,7 +20,8 @@ use mailrook_mailbox::{
 use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
-use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_test_network::MemoryNetworkHub;
+use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{AccountId, NodeId, ShardId, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{

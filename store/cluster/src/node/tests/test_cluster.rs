@@ -13,7 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_test_network::MemoryNetworkHub;
+use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::mpsc::{Receiver, Sender};

@@ -22,7 +22,8 @@ use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_store_client::{
     ShardClient, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
-use mailrook_transport::{MemoryNetworkHub, NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_test_network::MemoryNetworkHub;
+use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::{sync::Notify, task::JoinHandle};
 

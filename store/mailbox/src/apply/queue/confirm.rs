@@ -4,10 +4,9 @@ use super::enqueue::{read_transmissions, write_transmissions};
 use crate::{
     EnqueueAckConfirmation, QueueReply,
     apply::table,
-    key::slot_of_table_key,
-    queue::TRANSMISSIONS_TABLE,
-    table_slots,
+    slot_of_table_key, table_slots,
     transaction::{HandlerResult, ShardTransaction},
+    transmissions::TRANSMISSIONS_TABLE,
 };
 
 pub(super) fn apply(

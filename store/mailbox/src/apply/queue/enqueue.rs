@@ -11,22 +11,21 @@ use crate::{
     NewQueuedMessage, QueueReply, QueuedMessageId, ShardReply,
     apply::table,
     body,
-    key::slot_of_table_key,
     limits::{
         CONFIRMED_KEY_RETENTION, DEDUPLICATION_RETENTION, JOBS_PER_MESSAGE_MAX, LAST_TEXT_MAX,
         RECIPIENTS_PER_JOB_MAX, millis,
     },
     queue::{
-        TRANSMISSIONS_TABLE,
         edit::QueueEdit,
         recipient_digest,
-        record::{DeliveryJobRecord, QueuedMessageRecord, Transmission, TransmissionsRecord},
+        record::{DeliveryJobRecord, QueuedMessageRecord},
     },
     record::CachedReply,
     reply_cache::{self, OperationLookup},
-    table_slots,
+    slot_of_table_key, table_slots,
     transaction::{HandlerError, HandlerResult, ShardTransaction, split_refusal},
-    transmission::{AcceptedTransmission, TransmissionTime},
+    transmission::{TransmissionTime, is_stale},
+    transmissions::{AcceptedTransmission, TRANSMISSIONS_TABLE, Transmission, TransmissionsRecord},
 };
 
 pub(super) fn apply(
@@ -127,7 +126,7 @@ pub(super) fn read_transmissions(
     let mut current = TransmissionsRecord::default();
     if let Some(bytes) = table::current_value(tx, TRANSMISSIONS_TABLE, &key.0)? {
         for known in TransmissionsRecord::decode(&bytes)?.0 {
-            if !AcceptedTransmission::is_stale(known.accepted, tx.view.as_read_view(), tx.now)? {
+            if !is_stale(known.accepted, tx.view.as_read_view(), tx.now)? {
                 current.0.push(known);
             }
         }

@@ -8,14 +8,13 @@ use crate::{
     DeliveryJobState, EnqueueAckConfirmation, EnqueueCommand, EnqueueResult, JobClaimRequest,
     JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand, QueueQuery, QueueReply,
     QueuedMessageId, ShardAnswer, ShardCommand, ShardQuery, SlotMoveStep,
-    has_unconfirmed_transmissions,
-    key::slot_of_table_key,
     limits::{
         CLAIM_TAKEOVER_DELAY, CONFIRMED_KEY_RETENTION, JOBS_PER_MESSAGE_MAX,
         RECIPIENTS_PER_JOB_MAX, SKIPPED_IDS, UNREFERENCED_BODY_RETENTION, millis,
     },
-    queue::TRANSMISSIONS_TABLE,
+    slot_of_table_key,
     testing::World,
+    transmissions::{TRANSMISSIONS_TABLE, has_unconfirmed_transmissions},
 };
 
 /// Asserts that nothing but the counters of the queue is left.

@@ -8,9 +8,9 @@ use mailrook_jmap::{AccessibleAccount, CallContext, Id, Limits, Request, execute
 use mailrook_jmap_mail::{MailMethods, UploadSource};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture, UploadError,
-    memory::MemoryCluster,
     meta::{MetaCommand, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain};
 use serde_json::{Value, json};
 

@@ -16,12 +16,12 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{
     AppendRequest, Mailstore, PreparedMessage, StoreFuture, UploadError, default_mailboxes,
-    memory::MemoryCluster,
     shard::{
         AccountAdminOperation, AccountOperation, AccountOperationReply, AppendResult, MailboxRef,
         QuotaLimit,
     },
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Flags, MailboxName, SystemFlags, Timestamp};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -11,13 +11,13 @@ use mailrook_jmap::{
 };
 use mailrook_store_api::{
     AccountDirectory, StoreFuture,
-    memory::MemoryCluster,
     meta::{
         AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount, PolicyChange,
         PolicySubject,
     },
     policies,
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain};
 use serde_json::{Map, Value, json};
 

@@ -12,9 +12,9 @@ use mailrook_jmap_mail::{BlobMethods, MailMethods, UploadSource};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
     AccountDirectory, StoreFuture, UploadError,
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

@@ -11,11 +11,11 @@ use mailrook_jmap_principals::account_principal_id;
 use mailrook_store_api::{
     AccountDirectory, Mailstore, ShareAudience, SharingOwners,
     delegation::{Share, grant_key},
-    memory::MemoryCluster,
     meta::{MetaCommand, MetaReply, NewAccount, PolicyKind, PolicySubject},
     policies,
     shard::{AccountOperation, AccountOperationReply, AclGrantee, MailboxRef, NewMailbox},
 };
+use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
     AccountId, Address, Domain, MailboxId, MailboxName, Rights, RightsUpdate, SystemFlags,
 };

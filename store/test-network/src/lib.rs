@@ -1,5 +1,7 @@
 //! In-process network for tests. A cut link silently drops traffic, and a stopped node refuses
 //! calls. Size limits match the real network.
+//!
+//! *Architecture Invariant:* this crate knows no sockets, and the server does not link it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,16 +10,15 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_transport::{
+    ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel, RequestHandlers,
+    STREAM_ITEMS_MAX, TrafficClass,
+};
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use tokio::{
     sync::{broadcast, mpsc, watch},
     time::Instant,
-};
-
-use crate::{
-    ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel, RequestHandlers,
-    STREAM_ITEMS_MAX, TrafficClass, network::too_long_message,
 };
 
 /// Number of link events buffered for a slow subscriber.
@@ -314,4 +315,10 @@ impl ClusterNetwork for MemoryNetwork {
             None => broadcast::channel(1).1,
         }
     }
+}
+
+/// Error text for a request or reply that is too long.
+fn too_long_message(what: &str, bytes: &Bytes) -> String {
+    let len = bytes.len();
+    format!("the {what} is too large: {len} bytes, and the limit is {ITEM_BYTES_MAX}")
 }

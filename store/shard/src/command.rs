@@ -122,7 +122,7 @@ impl ShardCommand {
 
     /// True if the command frees disk space, or is a step that clients take towards that: marking
     /// messages as deleted, or moving them to the trash.
-    pub(crate) fn frees_space(&self) -> bool {
+    pub fn frees_space(&self) -> bool {
         match self {
             ShardCommand::Account(command) => match &command.operation {
                 AccountOperation::Account(change) => {
@@ -577,7 +577,7 @@ pub struct QuotaLimit {
 impl QuotaLimit {
     /// Limits for copies into the trash: the quota plus 10 %. The extra room is at least 64 MiB
     /// (enough for the largest message) and 1,000 messages.
-    pub(crate) fn with_trash_room(self) -> QuotaLimit {
+    pub fn with_trash_room(self) -> QuotaLimit {
         let more = |limit: u64, least: u64| limit.saturating_add((limit / 10).max(least));
         QuotaLimit {
             storage_bytes: self.storage_bytes.map(|limit| more(limit, 64 << 20)),

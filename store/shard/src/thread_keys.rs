@@ -18,13 +18,13 @@ pub fn read_thread_keys(detail: &[u8]) -> Option<Vec<u64>> {
     let (keys, []) = rest.get(..usize::from(*len))?.as_chunks::<8>() else {
         return None;
     };
-    Some(distinct_keys(
+    Some(distinct_thread_keys(
         keys.iter().map(|key| u64::from_le_bytes(*key)),
     ))
 }
 
 /// Returns the first distinct thread keys, up to the limit per email.
-pub(crate) fn distinct_keys(keys: impl Iterator<Item = u64>) -> Vec<u64> {
+pub fn distinct_thread_keys(keys: impl Iterator<Item = u64>) -> Vec<u64> {
     let mut distinct = Vec::new();
     for key in keys {
         if distinct.len() < THREAD_KEYS_MAX && !distinct.contains(&key) {

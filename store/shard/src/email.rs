@@ -108,7 +108,7 @@ pub struct EmailUpdate {
 
 impl EmailUpdate {
     /// Returns the number of flag operations plus the number of mailboxes that the update lists.
-    pub(crate) fn steps(&self) -> usize {
+    pub fn steps(&self) -> usize {
         let flags = self.flags.as_ref().map_or(0, Vec::len);
         flags
             + match &self.mailboxes {

@@ -2,8 +2,13 @@
 //! machine on an in-memory map.
 //!
 //! Tests can make it unreachable or make it drop replies, without RocksDB and Raft.
+//!
+//! *Architecture Invariant:* this crate knows no Raft, no disk and no sockets, and the server does
+//! not link it.
 
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::HashMap,
@@ -30,18 +35,17 @@ use mailrook_meta::{
     AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
     MetaStateMachine,
 };
-use mailrook_types::{
-    AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp, millis,
-};
-use parking_lot::Mutex;
-use tokio::sync::watch;
-
-use crate::{
+use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
     PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
     StoreFuture, TransmissionBegin, copy_body_range, unexpected_reply,
 };
+use mailrook_types::{
+    AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp, millis,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 /// In-memory cluster as one process sees it. Clones share its state.
 #[derive(Clone)]
@@ -190,14 +194,14 @@ impl MemoryCluster {
     /// Creates the account on its shard, as the real client does when an account is first used.
     pub fn create_account(&self, record: &AccountRecord) -> Result<(), StoreError> {
         let change = AccountAdminOperation::Create {
-            mailboxes: crate::default_mailboxes(),
+            mailboxes: mailrook_store_api::default_mailboxes(),
             quota: self.quota_of(record)?,
         };
         self.change_whole(record.id, change)
     }
 
     fn quota_of(&self, record: &AccountRecord) -> Result<QuotaLimit, StoreError> {
-        let limit = crate::quota::effective_limit(self, record).now_or_never();
+        let limit = mailrook_store_api::quota::effective_limit(self, record).now_or_never();
         limit.expect("in-memory queries never wait")
     }
 
@@ -433,7 +437,7 @@ impl MemoryCluster {
         actions: &[Option<PreparedActions>],
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
         let op = sequence.begin_operation();
-        let recipient = |recipient: crate::MailboxRecipient| DeliverCommandRecipient {
+        let recipient = |recipient: mailrook_store_api::MailboxRecipient| DeliverCommandRecipient {
             account: recipient.account,
             mailbox: recipient.mailbox,
             instead_of: recipient.instead_of,

@@ -202,7 +202,7 @@ pub enum CommandRefusal {
 
 impl CommandRefusal {
     /// Returns the refusal for a keyword that would exceed a mailbox's keyword limit.
-    pub(crate) fn keyword_limit() -> CommandRefusal {
+    pub fn keyword_limit() -> CommandRefusal {
         let max = crate::limits::KEYWORDS_MAX;
         CommandRefusal::Limit(format!("{max} keywords in a mailbox"))
     }

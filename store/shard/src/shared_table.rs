@@ -4,6 +4,8 @@
 use mailrook_types::{OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::limits::TABLE_SLOTS;
+
 /// ID of a cluster-wide table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SharedTableId(pub u16);
@@ -148,4 +150,28 @@ pub enum SlotMoveReply {
     Done,
     /// A part of the step is done. Repeat the command to continue.
     More,
+}
+
+/// Slot of a table entry, which determines its shard. The result never changes, on any node.
+pub fn slot_of_table_key(table: SharedTableId, key: &[u8]) -> u16 {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&table.0.to_be_bytes()).update(key);
+    let digest = hasher.finalize();
+    let [low, high, ..] = *digest.as_bytes();
+    u16::from_le_bytes([low, high]) % TABLE_SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_never_change() {
+        // A changed result would lose entries: these numbers are part of the format.
+        let slots = [(1, &b""[..]), (1, b"192.0.2.1"), (2, b"192.0.2.1")];
+        assert_eq!(
+            slots.map(|(table, key)| slot_of_table_key(SharedTableId(table), key)),
+            [123, 3877, 2319]
+        );
+    }
 }

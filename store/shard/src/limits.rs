@@ -317,6 +317,6 @@ pub const PURGED_MESSAGES_PER_COMMAND: u32 = 64;
 pub const PURGED_MESSAGES_PER_TICK: u32 = 2_000;
 
 /// Converts a duration to milliseconds of log time.
-pub(crate) const fn millis(span: Duration) -> i64 {
+pub const fn millis(span: Duration) -> i64 {
     span.as_millis() as i64
 }

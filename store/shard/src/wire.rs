@@ -2,7 +2,10 @@
 
 use mailrook_kv::wire_format;
 
-use crate::{AppendBatch, MovedKeyValues, ShardAnswer, ShardCommand, ShardQuery, ShardReply};
+use crate::{
+    AccountSieve, AppendBatch, CardId, MovedKeyValues, ShardAnswer, ShardCommand, ShardQuery,
+    ShardReply,
+};
 
 wire_format!(ShardCommand, "command");
 wire_format!(AppendBatch, "batch of messages to append");
@@ -10,6 +13,10 @@ wire_format!(MovedKeyValues, "batch of key-value pairs");
 wire_format!(ShardReply, "reply");
 wire_format!(ShardQuery, "query");
 wire_format!(ShardAnswer, "answer");
+
+// The state machine stores these two as they are.
+wire_format!(AccountSieve, "record of Sieve settings");
+wire_format!(CardId, "card ID");
 
 #[cfg(test)]
 mod tests {

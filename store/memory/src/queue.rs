@@ -8,13 +8,13 @@ use mailrook_mailbox::{
     EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueQuery,
     QueueReply, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
 };
-use mailrook_types::{BlobHash, ShardId};
-
-use super::MemoryCluster;
-use crate::{
+use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
     StoreFuture, Transmission, TransmissionBegin, unexpected_reply,
 };
+use mailrook_types::{BlobHash, ShardId};
+
+use super::MemoryCluster;
 
 const SHARD: ShardId = ShardId(1);
 

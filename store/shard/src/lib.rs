@@ -1,0 +1,92 @@
+//! Vocabulary of a shard: its commands, replies and queries, with their limits and feature levels.
+//!
+//! The log carries [`ShardCommand`]s, each of which yields a [`ShardReply`]. A [`ShardQuery`] yields
+//! a [`ShardAnswer`]. The state machine in `mailrook-mailbox` executes both.
+//!
+//! *Architecture Invariant:* this crate knows neither the state machine nor its key layout, so that
+//! front ends compile without them.
+
+mod access;
+mod account_move;
+mod adoption;
+mod command;
+mod contacts;
+mod delivery;
+mod email;
+pub mod limits;
+mod maildrop_lock;
+mod query;
+mod queue;
+mod reply;
+mod shared_table;
+mod sieve;
+mod sieve_actions;
+mod table_page;
+mod thread_keys;
+pub mod transmissions;
+mod wire;
+
+pub use access::{AclEntry, AclGrantee, effective_rights};
+pub use account_move::{
+    AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
+    MoveFencingToken, MovedKeyValue, MovedKeyValues, MovedMessageDetail,
+};
+pub use adoption::{
+    AdoptedMessages, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionOutcome,
+    AdoptionQuery, AdoptionReply, ForeignNumbers, LEVEL_ADOPTION, MessageOrigin, MigrationFence,
+    StoredUidl, UidChoice, Uidl,
+};
+pub use command::{
+    AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
+    BodyChunk, BodyChunkCodec, BodySource, LEVEL_KEYWORD_RECLAIM, LEVEL_KEYWORD_SEARCH,
+    LEVEL_LATE_TRANSMISSIONS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SHORT_READS, LEVEL_SPECIAL_USE,
+    LEVEL_TABLE_RANGES, LEVEL_TIME_REWIND, LEVEL_TRASH_ROOM, LEVEL_UNDELETE, MailboxRef,
+    NewMailbox, NewMessage, NewMessageBody, QuotaLimit, ReplacementMessage, RestoredNumbers,
+    SERVER_MAILBOX_ID, ShardCommand, UploadChunkCommand,
+};
+pub use contacts::{
+    CardId, CardOutcome, CardWrite, ContactsChanged, ContactsOperation, ContactsPage,
+    ContactsQuery, ContactsState, LEVEL_CONTACTS, StoredCard,
+};
+pub use delivery::{
+    DeduplicationKey, DeliverCommand, DeliverCommandRecipient, DeliveredMessageLocation,
+    DeliveryAckConfirmation, DeliveryOutcome,
+};
+pub use email::{
+    EmailChanges, EmailDetail, EmailLocation, EmailRecord, EmailUpdate, EmailsUpdated,
+    LEVEL_EMAILS, MailboxListChanges, MailboxesUpdate,
+};
+pub use maildrop_lock::{
+    LEVEL_POP3_LOCK, MaildropLockAction, MaildropLockCommand, MaildropLockHolder, MaildropLockReply,
+};
+pub use query::{
+    AccountChanges, Annotation, MailboxChangeCursor, MailboxChanges, MailboxInfo, MailboxList,
+    MailboxStatus, MessageDetail, MessageIndexEntry, QuotaUsage, ShardAnswer, ShardQuery,
+    SharedMailbox,
+};
+pub use queue::{
+    ClaimedDeliveryJob, ClaimedJobBatch, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo,
+    DeliveryJobReport, DeliveryJobState, DestinationSummary, EnqueueAckConfirmation,
+    EnqueueCommand, EnqueueResult, JobClaimId, JobClaimRequest, JobReportOutcome,
+    LEVEL_IRREGULAR_ADDRESSES, LEVEL_JOINT_REPORTS, LEVEL_QUEUE, LEVEL_QUEUE_LOG_IDS,
+    NewDeliveryJob, NewQueuedMessage, QueueAnswer, QueueCommand, QueueQuery, QueueReply,
+    QueueSummary, QueuedDsnNotify, QueuedEnvelope, QueuedMessageId, QueuedMessageInfo,
+    QueuedMessageOrigin, QueuedRecipient, TransportRequirements, deduplication_slot,
+};
+pub use reply::{
+    AccountOperationReply, AppendResult, CommandRefusal, CopyResult, ShardReply, StoreFlagsResult,
+};
+pub use shared_table::{
+    MovedTableEntry, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,
+    SlotMoveCommand, SlotMoveReply, SlotMoveStep, slot_of_table_key,
+};
+pub use sieve::{
+    AccountSieve, Forwarding, LEVEL_SIEVE, ScriptId, ScriptInfo, ScriptRef, ScriptSelection,
+    ScriptText, SieveChange, SieveChanged, SieveOperation, SieveRefusal, SieveSnapshot, Vacation,
+};
+pub use sieve_actions::{
+    Filing, MessageProvenance, SenderStatus, SieveActions, SieveDeliveryRefusal, SieveMail,
+    TrackingId,
+};
+pub use table_page::{TablePage, TablePageBuilder};
+pub use thread_keys::{distinct_thread_keys, read_thread_keys};
