@@ -38,6 +38,11 @@ const F856F89: Release = Release {
     written_at: 1_798_262_400,
 };
 
+const V0_2_0: Release = Release {
+    commit: "3f5eb1d",
+    written_at: 1_798_608_600,
+};
+
 impl Release {
     fn file(&self, name: &str) -> PathBuf {
         let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released");
@@ -57,12 +62,12 @@ impl Release {
                 recipient.as_object_mut().unwrap().remove("last");
             }
         }
-        // Shared mail had the EMAILIDs of the user's own mail, which RFC 8474 §5.1 forbids. They now
-        // begin with the owner's id.
+        // Before 0.2.0, shared mail had the EMAILIDs of the user's own mail, which RFC 8474 §5.1
+        // forbids. They begin with the owner's id.
         let folders = answers.imap.values_mut().flat_map(|user| &mut user.folders);
         for (_, shared) in folders.filter(|(name, _)| name.contains("Other Users/user1@")) {
             for (attributes, _) in &mut shared.messages {
-                *attributes = attributes.replace("EMAILID (", "EMAILID (a1-");
+                *attributes = attributes.replace("EMAILID (e", "EMAILID (a1-e");
             }
         }
         answers
@@ -75,16 +80,22 @@ enum Source {
     Backup,
 }
 
+/// Contents of `answers.json`. Unknown fields are errors, so that no answer goes unchecked.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Answers {
     imap: BTreeMap<String, Mailboxes>,
     queue: Value,
     domains: Value,
     aliases: Value,
     dns: Value,
+    /// Arguments of further commands, each with its output.
+    #[serde(default)]
+    listings: Vec<(Vec<String>, Value)>,
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Mailboxes {
     password: String,
     subscribed: Option<Vec<String>>,
@@ -92,6 +103,7 @@ struct Mailboxes {
     uidl: Vec<String>,
     app_password: Option<String>,
     jmap: Option<Value>,
+    contacts: Option<Value>,
 }
 
 #[derive(Deserialize, Debug, PartialEq)]
@@ -325,6 +337,20 @@ fn the_backup_of_f856f89_restores_whole() {
     server.stop();
 }
 
+#[test]
+fn the_directory_of_0_2_0_opens_whole() {
+    let server = Server::start(&V0_2_0, Source::DataDirectory);
+    assert_whole(&server, &V0_2_0.answers());
+    server.stop();
+}
+
+#[test]
+fn the_backup_of_0_2_0_restores_whole() {
+    let server = Server::start(&V0_2_0, Source::Backup);
+    assert_whole(&server, &V0_2_0.answers());
+    server.stop();
+}
+
 fn assert_whole(server: &Server, answers: &Answers) {
     assert_says(&server.json(&["queue", "list"]), &answers.queue, "queue");
     assert_says(
@@ -337,6 +363,10 @@ fn assert_whole(server: &Server, answers: &Answers) {
         &answers.aliases,
         "aliases",
     );
+    for (arguments, expected) in &answers.listings {
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        assert_says(&server.json(&arguments), expected, &arguments.join(" "));
+    }
     // Only the DNS keys are stored; the other records follow from the configuration.
     let keys = |records: &Value| -> Vec<Value> {
         let records = records.as_array().unwrap().iter();
@@ -378,8 +408,20 @@ fn assert_whole(server: &Server, answers: &Answers) {
         if let Some(jmap) = &expected.jmap {
             let client = &mut server.jmap(user, &expected.password);
             assert_same_emails(client, jmap, server.source);
+            assert_all_objects(client, "Identity/get", &jmap["identities"]);
+        }
+        if let Some(contacts) = &expected.contacts {
+            let client = &mut server.jmap(user, &expected.password);
+            client.set_using(&["urn:ietf:params:jmap:core", "urn:ietf:params:jmap:contacts"]);
+            assert_all_objects(client, "ContactCard/get", contacts);
         }
     }
+}
+
+/// Checks the list that a `/get` method returns for the whole account.
+fn assert_all_objects(jmap: &mut Jmap, method: &str, expected: &Value) {
+    let answer = jmap.call(&[(method, json!({"ids": null}))]).unwrap();
+    assert_says(&answer[0]["list"], expected, method);
 }
 
 /// Ids are the same, and a client with the state of then can go on from it, unless a restore has

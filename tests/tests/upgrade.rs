@@ -1,8 +1,8 @@
 //! Upgrade of three nodes from a released program to this one, one after the other, while mail
 //! arrives and is read.
 //!
-//! `./mailrook-dev test --long` builds the released programs and keeps them in the cache. From then
-//! on, every run upgrades from the latest one. `released.rs` shows that their data can be opened.
+//! `./mailrook-dev test --long` builds the released programs and keeps them in the cache.
+//! `released.rs` shows that their data can be opened.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -15,6 +15,9 @@ use mailrook_tests::harness::mailrook_bin;
 
 /// Environment variable with the folder of released programs, each named by its commit.
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
+
+/// Highest feature level of the program under test.
+const LEVEL_HIGHEST: u64 = 13;
 
 fn released_program(commit: &str) -> Option<PathBuf> {
     let program = PathBuf::from(std::env::var_os(PROGRAMS)?).join(commit);
@@ -34,8 +37,15 @@ fn a_cluster_of_fa0d0e2_is_upgraded_under_load() {
 }
 
 #[test]
+#[ignore = "needs --long"]
 fn a_cluster_of_f856f89_is_upgraded_under_load() {
     upgrade_node_by_node("f856f89");
+}
+
+#[test]
+#[ignore = "needs --long"]
+fn a_cluster_of_0_2_0_is_upgraded_under_load() {
+    upgrade_node_by_node("3f5eb1d");
 }
 
 fn upgrade_node_by_node(commit: &str) {
@@ -72,7 +82,9 @@ fn upgrade_node_by_node(commit: &str) {
     }
     under_load(&mut cluster, &mut |cluster| {
         let upgrade = ["cluster", "upgrade"];
-        cluster.anyone().unwrap().ask(&upgrade, "").unwrap();
+        let raised = cluster.anyone().unwrap().ask(&upgrade, "");
+        // The command is refused if the release already has the highest level.
+        assert_eq!(raised.is_ok(), before < LEVEL_HIGHEST, "{raised:?}");
     });
-    assert!(feature_level(&cluster) > before);
+    assert_eq!(feature_level(&cluster), LEVEL_HIGHEST);
 }

@@ -1,7 +1,7 @@
 //! Checks that the commands, options and settings of released versions are still accepted.
 //!
-//! `tests/released` lists them: each released command with its options, and a configuration with
-//! all keys that can be used together.
+//! `tests/released` lists them: each released command with its options, and configurations with
+//! keys that can be used together. The global options for remote administration are listed once.
 
 use std::path::Path;
 
@@ -11,7 +11,12 @@ use mailrook_config::Config;
 use super::Cli;
 
 const COMMANDS: &str = include_str!("../../tests/released/commands.txt");
-const CONFIGURATION: &str = include_str!("../../tests/released/configuration.toml");
+
+/// A key and its former name exclude each other, so one file cannot have both.
+const CONFIGURATIONS: [&str; 2] = [
+    include_str!("../../tests/released/configuration.toml"),
+    include_str!("../../tests/released/configuration-0.2.0.toml"),
+];
 
 /// Finds a subcommand by its name or alias.
 fn below<'c>(command: &'c Command, name: &str) -> Option<&'c Command> {
@@ -46,13 +51,14 @@ fn commands_and_options_are_still_taken() {
             }
         }
     }
-    assert!(options > 300, "only {options} options were checked");
+    assert!(options > 800, "only {options} options were checked");
 }
 
 #[test]
 fn settings_are_still_understood() {
-    let config = Config::parse(CONFIGURATION, Path::new("/etc/mailrook/mailrook.toml"));
-    if let Err(problems) = config {
-        panic!("{problems}");
+    for text in CONFIGURATIONS {
+        if let Err(problems) = Config::parse(text, Path::new("/etc/mailrook/mailrook.toml")) {
+            panic!("{problems}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! JSON, metrics and routes of released versions, which later ones go on having.
 //!
-//! `tests/released` lists them as the versions of commits fa0d0e2 and f856f89 had them: the fields that each command gave, and the
-//! metrics of a server, with their labels.
+//! `tests/released` lists the fields that each command gave, and the metrics of a server, with their
+//! labels.
 
 use std::{
     collections::BTreeSet,
