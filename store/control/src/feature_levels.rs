@@ -4,6 +4,8 @@ use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
 
 /// Range of cluster feature levels that this version supports.
 ///
+/// Levels up to 13 are released, and so frozen: a new log command or wire message needs a new level.
+///
 /// | level | new in it |
 /// |---|---|
 /// | 1 | the first release |
