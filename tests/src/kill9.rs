@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::bench::System;
 use crate::harness::{Account, Node, Ports, wait_until};
 use crate::ledger::Violation;
+use crate::peer::Peer;
 pub use crate::worker::Job;
 use crate::worker::Worker;
 
@@ -48,17 +48,15 @@ impl Victim for Node {
     }
 }
 
-impl Victim for System {
+impl Victim for Peer {
     fn ports(&self) -> Ports {
-        System::ports(self)
+        Peer::ports(self)
     }
     fn accounts(&self) -> Vec<Account> {
-        (0..self.account_count())
-            .map(|n| self.account(n).clone())
-            .collect()
+        Peer::accounts(self)
     }
     fn kill9(&mut self) -> io::Result<()> {
-        System::kill9(self)
+        Peer::kill9(self)
     }
     fn start_again(&mut self) -> io::Result<()> {
         self.restart()

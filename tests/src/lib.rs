@@ -10,13 +10,12 @@
 //! - [`ldap`]: slapd and Samba as sources of accounts.
 //! - [`old_server`]: Dovecot, Cyrus and Courier as servers to migrate from.
 //! - [`outside`]: other mail systems and the DNS, beside a cluster's nodes.
-//! - [`mod@bench`]: the loads, the peers (Postfix and Dovecot) and the table.
+//! - [`peer`]: Postfix and Dovecot, as the servers to compare with.
 //!
 //! *Architecture Invariant:* this crate shares no code with the crates under test. It knows
 //! Mailrook only by its sockets, its command line and its exit codes, so that a mistake in a shared
 //! parser cannot hide itself.
 
-pub mod bench;
 pub mod client;
 pub mod cluster;
 pub mod corpus;
@@ -26,5 +25,6 @@ pub mod ldap;
 pub mod ledger;
 pub mod old_server;
 pub mod outside;
+pub mod peer;
 pub mod script;
 pub mod worker;

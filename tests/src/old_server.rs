@@ -26,9 +26,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
-use crate::bench::{MAIL_UID, certificates, run_command, unpack_packages};
 use crate::client::{Imap, quoted};
 use crate::harness::{Account, Guard, HeldPorts, Ports, ProcessTree, wait_for_port, wait_until};
+use crate::peer::{MAIL_UID, certificates, run_command, unpack_packages};
 
 /// Login name of the administrator who may act as any user: by SASL PLAIN with the user as
 /// authorization identity, and at Dovecot also as `user*master`.

@@ -15,11 +15,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mailrook_tests::bench::FilledCluster;
 use mailrook_tests::client::{Fetch, Reply, fetches};
 use mailrook_tests::cluster::{
-    Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, Probe, Rounds, Seen,
-    Service, is_excused, run_rounds,
+    Burst, Clients, Cluster, ClusterOptions, DISK_RESERVE_MEBIBYTES, Fault, FilledCluster, Probe,
+    Rounds, Seen, Service, is_excused, run_rounds,
 };
 use mailrook_tests::harness::{is_long, wait_until};
 use mailrook_tests::worker::Job;

@@ -4,8 +4,7 @@ mod node;
 mod proc;
 mod shared;
 
-pub(crate) use node::Guard;
-pub use node::{Account, DevInfo, Node, NodeInfo, NodeOptions, Ports, mailrook_bin};
+pub use node::{Account, DevInfo, Guard, Node, NodeInfo, NodeOptions, Ports, mailrook_bin};
 pub use proc::{ProcessTree, Usage, cpu_ns, cpu_of_self_ms, pss_kib, raise_file_limit};
 pub use shared::{Fixture, Shared, mail};
 
@@ -114,4 +113,28 @@ pub fn wait_until(timeout: Duration, what: &str, mut done: impl FnMut() -> bool)
         }
         thread::sleep(pause);
     }
+}
+
+/// Runs `work(index)` in this many threads; returns the results in order, or the first error.
+pub fn in_parallel<T: Send>(
+    threads: usize,
+    work: impl Fn(usize) -> io::Result<T> + Sync,
+) -> io::Result<Vec<T>> {
+    thread::scope(|scope| {
+        let handles: Vec<_> = (0..threads)
+            .map(|index| {
+                scope.spawn({
+                    let work = &work;
+                    move || work(index)
+                })
+            })
+            .collect();
+        handles
+            .into_iter()
+            .map(|h| {
+                h.join()
+                    .unwrap_or_else(|_| Err(io::Error::other("a load thread panicked")))
+            })
+            .collect()
+    })
 }

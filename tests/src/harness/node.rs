@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::env;
+use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -148,10 +149,11 @@ pub struct Node {
 
 /// Ends a process group, and removes its folder, when this process has ended, as a server that all
 /// tests of a binary share is never dropped. It is a shell that waits for the end of its input.
-pub(crate) struct Guard(Child);
+pub struct Guard(Child);
 
 impl Guard {
-    pub(crate) fn new(group: u32, folder: Option<&Path>) -> io::Result<Self> {
+    /// Guards the process group until this value is dropped.
+    pub fn new(group: u32, folder: Option<&Path>) -> io::Result<Self> {
         let script =
             r#"cat >/dev/null; kill -s KILL -- "-$1" 2>/dev/null; [ -z "$2" ] || rm -rf -- "$2""#;
         let mut shell = Command::new("/bin/sh");
@@ -251,7 +253,7 @@ impl Node {
             options.base_port = Some(held.base);
             ports = Some(held);
         }
-        let (child, info) = launch(&options, &data, &log)?;
+        let (child, info) = launch(&options, &[], &data, &log)?;
         let guard = Guard::new(child.id(), own_data.as_ref().map(TempDir::path))?;
         Ok(Self {
             guard,
@@ -462,7 +464,12 @@ impl Node {
 
     /// Starts the node again on the same data and ports. It must have ended before.
     pub fn restart(&mut self) -> io::Result<()> {
-        (self.child, self.info) = launch(&self.options, &self.data, &self.log)?;
+        self.restart_under(&[])
+    }
+
+    /// Like [`Node::restart`], under `wrapper`: a program such as valgrind, with its arguments.
+    pub fn restart_under(&mut self, wrapper: &[OsString]) -> io::Result<()> {
+        (self.child, self.info) = launch(&self.options, wrapper, &self.data, &self.log)?;
         self.guard = Guard::new(self.child.id(), self._own_data.as_ref().map(TempDir::path))?;
         Ok(())
     }
@@ -532,9 +539,19 @@ impl Drop for Node {
     }
 }
 
-fn launch(options: &NodeOptions, data: &Path, log: &Path) -> io::Result<(Child, DevInfo)> {
+fn launch(
+    options: &NodeOptions,
+    wrapper: &[OsString],
+    data: &Path,
+    log: &Path,
+) -> io::Result<(Child, DevInfo)> {
     let log_file: File = OpenOptions::new().create(true).append(true).open(log)?;
     let mut command = options.command()?;
+    if let Some((program, arguments)) = wrapper.split_first() {
+        let binary = command.get_program().to_owned();
+        command = Command::new(program);
+        command.args(arguments).arg(binary);
+    }
     command
         .arg("dev")
         .arg("--json")

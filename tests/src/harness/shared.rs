@@ -10,13 +10,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{Account, Node, Ports, ProcessTree};
-use crate::bench::{System, install};
 use crate::client::Imap;
+use crate::peer::{Peer, PeerOptions, install};
 use crate::script::Script;
 
 enum Server {
     Node(Box<Node>),
-    Peer(Box<System>, tempfile::TempDir),
+    Peer(Box<Peer>, tempfile::TempDir),
 }
 
 /// A shared server.
@@ -56,10 +56,12 @@ impl Shared {
                 folder.path(),
                 std::os::unix::fs::PermissionsExt::from_mode(0o755),
             )?;
-            Server::Peer(
-                Box::new(System::start_peer_for_tests(&folder.path().join("peer"))?),
-                folder,
-            )
+            let options = PeerOptions {
+                tls: true,
+                ..PeerOptions::default()
+            };
+            let peer = Peer::start(&folder.path().join("peer"), options)?;
+            Server::Peer(Box::new(peer), folder)
         } else {
             Server::Node(Box::new(Node::start(1)?))
         };
@@ -116,7 +118,10 @@ impl Shared {
             Server::Node(node) if index == 0 => Ok(node.account(0).clone()),
             // On demand, as each password takes a hash, and most suites need few accounts.
             Server::Node(node) => node.add_account(&format!("user{}", index + 1)),
-            Server::Peer(peer, _) => Ok(peer.account(index).clone()),
+            Server::Peer(peer, _) => {
+                let accounts = peer.accounts();
+                Ok(accounts[index % accounts.len()].clone())
+            }
         };
         Fixture {
             server: self,

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use super::{OldServer, create_owned, programs};
-use crate::bench::MAIL_UID;
+use crate::peer::MAIL_UID;
 
 const PACKAGES: [&str; 2] = ["courier-imap", "courier-pop"];
 

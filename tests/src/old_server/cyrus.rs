@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{MASTER_PASSWORD, MASTER_USER, OldServer, create_owned, programs};
-use crate::bench::{MAIL_UID, run_command};
 use crate::client::{Imap, quoted};
+use crate::peer::{MAIL_UID, run_command};
 
 const PACKAGES: [&str; 3] = ["cyrus-imapd", "cyrus-pop3d", "sasl2-bin"];
 

@@ -5,8 +5,8 @@ use std::io;
 use std::process::Command;
 
 use super::{MASTER_PASSWORD, MASTER_USER, OldServer};
-use crate::bench::MAIL_UID;
 use crate::harness::Ports;
+use crate::peer::MAIL_UID;
 
 pub(super) fn configure(server: &mut OldServer) -> io::Result<()> {
     let last = server.ports.managesieve;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use rustix::process::geteuid;
 
 use super::services::Services;
-use crate::bench::uid_of;
 use crate::cluster::{ServerCertificate, Space};
 use crate::harness::ProcessTree;
+use crate::peer::uid_of;
 
 /// User ID that owns the received mail: `mail` on every Debian system (base-passwd: uid and gid 8).
 const MAIL_UID: u32 = 8;

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::services::Services;
-use crate::bench::uid_of;
 use crate::client::wire_error;
 use crate::cluster::Space;
 use crate::harness::ProcessTree;
+use crate::peer::uid_of;
 
 const REDIS_PORT: u16 = 6379;
 const CHECK_PORT: u16 = 11333;

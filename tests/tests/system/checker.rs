@@ -8,9 +8,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mailrook_tests::bench::{Kind, System, install};
 use mailrook_tests::harness::{Account, Ports};
 use mailrook_tests::kill9::{Plan, Victim, run};
+use mailrook_tests::peer::{Peer, PeerOptions, install};
 use rustix::process::geteuid;
 
 fn folder(name: &str) -> tempfile::TempDir {
@@ -39,7 +39,7 @@ fn dovecot_keeps_what_it_acknowledged() {
     assert!(geteuid().is_root(), "[skip: needs root]");
     install().unwrap();
     let folder = folder("checker-");
-    let mut dovecot = System::start(Kind::Maildir, &folder.path().join("d")).unwrap();
+    let mut dovecot = Peer::start(&folder.path().join("d"), PeerOptions::default()).unwrap();
     let report = run(&mut dovecot, &plan()).unwrap();
     println!("{report}");
     assert!(report.kept > 100, "{report}");
@@ -47,7 +47,7 @@ fn dovecot_keeps_what_it_acknowledged() {
 }
 
 /// A server that loses one message between the kill and the restart.
-struct Careless(System);
+struct Careless(Peer);
 
 impl Victim for Careless {
     fn ports(&self) -> Ports {
@@ -94,7 +94,8 @@ fn one_message_lost_is_found() {
     assert!(geteuid().is_root(), "[skip: needs root]");
     install().unwrap();
     let folder = folder("careless-");
-    let mut victim = Careless(System::start(Kind::Maildir, &folder.path().join("d")).unwrap());
+    let mut victim =
+        Careless(Peer::start(&folder.path().join("d"), PeerOptions::default()).unwrap());
     let report = run(&mut victim, &plan()).unwrap();
     println!("{report}");
     assert!(

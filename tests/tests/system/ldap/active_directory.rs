@@ -1,6 +1,6 @@
 //! Samba as a domain controller. One test, as provisioning takes longer than all its parts.
 
-use mailrook_tests::bench::in_parallel;
+use mailrook_tests::harness::in_parallel;
 use mailrook_tests::ldap::{LdapTools, Samba};
 
 use crate::ldap::manual;

@@ -5,8 +5,8 @@ use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use mailrook_tests::bench::in_parallel;
 use mailrook_tests::client::{Conn, Jmap, Pop3, Smtp, wire_error};
+use mailrook_tests::harness::in_parallel;
 use mailrook_tests::ldap::{Slapd, SlapdOptions};
 use mailrook_tests::outside::Authority;
 

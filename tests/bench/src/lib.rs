@@ -1,0 +1,272 @@
+//! The benchmark: the same loads on Postfix with Dovecot and on Mailrook, in turn, in one run.
+//!
+//! Rules: A B A B A B and medians; fsync on for both; no TLS on either; the peer's best
+//! setup counts; the load generator's own processor time is printed, to show when it was the limit;
+//! the machine is named. A load that fills mailboxes starts every server afresh in every round.
+//!
+//! Measurements of a cluster alone have a file for each promise, with its table: `fail_over`,
+//! `survive` (sessions), `come_back` (mail programs whose own node is lost), `proxy` (access through
+//! another node, idle connections), `moves` (mailboxes between shards) and `growth` (cost of a node
+//! as the cluster grows). `size` measures one server as its mailboxes and its directory
+//! grow, `backup` what backups and restores cost, `migration` moving in from Dovecot, `jmap`
+//! JMAP beside Cyrus, and `ldap` syncs and logins with slapd. `instructions` counts the server's
+//! instructions per operation, which do not depend on the machine's load.
+//!
+//! *Architecture Invariant:* no crate depends on this one, and it shares no code with the crates that
+//! it measures. Tools that tests also need belong in `mailrook-tests`.
+
+mod backup;
+mod callgrind;
+mod catch_up;
+mod cluster;
+mod come_back;
+mod delivery_rates;
+mod fail_over;
+mod growth;
+mod instructions;
+mod jmap;
+mod latency;
+mod ldap;
+pub mod loads;
+mod migration;
+mod moves;
+mod outgoing;
+mod proxy;
+mod sample;
+mod scrub;
+mod size;
+mod stored_mail;
+mod survive;
+mod system;
+mod table;
+mod trace;
+mod xapian;
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use mailrook_tests::peer::install;
+
+pub use backup::{BACKUP_PARTS, BackupOptions, measure_backups};
+pub use catch_up::measure_catch_up;
+pub use cluster::{Bursts, cluster_table, measure_bursts, measure_idle};
+pub use come_back::{FrontEndLoss, StandStill, come_back_table, measure_come_back};
+pub use fail_over::{Event, Interruptions, fail_over_table, measure_fail_over};
+pub use growth::{ClusterCost, NodeCost, PhaseCost, SIZES, growth_table, measure_growth};
+pub use instructions::measure_instructions;
+pub use jmap::{JmapOptions, measure_jmap};
+pub use latency::measure_latency;
+pub use ldap::measure_ldap;
+pub use migration::{MIGRATION_PARTS, measure_migration};
+pub use moves::{Moves, measure_moves, moves_table};
+pub use outgoing::{PARTS, measure_outgoing};
+pub use proxy::{
+    IdleConnections, Ways, idle_connections_table, measure_idle_connections, measure_ways,
+    ways_table,
+};
+pub use sample::{Better, Meter, Metric, Reading, Sample, median};
+pub use scrub::measure_scrub;
+pub use size::{SIZE_PARTS, SizeOptions, measure_size};
+pub use stored_mail::{measure_garbage_collection, measure_start_up};
+pub use survive::{Blow, Stalls, Work, measure_survival, survival_table};
+pub use system::{Kind, System, disk_bytes};
+pub use table::{Row, json, markdown};
+pub use trace::measure_trace;
+
+use loads::{Fresh, Load};
+
+/// Options of a run.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Names of loads; empty for all.
+    pub only: Vec<String>,
+    /// Does a tenth of the work: this checks that a load runs, and not its speed.
+    pub quick: bool,
+    /// Leaves Mailrook out.
+    pub peer_only: bool,
+    /// Leaves the peer out.
+    pub mailrook_only: bool,
+    /// Variants of the peer to measure. A load that has none of them measures all of its own.
+    pub peers: Vec<Kind>,
+    /// Another Mailrook binary to measure in turn.
+    pub baseline: Option<PathBuf>,
+    /// Number of rounds.
+    pub rounds: usize,
+    /// Folder for the servers' data.
+    pub folder: PathBuf,
+}
+
+/// Runs the loads; returns all results in order.
+pub fn run(options: &Options, progress: &mut dyn Write) -> io::Result<Vec<Row>> {
+    let chosen: Vec<&Load> = loads::ALL
+        .iter()
+        .filter(|l| options.only.is_empty() || options.only.iter().any(|n| n == l.name))
+        .collect();
+    if let Some(unknown) = options
+        .only
+        .iter()
+        .find(|n| loads::ALL.iter().all(|l| l.name != n.as_str()))
+    {
+        let names: Vec<_> = loads::ALL.iter().map(|l| l.name).collect();
+        return Err(io::Error::other(format!(
+            "no load `{unknown}`; there are {}",
+            names.join(", ")
+        )));
+    }
+    check_baseline(options)?;
+    if !options.mailrook_only {
+        install()?;
+    }
+    let mut rows = Vec::new();
+    for load in chosen {
+        let (kinds, begin) = (kinds_of(load, options), Instant::now());
+        let samples = match load.fresh {
+            Fresh::EachRound => fresh_each_round(load, &kinds, options, progress)?,
+            Fresh::Once => prepared_once(load, &kinds, options, progress)?,
+        };
+        table::collect(load.name, load.own, samples, &mut rows);
+        writeln!(
+            progress,
+            "{}: took {} s",
+            load.name,
+            begin.elapsed().as_secs()
+        )?;
+    }
+    Ok(rows)
+}
+
+fn check_baseline(options: &Options) -> io::Result<()> {
+    if let Some(missing) = options.baseline.as_ref().filter(|path| !path.is_file()) {
+        return Err(io::Error::other(format!(
+            "no baseline binary at {}",
+            missing.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Servers that run a load, in turn.
+fn kinds_of(load: &Load, options: &Options) -> Vec<Kind> {
+    let mut kinds = load.peers.to_vec();
+    if options.mailrook_only {
+        kinds.clear();
+    } else if kinds.iter().any(|kind| options.peers.contains(kind)) {
+        kinds.retain(|kind| options.peers.contains(kind));
+    }
+    if !options.peer_only {
+        kinds.push(load.own);
+        kinds.extend(options.baseline.is_some().then_some(Kind::Baseline));
+    }
+    kinds
+}
+
+fn start(load: &Load, kind: Kind, options: &Options) -> io::Result<System> {
+    let folder = folder_of(options, kind);
+    let started = match kind {
+        Kind::Baseline => System::start_binary(load.own, &folder, options.baseline.clone()),
+        _ => System::start(kind, &folder),
+    };
+    started.map_err(|e| said(load, kind, e))
+}
+
+type Measured = Vec<(Kind, Sample)>;
+
+fn fresh_each_round(
+    load: &Load,
+    kinds: &[Kind],
+    options: &Options,
+    progress: &mut dyn Write,
+) -> io::Result<Measured> {
+    let mut measured = Vec::new();
+    for round in 1..=options.rounds {
+        for &kind in kinds {
+            let folder = folder_of(options, kind);
+            let mut system = start(load, kind, options)?;
+            measure(
+                load,
+                kind,
+                round,
+                &mut system,
+                options,
+                progress,
+                &mut measured,
+            )?;
+            drop(system);
+            fs::remove_dir_all(&folder)?;
+        }
+    }
+    Ok(measured)
+}
+
+fn prepared_once(
+    load: &Load,
+    kinds: &[Kind],
+    options: &Options,
+    progress: &mut dyn Write,
+) -> io::Result<Measured> {
+    let mut measured = Vec::new();
+    let mut systems = Vec::new();
+    for &kind in kinds {
+        writeln!(
+            progress,
+            "{}: filling the mailboxes of {}",
+            load.name,
+            kind.name()
+        )?;
+        let mut system = start(load, kind, options)?;
+        (load.prepare)(&mut system, options.quick).map_err(|e| said(load, kind, e))?;
+        systems.push((kind, system));
+    }
+    // One server's compactions and write-back must not slow another's round.
+    for (_, system) in &systems {
+        sample::settle(&system.processes());
+    }
+    rustix::fs::syncfs(fs::File::open(&options.folder)?)?;
+    for round in 1..=options.rounds {
+        for (kind, system) in &mut systems {
+            measure(load, *kind, round, system, options, progress, &mut measured)?;
+        }
+    }
+    for (kind, system) in systems {
+        drop(system);
+        fs::remove_dir_all(folder_of(options, kind))?;
+    }
+    Ok(measured)
+}
+
+fn measure(
+    load: &Load,
+    kind: Kind,
+    round: usize,
+    system: &mut System,
+    options: &Options,
+    progress: &mut dyn Write,
+    measured: &mut Measured,
+) -> io::Result<()> {
+    for sample in
+        (load.run)(system, options.quick, round as u64).map_err(|e| said(load, kind, e))?
+    {
+        let (value, unit) = (sample.value, sample.metric.unit);
+        writeln!(
+            progress,
+            "{}, round {round}, {}: {value:.2} {unit}",
+            sample.metric.name,
+            kind.name()
+        )?;
+        measured.push((kind, sample));
+    }
+    Ok(())
+}
+
+fn folder_of(options: &Options, kind: Kind) -> PathBuf {
+    Path::new(&options.folder).join(kind.name().replace([' ', ','], ""))
+}
+
+fn said(load: &Load, kind: Kind, error: io::Error) -> io::Error {
+    io::Error::new(
+        error.kind(),
+        format!("{} on {}: {error}", load.name, kind.name()),
+    )
+}

@@ -1,0 +1,305 @@
+//! The loads, one file for each kind.
+
+mod append;
+mod bodies;
+mod delivery;
+mod disk;
+mod idle;
+mod listing;
+pub(super) mod logins;
+mod mixed;
+mod pop3;
+mod rare_word;
+mod search;
+mod sieve;
+
+use std::io;
+use std::path::Path;
+
+use mailrook_tests::client::Imap;
+use mailrook_tests::corpus::{Corpus, Message};
+
+use super::callgrind::Count;
+use super::sample::Sample;
+use super::system::{Kind, System};
+pub(super) use delivery::Templates;
+
+/// Time at which the mailboxes are made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fresh {
+    /// Before each round: the load fills them.
+    EachRound,
+    /// Once, for loads that only read: to fill them each time would take longer than the load.
+    Once,
+}
+
+/// A load.
+pub struct Load {
+    /// Name for `--only`.
+    pub name: &'static str,
+    /// Description for `--list`.
+    pub what: &'static str,
+    /// Variants of the peer that are measured; the better one counts.
+    pub peers: &'static [Kind],
+    /// Variant of Mailrook that is measured.
+    pub own: Kind,
+    /// Time at which the mailboxes are made.
+    pub fresh: Fresh,
+    /// Fills the mailboxes of a load that is prepared once; `true` asks for a tenth.
+    pub prepare: fn(&mut System, bool) -> io::Result<()>,
+    /// Runs one round; the number is the round's, for seeds.
+    pub run: fn(&mut System, bool, u64) -> io::Result<Vec<Sample>>,
+}
+
+/// Both mailbox formats, with default processes.
+const FORMATS: &[Kind] = &[Kind::Maildir, Kind::Mdbox];
+/// Both mailbox formats, with reused processes: the fastest variants of the peer.
+const FASTEST: &[Kind] = &[
+    Kind::Maildir,
+    Kind::Mdbox,
+    Kind::MaildirReused,
+    Kind::MdboxReused,
+];
+
+/// All loads, in the order of the table.
+pub const ALL: &[Load] = &[
+    Load {
+        name: "smtp-4k",
+        what: "SMTP in until the last message can be read over IMAP, 4 KiB, 20 sessions, 100 mailboxes",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::smtp_4k,
+    },
+    Load {
+        name: "smtp-4k-three",
+        what: "the same with three nodes, replicated; the peer is one and is not",
+        peers: FORMATS,
+        own: Kind::MailrookCluster,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::smtp_4k_three,
+    },
+    Load {
+        name: "smtp-64k",
+        what: "SMTP in until the last message can be read over IMAP, 64 KiB",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::smtp_64k,
+    },
+    Load {
+        name: "lmtp-4k",
+        what: "LMTP delivery, 4 KiB, 20 sessions, 100 mailboxes",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::lmtp_4k,
+    },
+    Load {
+        name: "lmtp-64k",
+        what: "the same, 64 KiB",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::lmtp_64k,
+    },
+    Load {
+        name: "lmtp-hot",
+        what: "LMTP delivery, 4 KiB, 20 sessions, one mailbox",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: delivery::lmtp_hot,
+    },
+    Load {
+        name: "lmtp-sieve",
+        what: "LMTP delivery, 4 KiB, 20 sessions, 100 mailboxes, each with a script of 30 rules",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: sieve::run,
+    },
+    Load {
+        name: "append",
+        what: "APPEND, 20 sessions, real sizes",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: append::run,
+    },
+    Load {
+        name: "logins",
+        what: "AUTHENTICATE PLAIN and LOGOUT, 20 clients",
+        peers: &[Kind::Maildir, Kind::MaildirReused],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: nothing,
+        run: logins::run,
+    },
+    Load {
+        name: "mixed",
+        what: "mixed IMAP commands in imaptest's proportions, 30 sessions on 15 mailboxes",
+        peers: FASTEST,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: mixed::run,
+    },
+    Load {
+        name: "reading",
+        what: "IMAP commands of sessions that stay, mostly reading, 30 sessions on 15 mailboxes",
+        peers: FASTEST,
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: mixed::reading,
+    },
+    Load {
+        name: "listing",
+        what: "SELECT and FETCH 1:* (UID FLAGS) on 100,000 messages, cold and warm",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: listing::prepare,
+        run: listing::run,
+    },
+    Load {
+        name: "bodies",
+        what: "FETCH BODY.PEEK[] of 98 MB, one client and eight",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: bodies::prepare,
+        run: bodies::run,
+    },
+    Load {
+        name: "search",
+        what: "SEARCH TEXT and BODY on 10,000 messages, absent and present word",
+        peers: &[Kind::MdboxXapian],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: search::prepare,
+        run: search::run,
+    },
+    Load {
+        name: "rare-word",
+        what: "SEARCH TEXT for rare words in 100,000 messages, after a restart and repeated",
+        peers: &[Kind::MdboxXapian],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: rare_word::prepare,
+        run: rare_word::run,
+    },
+    Load {
+        name: "pop3",
+        what: "POP3 RETR of all mail, one client and four",
+        peers: FORMATS,
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: pop3::prepare,
+        run: pop3::run,
+    },
+    Load {
+        name: "idle",
+        what: "memory per idle IMAP connection at 1,000 and 10,000, after SELECT and IDLE",
+        peers: &[Kind::Maildir],
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: idle::run,
+    },
+    Load {
+        name: "disk",
+        what: "disk used per GB of mail",
+        peers: &[Kind::MdboxZstd],
+        own: Kind::Mailrook,
+        fresh: Fresh::EachRound,
+        prepare: nothing,
+        run: disk::run,
+    },
+];
+
+/// A load whose instructions are counted.
+pub(super) struct CountedLoad {
+    /// Name for `--only`: that of the timed load with the same operations.
+    pub name: &'static str,
+    /// Unit of work.
+    pub operation: &'static str,
+    /// Counts on a fresh server, and writes the profile to the path; `true` asks for a tenth.
+    pub count: fn(&mut System, bool, &Path) -> io::Result<Count>,
+}
+
+/// Seed of the counted loads: that of a timed load's first round.
+const COUNT_SEED: u64 = 1;
+
+/// All counted loads, in the order of their table.
+pub(super) const COUNTED: &[CountedLoad] = &[
+    CountedLoad {
+        name: "reading",
+        operation: "command",
+        count: mixed::count_reading,
+    },
+    CountedLoad {
+        name: "mixed",
+        operation: "command",
+        count: mixed::count,
+    },
+    CountedLoad {
+        name: "lmtp-4k",
+        operation: "message",
+        count: delivery::count_lmtp_4k,
+    },
+    CountedLoad {
+        name: "append",
+        operation: "message",
+        count: append::count,
+    },
+];
+
+fn nothing(_: &mut System, _: bool) -> io::Result<()> {
+    Ok(())
+}
+
+/// Amount of work: all of it, or a tenth.
+fn amount(full: usize, quick: bool) -> usize {
+    if quick { full.div_ceil(10) } else { full }
+}
+
+/// Appends messages with as few commands as the server accepts, up to 1 MiB each.
+fn append_all(imap: &mut Imap, mailbox: &str, messages: &[Message]) -> io::Result<()> {
+    let mut batch: Vec<(&str, &[u8])> = Vec::new();
+    let mut octets = 0;
+    for message in messages {
+        if !batch.is_empty() && (octets + message.bytes.len() > 1 << 20 || batch.len() >= 500) {
+            imap.append_many(mailbox, &batch)?;
+            (batch, octets) = (Vec::new(), 0);
+        }
+        octets += message.bytes.len();
+        batch.push(("", &message.bytes));
+    }
+    if batch.is_empty() {
+        Ok(())
+    } else {
+        imap.append_many(mailbox, &batch).map(drop)
+    }
+}
+
+/// Realistic mail with this many octets in all; no message is larger than `bytes_max`.
+fn mail_of(seed: u64, octets: usize, bytes_max: usize) -> Vec<Message> {
+    let mut corpus = Corpus::new(seed);
+    let (mut messages, mut made) = (Vec::new(), 0);
+    while made < octets {
+        let message = corpus.message_up_to(bytes_max);
+        made += message.bytes.len();
+        messages.push(message);
+    }
+    messages
+}
