@@ -1,21 +1,17 @@
 #!/usr/bin/env bash
 # Packages an existing binary: creates mailrook_VERSION_ARCHITECTURE.deb and mailrook-mta_VERSION_all.deb in DIRECTORY, and prints
 # their paths. `./mailrook-dev package` builds the binary and then runs this script.
-#
-# With --trial, the binary may link to libraries that no Debian package provides, as test builds do, and the packages are not compressed.
 set -euo pipefail
 
 fail() { printf 'package.sh: %s\n' "$*" >&2; exit 1; }
 
-trial=
-if [ "${1:-}" = --trial ]; then trial=1 && shift; fi
-[ $# = 2 ] || fail "usage: package.sh [--trial] PROGRAM DIRECTORY"
+[ $# = 2 ] || fail "usage: package.sh PROGRAM DIRECTORY"
 program=$(realpath "$1") folder=$(realpath -m "$2")
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
 version=$("$program" --version) || fail "$program does not run on this machine"
 version=${version##* }
-if [ -z "$trial" ] && ldd "$program" | grep -q librocksdb; then
+if ldd "$program" | grep -q librocksdb; then
     fail "$program links to a shared RocksDB library that no Debian package provides: use ./mailrook-dev package"
 fi
 
@@ -56,7 +52,7 @@ mailrook ($version-1) unstable; urgency=medium
 END
 
 log=$work/log
-if ! (cd "$source" && MAILROOK_TRIAL=$trial DEB_BUILD_OPTIONS=${trial:+noautodbgsym} DEB_RULES_REQUIRES_ROOT=no debian/rules binary) >"$log" 2>&1; then
+if ! (cd "$source" && DEB_BUILD_OPTIONS='' DEB_RULES_REQUIRES_ROOT=no debian/rules binary) >"$log" 2>&1; then
     tail -n 20 "$log" >&2
     fail "building the package failed; see the log above"
 fi

@@ -1,12 +1,6 @@
-//! The Debian packages: well-formed, and usable by an administrator, with their files for fail2ban
-//! and Grafana.
+//! The Debian package's files for fail2ban and Grafana.
 
-use std::{
-    fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, os::unix::fs::MetadataExt, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
@@ -27,59 +21,6 @@ fn run(command: &mut Command) -> String {
         output.status
     );
     text
-}
-
-#[test]
-fn the_packages_are_right_and_live_well() {
-    let folder = tempfile::tempdir().unwrap();
-    // The package has no debug information, but dwz would optimise all of it before it is removed.
-    let stripped = tempfile::tempdir().unwrap();
-    let program = stripped.path().join("mailrook");
-    run(Command::new("strip")
-        .args(["--strip-debug", "-o"])
-        .arg(&program)
-        .arg(env!("CARGO_BIN_EXE_mailrook")));
-    // Relative to the folder where cargo runs tests.
-    run(Command::new("dist/package.sh")
-        .arg("--trial")
-        .arg(&program)
-        .arg(folder.path()));
-    let entries = folder.path().read_dir().unwrap();
-    let packages: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(packages.len(), 2, "{packages:?}");
-
-    let list = |package| run(Command::new("dpkg-deb").arg("--contents").arg(package));
-    let contents: String = packages.iter().map(list).collect();
-    for file in [
-        "./etc/fail2ban/filter.d/mailrook.conf",
-        "./etc/fail2ban/jail.d/mailrook.conf",
-        "./usr/share/mailrook/grafana/mailrook.json",
-    ] {
-        assert!(contents.contains(file), "{file}");
-    }
-
-    // Test builds link RocksDB dynamically, from a folder of this machine. Trial packages are not compressed.
-    let suppressed = "custom-library-search-path,\
-                      uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball";
-    // These checks are slow, and none of their tags is an error.
-    let skipped = "binaries/spelling,files/contents/line-length,files/encoding";
-    run(Command::new("lintian")
-        .args(["--dont-check-part", skipped])
-        .args(["--fail-on", "error", "--suppress-tags", suppressed])
-        .args(&packages));
-
-    let is_root = rustix::process::geteuid().is_root();
-    assert!(is_root, "[skip: needs root to install the packages]");
-    let isolated = ["--mount", "--net", "--pid", "--fork", "--kill-child"];
-    let scripts = Path::new("tests/program/package");
-    let text = run(Command::new("unshare")
-        .args(isolated)
-        .arg(scripts.join("root.sh"))
-        .arg(scripts.join("life.sh"))
-        .arg(folder.path())
-        // The mount point is below the temporary folder, and removed with it.
-        .env("TMPDIR", folder.path()));
-    assert!(text.contains("\nall is well\n"), "{text}");
 }
 
 /// Address that clients try to get banned through their user names.
@@ -145,6 +86,7 @@ fn from_journal(output: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn fail2ban_filter_matches_the_client_and_no_forged_address() {
     let folder = tempfile::tempdir().unwrap();
     let configuration = folder.path().join("fail2ban");
@@ -195,6 +137,7 @@ fn fail2ban_filter_matches_the_client_and_no_forged_address() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn dashboard_queries_parse_and_use_existing_metrics() {
     let dashboard = fs::read_to_string("dist/grafana/mailrook.json").unwrap();
     let panels = serde_json::from_str::<Value>(&dashboard).unwrap()["panels"].take();

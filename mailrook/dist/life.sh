@@ -56,9 +56,6 @@ chown mailrook /etc/mailrook/tls/privkey.pem
 } >/etc/mailrook/mailrook.toml
 check "the example is a right configuration" mailrook config check
 install -d -o mailrook -g mailrook -m 0700 /var/lib/mailrook
-# A program that was built for tests has RocksDB in the cache of whoever built it, which may be closed to others.
-path=$(ldd /usr/bin/mailrook | awk '/librocksdb/ { print $3 }')
-while [ -n "${path#/}" ]; do path=$(dirname "$path") && chmod a+x "$path"; done
 as_mailrook mailrook serve 2>/packages/log &
 server=$!
 for _ in $(seq 300); do mailrook status --ready >/dev/null 2>&1 && break; sleep 0.2; done
