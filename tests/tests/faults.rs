@@ -4,7 +4,7 @@
 //! missing.
 //!
 //! `MAILROOK_FAULT_ROUNDS=200` sets the length, `MAILROOK_FAULT_SEED=n` repeats a run, and
-//! `--ignored` runs five nodes. A test of the test injects a fault: the same load and the same
+//! `--long` runs five nodes. A test of the test injects a fault: the same load and the same
 //! checks must detect nodes that acknowledge before they have written.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
@@ -170,11 +170,13 @@ fn strikes_the_leader(fault: fn(usize) -> Fault, lasts: Duration) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_that_hears_nobody() {
     strikes_the_leader(Fault::Deafen, SILENT);
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_that_nobody_hears() {
     strikes_the_leader(Fault::Mute, SILENT);
 }
@@ -198,6 +200,7 @@ fn assert_ready(cluster: &Cluster, node: usize) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -232,6 +235,7 @@ fn takes_mail(cluster: &Cluster, node: usize) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
     let _alone = Shared::get_none();
     let options = ClusterOptions {
@@ -290,6 +294,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_with_a_slow_disk() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -305,6 +310,7 @@ fn a_leader_with_a_slow_disk() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_whose_clock_jumps_by_a_day() {
     strikes_the_leader(
         |leader| Fault::Clock(leader, 86_400),
@@ -317,6 +323,7 @@ fn a_leader_whose_clock_jumps_by_a_day() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_follower_that_is_paused() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -331,6 +338,7 @@ fn a_follower_that_is_paused() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_whose_disk_is_full_says_so_and_comes_back() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
@@ -354,6 +362,7 @@ fn a_leader_whose_disk_is_full_says_so_and_comes_back() {
 
 /// Equal nodes fill up together. Then no node can take over, and only removed mail frees space.
 #[test]
+#[ignore = "needs --system"]
 fn mail_is_removed_while_all_disks_are_full() {
     const MAIL: &[u8] = b"Subject: room\r\n\r\n";
     let mut shared = Shared::get();
@@ -460,6 +469,7 @@ fn a_full_node_recovers_by_itself_once_mail_is_deleted() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_node_joins_and_one_leaves_while_another_dies() {
     // Not the shared cluster, as its nodes change.
     let _alone = Shared::get_none();
@@ -482,6 +492,7 @@ fn until(done: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_new_replica_catches_up_with_its_progress_in_every_status() {
     let mut cluster = Cluster::start(ClusterOptions {
         nodes: 1,
@@ -557,6 +568,7 @@ fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
 
 /// Sends a burst of messages and kills the leader in between: none may be lost.
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_killed_in_a_burst_of_messages() {
     let messages: usize = if is_long() { 2_000 } else { 600 };
     let mut shared = Shared::get();
@@ -652,17 +664,20 @@ fn is_new(reply: &Reply) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_paused_leader_that_goes_on_reads_nothing_stale() {
     // The order of events differs each time.
     (0..if is_long() { 10 } else { 1 }).for_each(|_| reads_nothing_stale(Fault::Pause));
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_that_is_cut_off_reads_nothing_stale() {
     reads_nothing_stale(Fault::Isolate);
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn random_faults_lose_double_and_resurrect_nothing() {
     at_random(3, rounds_wanted(3));
 }
@@ -728,6 +743,7 @@ fn at_random(nodes: usize, rounds: u32) {
 /// Runs the same load and checks on a cluster whose nodes acknowledge before they have written: a
 /// power failure then loses the last changes.
 #[test]
+#[ignore = "needs --system"]
 fn a_planted_acknowledgement_before_fsync_is_caught() {
     const POWER_CUTS_MAX: usize = 5;
     let _alone = Shared::get_none();

@@ -294,6 +294,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs --system"]
     fn a_new_disk_is_given_to_the_user() {
         assert!(is_root(), "[skip: needs root]");
         let nobody = UnixIdentity::find(Some("nobody")).unwrap();

@@ -157,6 +157,7 @@ fn text(changes: &CombinedChanges) -> &str {
 
 /// The first one signs with the strictest canonicalization, in which every octet counts, and the second one verifies.
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn opendkim_verifies_what_opendkim_signed() {
     let (signer, verifier) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let key = signer.path().join("key.pem");
@@ -216,6 +217,7 @@ fn openssl(arguments: &[&str], made: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn libmilter_hears_and_changes_everything() {
     let dir = tempfile::tempdir().unwrap();
     write(&dir, "everything.py", include_str!("peers/everything.py"));
@@ -270,6 +272,7 @@ async fn start_rspamd() -> Peer {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rspamd_judges_by_the_envelope() {
     let peer = start_rspamd().await;
     let mut session = visit(vec![peer.settings(HookProtocol::Rspamd {
@@ -332,6 +335,7 @@ async fn rspamd_judges_by_the_envelope() {
 
 /// Real programs also reply to probes without a message: a stopped one is noticed, and so is its return.
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn what_is_stopped_is_not_asked_until_it_goes_on() {
     let milter = tempfile::tempdir().unwrap();
     write(

@@ -5,6 +5,7 @@ use std::{env, path::PathBuf, process::Command};
 use crate::harness::outcome;
 
 #[test]
+#[ignore = "needs --system"]
 fn generated_requests_get_documented_responses() {
     assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let default = || env::home_dir().unwrap().join(".cache/mailrook/clients");

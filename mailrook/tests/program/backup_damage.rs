@@ -222,6 +222,7 @@ fn damage(backup: &Path, seed: usize) -> String {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn damage_to_one_file_is_named_survived_and_repaired() {
     let is_long = env::var_os("MAILROOK_LONG").is_some();
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
@@ -287,6 +288,7 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
     let mut site = Site::start();
 

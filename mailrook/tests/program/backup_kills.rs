@@ -264,6 +264,7 @@ fn restore_from_killed_server(node: &mut Node, user: &str, restore: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn backups_and_restores_outlive_their_processes() {
     let count = match std::env::var_os("MAILROOK_LONG") {
         Some(_) => 3,

@@ -28,6 +28,7 @@ fn letters(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_comes_back_from_a_bucket() {
     let server = SeaweedFs::start();
     let login = |secret: &'static str| {

@@ -53,6 +53,7 @@ fn expired_certificate(folder: &Path, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_server_gets_its_certificate_by_itself() {
     let authority = TestAuthority::start(Duration::from_secs(86_400));
     let folder = tempfile::tempdir().unwrap();

@@ -140,6 +140,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
     let mut site = Site::start(1);
     site.first().done(&["domain", "add", "example.test"]);
@@ -172,6 +173,7 @@ fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn nodes_meet_with_expired_and_with_future_certificates() {
     let mut site = Site::start(3);
     // Eleven years on, the CA has expired as well. The third node returns after the others have renewed.

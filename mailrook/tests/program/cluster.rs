@@ -136,6 +136,7 @@ fn nobody_notices_that_a_node_dies() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn copies_are_compared_while_mail_comes_in() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let users: Vec<_> = (0..2)
@@ -200,6 +201,7 @@ fn until_all_reached(asked: &Node) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_data_directory_that_was_put_back_is_refused() {
     let mut machines = Machines::new(3);
     machines.start(3);
@@ -334,16 +336,19 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_old_copy_finds_no_majority_after_all_were_stopped() {
     an_old_copy_finds_no_majority(Node::stop);
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_old_copy_finds_no_majority_after_all_were_killed() {
     an_old_copy_finds_no_majority(Node::kill);
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_old_copy_of_the_only_voter_serves_nothing() {
     let mut machines = Machines::new(2);
     machines.start(1);

@@ -34,6 +34,7 @@ fn until_unreachable(asked: &Node, name: &str) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_lost_node_is_replaced_and_never_comes_back() {
     let mut machines = Machines::new(4);
     machines.start(3);
@@ -185,6 +186,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn added_shards_get_their_slots_once_all_nodes_know_how() {
     const MOVED: &str = "moved slots of the cluster-wide tables";
     let mut machines = Machines::new(1);
@@ -251,6 +253,7 @@ fn uid_next(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn what_lost_its_quorum_is_brought_back_from_one_copy() {
     let mut machines = Machines::new(5);
     machines.start(3);
@@ -365,6 +368,7 @@ fn until_copies_are_equal(asked: &Node) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn damage_is_mended_from_the_other_nodes() {
     let mut machines = Machines::new(3);
     machines.start(3);

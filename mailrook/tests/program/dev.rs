@@ -163,6 +163,7 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_node_that_is_killed_comes_back() {
     let mut command = mailrook(&["dev", "--nodes", "2"]);
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
@@ -192,6 +193,7 @@ fn a_node_that_is_killed_comes_back() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn nodes_that_were_started_by_hand_belong_to_it() {
     let dev = Dev::start(&["--nodes", "3"], &[]);
     let begun = Instant::now();
@@ -269,6 +271,7 @@ fn listens_on_this_machine_alone() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_programs_find_their_settings() {
     let dev = Dev::start(&[], &[]);
     let port = dev.port("https");

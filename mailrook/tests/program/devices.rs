@@ -251,6 +251,7 @@ fn failed_tls_handshakes_are_logged_with_the_client() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn cron_and_php_send_while_the_server_is_away() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let user = dev.info["accounts"][1]["user"].as_str().unwrap();
@@ -342,6 +343,7 @@ impl Spooled {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn one_who_sends_much_holds_up_nobody() {
     assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let dev = Dev::start(&["--plaintext"], &[]);

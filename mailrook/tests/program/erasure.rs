@@ -44,6 +44,7 @@ fn has_marker(machines: &Machines, node: &str, marker: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
     let mut machines = Machines::new(3);
     for node in &mut machines.nodes {

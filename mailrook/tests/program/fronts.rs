@@ -52,6 +52,7 @@ fn until_exists(imap: &mut Session, count: usize) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_node_without_a_store_serves_all_mail_whoever_dies() {
     let dev = cluster();
     let (user, password) = user_of(&dev);
@@ -125,6 +126,7 @@ fn shown(dev: &Dev, asked: usize, name: &str) -> Result<(Value, u64), String> {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_store_is_taken_up_and_given_up_again() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
@@ -168,6 +170,7 @@ fn a_store_is_taken_up_and_given_up_again() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn it_has_no_copies_and_is_removed_at_once() {
     let dev = cluster();
     let (user, password) = user_of(&dev);

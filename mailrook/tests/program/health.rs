@@ -278,6 +278,7 @@ fn unblock(cluster: &Cluster, name: &str) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn each_failure_of_backups_shows_everywhere() {
     let mut cluster = Cluster::start(|folder| {
         let key = mailrook_backup::Identity::generate().unwrap().recipient();
@@ -343,11 +344,13 @@ fn a_full_disk_is_not_also_a_logged_error() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn the_shipped_alert_rules_pass_their_tests() {
     test_rules(&Path::new(RULES).with_extension("test.yml"));
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn each_failure_of_a_node_shows_everywhere() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {
@@ -429,6 +432,7 @@ fn each_failure_of_a_node_shows_everywhere() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_automatic_hold_shows_everywhere() {
     Cluster::start(|_| String::new()).break_each(&[Failure {
         subsystem: "sending",
@@ -448,6 +452,7 @@ fn an_automatic_hold_shows_everywhere() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn each_failure_of_mail_intake_shows_everywhere() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {
@@ -499,6 +504,7 @@ fn each_failure_of_mail_intake_shows_everywhere() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_unusable_ldap_server_and_a_failed_sync_show_everywhere() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap();

@@ -20,6 +20,7 @@ virtual_alias_maps = hash:/etc/postfix/virtual
 ";
 
 #[test]
+#[ignore = "needs --system"]
 fn translation_of_debians_files_runs_against_a_server() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();

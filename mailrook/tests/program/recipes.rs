@@ -147,6 +147,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn thirty_recipes_work_on_three_nodes_and_outlast_a_kill() {
     let mut site = Site::start(3, &["alice", "bob", "carol", "dave", "erin"]);
     assert_eq!(site.recipes.len(), 30);

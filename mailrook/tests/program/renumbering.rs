@@ -100,6 +100,7 @@ fn until_saved(machines: &Machines, name: &str, port: u16) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn all_nodes_move_and_one_seed_each_is_enough() {
     let mut machines = Machines::new(5);
     machines.start(3);

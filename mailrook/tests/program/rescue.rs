@@ -134,6 +134,7 @@ fn sync(node: &Node, folder: &Path) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_comes_back_with_its_numbers() {
     let mut machines = Machines::new(2);
     let backup = machines.data("backup").display().to_string();

@@ -74,6 +74,7 @@ fn until_status_says(node: &Node, words: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn scrub_repairs_a_wrong_bit_from_the_other_nodes() {
     let machines = start_with_damage(3);
     let (first, damaged) = (&machines.nodes[0], &machines.nodes[2]);
@@ -92,6 +93,7 @@ fn scrub_repairs_a_wrong_bit_from_the_other_nodes() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn message_that_is_damaged_on_a_majority_is_read_and_repaired() {
     let mut machines = start_with_message(3);
     for number in [2, 3] {

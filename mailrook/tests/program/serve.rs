@@ -66,6 +66,7 @@ fn wait_until_it_answers(child: &mut Child, config: &Path) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn root_is_given_up() {
     assert!(is_root(), "[skip: needs root]");
     // The user `nobody` must be able to enter it.
@@ -131,6 +132,7 @@ fn root_is_given_up() {
 /// Programs that deliver over it are in the server's group, whatever umask the server was started
 /// with.
 #[test]
+#[ignore = "needs --system"]
 fn a_unix_socket_belongs_to_the_user_that_root_becomes() {
     assert!(is_root(), "[skip: needs root]");
     let folder = tempfile::tempdir().unwrap();
@@ -212,6 +214,7 @@ fn systemd_is_told() {
 
 /// A socket that systemd opened is used without changes.
 #[test]
+#[ignore = "needs --system"]
 fn sockets_come_from_systemd() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
@@ -277,6 +280,7 @@ fn a_port_in_use_is_said_before_anything_starts() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_taken_managesieve_port_does_not_stop_the_server() {
     assert!(is_root(), "[skip: needs root]");
     let folder = tempfile::tempdir().unwrap();

@@ -44,6 +44,7 @@ fn logged_in(dev: &Dev, node: usize, account: &Value) -> Session {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn sessions_are_seen_survive_and_end_wherever_they_are() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);

@@ -49,6 +49,7 @@ fn until_status_says(node: &Node, words: &str) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn two_sites_with_a_witness_fail_over_and_back() {
     let mut machines = machines_in(&["west", "east", "far"]);
     machines.start(3);
@@ -101,6 +102,7 @@ fn status_and_doctor_name_the_zone_with_a_majority() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn accounts_move_by_themselves_unless_they_are_pinned() {
     let mut machines = machines_in(&[""]);
     machines.start(1);

@@ -6,6 +6,7 @@ use std::{path::Path, process::Command};
 const EXPOSURE_MAX: f64 = 2.5;
 
 #[test]
+#[ignore = "needs --system"]
 fn the_unit_exposes_little() {
     // Relative to the folder where cargo runs tests.
     let unit = Path::new("dist/mailrook.service");

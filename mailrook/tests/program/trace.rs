@@ -40,6 +40,7 @@ fn first_account(dev: &Dev) -> (&str, &str) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn trace_logins_and_audit_outlive_their_node() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let (user, password) = first_account(&dev);

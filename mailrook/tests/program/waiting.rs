@@ -99,6 +99,7 @@ fn a_node_that_waits_for_the_others_says_so() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_node_that_waits_can_be_stopped() {
     let mut machines = Machines::new(2);
     machines.nodes[0].done(&["cluster", "init"]);
@@ -116,6 +117,7 @@ fn a_node_that_waits_can_be_stopped() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_node_that_is_cut_off_shows_what_it_knows() {
     let mut machines = Machines::new(3);
     machines.start(3);
@@ -141,6 +143,7 @@ fn a_node_that_is_cut_off_shows_what_it_knows() {
 
 /// A load balancer should avoid a node that could only reply "try later".
 #[test]
+#[ignore = "needs --system"]
 fn a_node_without_copies_says_that_it_is_cut_off() {
     // Said only if nothing worse is to be said.
     const DRAINING: &str = "draining";
@@ -167,6 +170,7 @@ fn a_node_without_copies_says_that_it_is_cut_off() {
 
 /// A load balancer must notice the stop before clients do.
 #[test]
+#[ignore = "needs --system"]
 fn a_node_that_stops_says_so_first() {
     const SHORT_PAUSE: Duration = Duration::from_secs(2);
     let mut machines = Machines::new(3);

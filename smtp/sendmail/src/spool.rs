@@ -692,6 +692,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs --system"]
     fn a_spool_of_root_is_taken_over_with_its_mail() {
         assert!(geteuid().is_root(), "[skip: needs root]");
         let folder = tempfile::tempdir().unwrap();

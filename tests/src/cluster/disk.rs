@@ -115,6 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs --system"]
     fn fills_up_and_empties() {
         let folder = tempfile::tempdir().unwrap();
         let (image, at) = (folder.path().join("image"), folder.path().join("disk"));

@@ -230,6 +230,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs --system"]
     fn cuts_are_silent_one_way_or_both_and_heal() {
         let network = Network::new(3).unwrap();
         (0..3).for_each(|node| echo(&network, node));
@@ -257,6 +258,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs --system"]
     fn packets_are_lost_at_random() {
         let network = Network::new(2).unwrap();
         echo(&network, 1);

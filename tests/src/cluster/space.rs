@@ -147,6 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs --system"]
     fn each_has_a_loopback_of_its_own() {
         let (one, two) = (Space::new().unwrap(), Space::new().unwrap());
         let listen = || TcpListener::bind("127.0.0.1:143").unwrap();
@@ -159,6 +160,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs --system"]
     fn a_mount_stays_inside() {
         let (space, folder) = (Space::new().unwrap(), tempfile::tempdir().unwrap());
         let at = folder.path().to_str().unwrap();

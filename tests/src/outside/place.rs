@@ -111,6 +111,7 @@ mod tests {
     /// Tests this setup alone: Postfix sends itself a message with TLS, and verifies its own
     /// signature with the DNS.
     #[test]
+    #[ignore = "needs --system"]
     fn postfix_signs_and_verifies() {
         let folder = tempfile::tempdir().unwrap();
         let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);

@@ -80,6 +80,7 @@ fn await_logins(old: &OldServer, service: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn dovecot_serves_its_users_through_the_proxy() {
     let (user, password) = ("ann@old.test", "secret-1");
     let account = Account {
@@ -172,6 +173,7 @@ fn dovecot_serves_its_users_through_the_proxy() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn passwords_are_learned_from_dovecot() {
     let mut old = OldServer::start(OldServerOptions {
         accounts: Vec::from(["ann", "bob", "eve", "max"].map(|name| Account {

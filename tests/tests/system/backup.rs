@@ -379,6 +379,7 @@ fn backup_status(node: &Node) -> Value {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_cluster_backs_itself_up_whichever_nodes_live() {
     let node = Node::start_with(NodeOptions {
         nodes: 3,

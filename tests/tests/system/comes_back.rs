@@ -46,6 +46,7 @@ const THUNDERBIRD: MailProgram = MailProgram {
 };
 
 #[test]
+#[ignore = "needs --system"]
 fn programs_go_on_at_another_node_and_miss_nothing() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 3,

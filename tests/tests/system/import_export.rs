@@ -422,6 +422,7 @@ fn export_then_import_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn dovecot_reads_an_exported_maildir_and_takes_an_export_over_imap() {
     let mut options = OldServerOptions::new(Software::Dovecot, 2);
     options.more = "import_environment = TZ=UTC\n".to_owned();

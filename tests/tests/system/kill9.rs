@@ -28,6 +28,7 @@ fn plan(rounds: u64) -> Plan {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn nothing_acknowledged_is_lost_or_doubled() {
     let plan = plan(4);
     let mut node = Node::start(30).unwrap();
@@ -51,6 +52,7 @@ fn nothing_acknowledged_is_lost_or_doubled() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_planted_acknowledgement_before_fsync_is_caught() {
     const NODES_MAX: u64 = 5;
     let mut options = NodeOptions {

@@ -243,6 +243,7 @@ fn a_mailbox_moves_under_its_clients() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn idle_and_notify_report_mail_after_a_move() {
     let node = cluster();
     let account = node.account(0).clone();
@@ -282,6 +283,7 @@ fn idle_and_notify_report_mail_after_a_move() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn moves_are_planned_paused_shown_and_cancelled() {
     let node = cluster();
     let users: Vec<String> = (0..3).map(|n| node.account(n).user.clone()).collect();

@@ -49,6 +49,7 @@ fn headers(mut imap: Imap, count: u32) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn every_way_in_reaches_dovecot_and_queued_mail_follows_the_home() {
     let accounts = [ANN, BOB].map(|user| Account {
         user: user.to_owned(),

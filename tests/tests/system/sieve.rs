@@ -124,6 +124,7 @@ fn is_empty(queue: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 2,
@@ -221,6 +222,7 @@ fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn users_who_are_both_away_or_forward_to_each_other_cause_no_loop() {
     let node = Node::start(4).unwrap();
     let admin = |arguments: &[&str]| {

@@ -85,6 +85,7 @@ const PROGRAMS: [Program; 6] = [
 ];
 
 #[test]
+#[ignore = "needs --system"]
 fn clients_do_not_notice_that_back_ends_die() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: PROGRAMS.len(),

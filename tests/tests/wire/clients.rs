@@ -182,8 +182,8 @@ fn fill_with_real_mail(work: &Work, seed: u64, count: usize) -> BTreeSet<String>
 /// Defines a test without TLS and one with it.
 macro_rules! both {
     ($($name:ident),*) => {
-        mod plain { $(#[test] fn $name() { super::$name(false); })* }
-        mod tls { $(#[test] fn $name() { super::$name(true); })* }
+        mod plain { $(#[test] #[ignore = "needs --system"] fn $name() { super::$name(false); })* }
+        mod tls { $(#[test] #[ignore = "needs --system"] fn $name() { super::$name(true); })* }
     };
 }
 
@@ -204,6 +204,7 @@ both!(
 );
 
 #[test]
+#[ignore = "needs --system"]
 fn sieve_connect() {
     let work = Work::new(true);
     work.run("sieve-connect", "sieve-connect.sh");
@@ -400,6 +401,7 @@ fn imapclient(tls: bool) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn jmapc() {
     let work = Work::with_mail(true, 10);
     // Other mail servers of the same tests have no JMAP.
@@ -422,6 +424,7 @@ fn imapflow(tls: bool) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn jmap_jam() {
     let work = Work::with_mail(true, 10);
     // Other mail servers of the same tests have no JMAP.

@@ -43,6 +43,7 @@ fn in_a_network(command: &str) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn keepalived_takes_what_is_written_for_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("keepalived.conf");

@@ -82,6 +82,7 @@ mod tests {
 
     /// The original program, which an administrator may use without us.
     #[test]
+    #[ignore = "needs --system"]
     fn files_are_exchanged_with_age() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();

@@ -328,6 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs --system"]
     fn a_subdirectory_created_by_root_belongs_to_the_repository_owner() {
         const NOBODY: u32 = 65_534;
         let folder = tempfile::tempdir().unwrap();

@@ -11,6 +11,7 @@ const DISK: &str = "MAILROOK_SMALL_DISK";
 
 /// Needs root, for a mount that nobody else sees and that ends with the test.
 #[test]
+#[ignore = "needs --system"]
 fn a_full_disk_is_told_and_keeps_what_it_has() {
     let disk = tempfile::tempdir().unwrap();
     let own = fs::metadata(disk.path()).unwrap().uid();

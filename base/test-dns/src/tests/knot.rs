@@ -7,6 +7,7 @@ use tokio::process::Command;
 use super::*;
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn each_kind_of_delegation_has_its_status() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);

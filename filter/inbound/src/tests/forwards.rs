@@ -224,6 +224,7 @@ fn by_others(message: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn sieve_redirect_is_sealed_and_scripts_see_the_spam_status() {
     let rig = rig().await;
     let twin = Arc::new(rig.twin.clone());
@@ -240,6 +241,7 @@ async fn sieve_redirect_is_sealed_and_scripts_see_the_spam_status() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn what_goes_on_is_sealed_and_its_signature_holds() {
     let rig = rig().await;
     let front = rig.front_with(never_twice);

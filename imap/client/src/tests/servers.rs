@@ -218,6 +218,7 @@ async fn manages_scripts(server: &OldServer, login: &Login, name: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dovecot_is_read_and_written_by_a_master_user() {
     let (mut server, login) = (OldServer::dovecot(2).unwrap(), master(MasterForm::Plain));
     reads_and_writes(&mut server, &login, "").await;
@@ -229,6 +230,7 @@ async fn dovecot_is_read_and_written_by_a_master_user() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn cyrus_is_read_and_written_by_an_administrator() {
     let (mut server, login) = (OldServer::cyrus(2).unwrap(), master(MasterForm::Plain));
     reads_and_writes(&mut server, &login, "INBOX.").await;
@@ -240,6 +242,7 @@ async fn cyrus_is_read_and_written_by_an_administrator() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn courier_is_read_and_written_by_the_user() {
     let mut server = OldServer::courier(2).unwrap();
     reads_and_writes(&mut server, &own(), "INBOX.").await;
@@ -261,6 +264,7 @@ async fn courier_is_read_and_written_by_the_user() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn certificate_must_be_trusted_and_have_the_name() {
     let server = OldServer::dovecot(1).unwrap();
     let file = |name: &str| fs::read(server.ca_file().with_file_name(name)).unwrap();
@@ -295,6 +299,7 @@ async fn certificate_must_be_trusted_and_have_the_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dovecot_learns_the_address_of_a_proxied_client() {
     let server = OldServer::dovecot(1).unwrap();
     let origin = |client: &str| Origin {
@@ -342,6 +347,7 @@ async fn dovecot_learns_the_address_of_a_proxied_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dovecot_without_acl_user_hides_the_inbox_from_the_master() {
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = "plugin {\n acl_user = master\n}\nmail_max_userip_connections = 2".to_owned();
@@ -369,6 +375,7 @@ async fn dovecot_without_acl_user_hides_the_inbox_from_the_master() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dovecot_drops_the_connection_at_a_file_with_a_wrong_size() {
     let server = OldServer::dovecot(1).unwrap();
     let mut client = imap(&server, &own()).await.unwrap();

@@ -393,6 +393,7 @@ fn decompression_is_bounded() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_users_link_to_another_users_maildir_is_refused() {
     let root = tree(&[("bob/cur/a:2,", "A: b\n")]);
     let (link, target) = (root.path().join("alice"), root.path().join("bob"));

@@ -34,6 +34,7 @@ fn is_list_of(line: &str, folder: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn exchange_placeholder_is_a_failure_unless_it_was_delivered() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
@@ -49,6 +50,7 @@ async fn exchange_placeholder_is_a_failure_unless_it_was_delivered() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn latin1_script_gets_a_note() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::new(&server, 0).await;
@@ -63,6 +65,7 @@ async fn latin1_script_gets_a_note() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn deleted_parent_that_is_listed_as_selectable_blocks_no_cutover() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -82,6 +85,7 @@ async fn deleted_parent_that_is_listed_as_selectable_blocks_no_cutover() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn incomplete_answers_delete_nothing() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -131,6 +135,7 @@ async fn incomplete_answers_delete_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn account_that_reappears_empty_deletes_nothing() {
     let mut server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -148,6 +153,7 @@ async fn account_that_reappears_empty_deletes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn verification_finds_folders_that_swapped_names_under_one_uidvalidity() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -166,6 +172,7 @@ async fn verification_finds_folders_that_swapped_names_under_one_uidvalidity() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn new_uidvalidity_after_the_cutover_duplicates_nothing() {
     let mut server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -194,6 +201,7 @@ fn remove_indexes(folder: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn message_that_the_old_server_refuses_keeps_its_original_there() {
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = "protocol imap {\n mail_plugins = acl quota\n}\nplugin {\n quota = maildir\n quota_rule = *:messages=6\n}\n".to_owned();
@@ -233,6 +241,7 @@ async fn message_that_the_old_server_refuses_keeps_its_original_there() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn acl_and_script_without_an_equivalent_are_named() {
     let server = Server::dovecot(2).unwrap();
     let mut rig = Rig::new(&server, 0).await;
@@ -308,6 +317,7 @@ async fn create_here(rig: &Rig, folder: &str, messages: &[u32]) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_expunges_nothing_from_a_virtual_folder() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -330,6 +340,7 @@ async fn rollback_expunges_nothing_from_a_virtual_folder() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() {
     let views = tempfile::tempdir().unwrap();
     fs::create_dir(views.path().join("View")).unwrap();
@@ -371,6 +382,7 @@ async fn rollback_restores_originals_that_an_unmarked_virtual_folder_expunges() 
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn failed_rename_in_a_rollback_stops_no_other_folder() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;
@@ -396,6 +408,7 @@ async fn failed_rename_in_a_rollback_stops_no_other_folder() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rebuilt_shard_is_matched_by_name_and_content() {
     let server = Server::dovecot(1).unwrap();
     let (before, mut worker) = synced(&server).await;
@@ -418,6 +431,7 @@ async fn rebuilt_shard_is_matched_by_name_and_content() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn file_that_courier_cannot_open_is_a_failure() {
     let server = Server::courier(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
@@ -435,6 +449,7 @@ async fn file_that_courier_cannot_open_is_a_failure() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_to_mbox_returns_nested_folders() {
     let mut options = OldServerOptions::new(Software::Dovecot, 1);
     options.more = "mail_location = mbox:~/mail\n".to_owned();
@@ -456,6 +471,7 @@ async fn rollback_to_mbox_returns_nested_folders() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn progress_omits_replaced_messages() {
     let server = Server::dovecot(1).unwrap();
     let (rig, mut worker) = synced(&server).await;

@@ -18,6 +18,7 @@ const FOLDERS: [&str; 5] = ["INBOX", "A", "A/a", "B", "B/a"];
 type Operation = for<'a> fn(&'a mut AccountSync) -> BoxFuture<'a, Result<SyncReport, SyncError>>;
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn nothing_is_lost_or_doubled_and_no_uid_is_reused() {
     let seeds = match env::var("MAILROOK_SYNC_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],

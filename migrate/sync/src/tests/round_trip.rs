@@ -32,6 +32,7 @@ impl Names {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dovecot_account_moves_in_and_back() {
     let names = Names {
         prefix: "",
@@ -41,6 +42,7 @@ async fn dovecot_account_moves_in_and_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn cyrus_account_moves_in_and_back() {
     let names = Names {
         prefix: "INBOX.",
@@ -50,6 +52,7 @@ async fn cyrus_account_moves_in_and_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn courier_account_moves_in_and_back() {
     let names = Names {
         prefix: "INBOX.",
@@ -367,6 +370,7 @@ async fn await_new_uid_validity() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_expunges_the_right_message_after_courier_renumbers_a_folder() {
     let server = Server::courier(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
@@ -400,6 +404,7 @@ async fn rollback_expunges_the_right_message_after_courier_renumbers_a_folder() 
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn last_delta_opens_only_changed_folders_and_does_not_log_in() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
@@ -424,6 +429,7 @@ async fn last_delta_opens_only_changed_folders_and_does_not_log_in() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn rollback_skips_a_large_range_of_uids_with_few_appends() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;
@@ -456,6 +462,7 @@ async fn rollback_skips_a_large_range_of_uids_with_few_appends() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn deposed_worker_and_existing_mail_are_refused() {
     let server = Server::dovecot(1).unwrap();
     let mut rig = Rig::imap_only(&server, 0).await;

@@ -187,6 +187,7 @@ fn is_known_difference(problem: Option<&DkimVerificationError>) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn dkim_as_python3_dkim_and_opendkim_have_it() {
     let mut rng = StdRng::seed_from_u64(SEED);
     let (messages, zone) = signed(&mut rng);
@@ -231,6 +232,7 @@ async fn dkim_as_python3_dkim_and_opendkim_have_it() {
 
 /// Chains of one to four sets, sealed in turns by Mailrook and python3-dkim, some of them changed later.
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn arc_as_python3_dkim_has_it() {
     let mut rng = StdRng::seed_from_u64(SEED);
     let mut messages: Vec<_> = (0..40).map(|_| message(&mut rng, "ours.test")).collect();

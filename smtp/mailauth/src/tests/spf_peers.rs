@@ -154,6 +154,7 @@ fn is_known_difference(zone: &Value, theirs: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn spf_as_python3_spf_has_it() {
     let mut rng = StdRng::seed_from_u64(SEED);
     let (mut known, mut differences) = (0, Vec::new());

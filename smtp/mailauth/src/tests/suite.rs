@@ -15,6 +15,7 @@ use crate::{
 const ODD_HOSTS: [&str; 2] = ["mx-colon-domain", "mx-colon-domain-ip4mapped"];
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn all_of_the_openspf_suite() {
     let scenarios = peer("suite", &json!(null));
     let mut failures = Vec::new();

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 const LATER: Duration = Duration::from_secs(86_400 + 5 * 3_600);
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn what_two_front_ends_count_is_one_report() {
     let rig = Rig::new();
     let (one, other) = (rig.front(), rig.front());

@@ -31,7 +31,7 @@ fn report(name: &str, took: Duration, bytes: usize) {
 }
 
 #[test]
-#[ignore = "measures; run it in release"]
+#[ignore = "a measurement; run it in release"]
 fn ordinary_mail() {
     let raw = typical_mail(7, SIZE);
     let derived = parse_message(&raw);

@@ -16,8 +16,18 @@ use nodes::Nodes;
 
 /// One test, as the start of a cluster takes longer than each part.
 #[test]
+fn clients_read_write_and_follow_mail() {
+    read_write_and_follow_mail();
+}
+
+#[test]
+#[ignore = "needs --system"]
 fn clients_read_write_and_follow_mail_whichever_node_dies() {
-    let mut nodes = Nodes::start();
+    nodes_die::between_all_calls(&mut read_write_and_follow_mail());
+}
+
+fn read_write_and_follow_mail() -> Nodes {
+    let nodes = Nodes::start();
     jmap_client::works(&nodes);
     principals::colleagues_are_found_with_the_same_id_and_state_at_every_node(&nodes);
     replayed_clients::send_mail(&nodes);
@@ -25,5 +35,5 @@ fn clients_read_write_and_follow_mail_whichever_node_dies() {
     sieve::script_is_shared_with_other_protocols_and_files_mail(&nodes);
     contacts::cards_are_the_same_at_every_node_and_move_with_the_account(&nodes);
     sharing::a_guest_sees_only_the_shared_mailbox_until_it_is_revoked(&nodes);
-    nodes_die::between_all_calls(&mut nodes);
+    nodes
 }

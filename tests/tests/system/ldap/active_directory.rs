@@ -14,6 +14,7 @@ const PASSWORD: &str = "First-secret-1";
 const LOCKOUT_THRESHOLD: usize = 3;
 
 #[test]
+#[ignore = "needs --system"]
 fn active_directory_page_works_and_an_old_password_locks_nobody_out() {
     Samba::with(|samba| {
         let tools = samba.tools();

@@ -15,6 +15,7 @@ const USERS: usize = 2_000;
 const KILLED: usize = 1;
 
 #[test]
+#[ignore = "needs --system"]
 fn another_node_completes_the_sync_of_a_killed_one() {
     let person = |n: usize| {
         let alias = format!("mail: alias{n}@example.test\n");

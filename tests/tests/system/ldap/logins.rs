@@ -16,6 +16,7 @@ const ALICE: &str = "alice@example.test";
 const REFUSED: &str = "AUTHENTICATIONFAILED";
 
 #[test]
+#[ignore = "needs --system"]
 fn slapd_decides_logins_on_every_protocol() {
     let entries = people(&["alice", "bob"]) + &Slapd::person("pat(ops)", "pat@example.test", "");
     let slapd = Slapd::start(SlapdOptions {

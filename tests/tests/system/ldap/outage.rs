@@ -7,6 +7,7 @@ use mailrook_tests::ldap::{Slapd, SlapdOptions};
 use crate::ldap::site::{LOCAL, LONG, Site, people};
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_and_known_logins_go_on_while_ldap_hangs() {
     let first = Slapd::start(SlapdOptions {
         entries: &people(&["alice", "bob", "carol"]),

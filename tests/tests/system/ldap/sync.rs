@@ -10,6 +10,7 @@ use crate::ldap::manual;
 use crate::ldap::site::{LOCAL, Site, people, settings, subjects};
 
 #[test]
+#[ignore = "needs --system"]
 fn accounts_and_groups_follow_slapd() {
     let referred_to = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = referred_to.local_addr().unwrap();
@@ -48,6 +49,7 @@ fn accounts_and_groups_follow_slapd() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mistyped_attribute_in_the_disabled_filter_is_reported() {
     let slapd = Slapd::start(SlapdOptions {
         entries: &people(&["bob"]),
@@ -175,6 +177,7 @@ objectclass ( 1.3.6.1.4.1.32473.2.3 NAME 'ipaUserGroup' AUXILIARY )";
 
 /// FreeIPA itself does not run here: this checks the preset and its page against its layout.
 #[test]
+#[ignore = "needs --system"]
 fn freeipa_page_works_on_a_slapd_tree_shaped_like_freeipa() {
     let container = |name: &str, parent: &str| {
         format!("dn: cn={name},{parent}dc=example,dc=org\nobjectClass: nsContainer\n\n")

@@ -72,6 +72,7 @@ fn migration_problems(site: &Site) -> usize {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
     let mut site = Site::start(Software::Dovecot, 1, 1);
     let account = site.old.accounts()[0].clone();
@@ -129,6 +130,7 @@ fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn cancelled_migration_can_start_again_or_leave_the_account_here() {
     let site = Site::start(Software::Dovecot, 1, 1);
     let account = site.old.accounts()[0].clone();

@@ -164,6 +164,7 @@ impl Scenario {
 const BOTH: [Victim; 2] = [Victim::Node, Victim::OldServer];
 
 #[test]
+#[ignore = "needs --system"]
 fn dovecot_migrates_and_rolls_back_despite_kills() {
     Scenario::new(Software::Dovecot, 2, 1).run([&BOTH[1..], &BOTH[..1], &BOTH[1..]]);
 }

@@ -11,6 +11,7 @@ use crate::outgoing::{DOMAIN, FRONTS, LONG, Shared, letter};
 const OTHER: &str = "friend@postfix.example";
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_flows_both_ways_over_tls_signed_and_verified() {
     let mut shared = Shared::get();
     let world = shared.world();

@@ -5,6 +5,7 @@ use mailrook_tests::outside::Step;
 use crate::outgoing::Shared;
 
 #[test]
+#[ignore = "needs --system"]
 fn a_refusal_comes_back_to_the_sender() {
     let mut shared = Shared::get();
     let world = shared.world();
@@ -29,6 +30,7 @@ fn a_refusal_comes_back_to_the_sender() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_domain_that_does_not_exist_is_said_at_once() {
     let mut shared = Shared::get();
     let world = shared.world();

@@ -15,6 +15,7 @@ const LARGEST: usize = 50_000_000 - 80;
 const ITS_TIME: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "needs --system"]
 fn the_largest_message_leaves_whole() {
     let mut shared = Shared::get();
     let world = shared.world();
@@ -39,6 +40,7 @@ fn the_largest_message_leaves_whole() {
 /// Queued mail is sent, which frees space; new mail is refused temporarily, and leaves no data
 /// behind.
 #[test]
+#[ignore = "needs --system"]
 fn mail_leaves_while_all_disks_are_full() {
     const QUEUED: usize = 20;
     let mut shared = Shared::get();

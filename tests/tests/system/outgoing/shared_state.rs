@@ -103,6 +103,7 @@ fn begin_messages(world: &World, node: usize, count: usize) -> usize {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_client_may_send_no_more_to_two_front_ends_than_to_one() {
     let mut shared = Shared::get();
     let world = shared.world();
@@ -141,6 +142,7 @@ fn a_client_may_send_no_more_to_two_front_ends_than_to_one() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_front_end_knows_what_one_that_is_gone_has_learnt() {
     let mut shared = Shared::get();
     let world = shared.world();

@@ -18,6 +18,7 @@ const SESSIONS: usize = 8;
 const DRAINED_WITHIN: Duration = Duration::from_secs(180);
 
 #[test]
+#[ignore = "needs --system"]
 fn what_is_refused_for_now_is_sent_again_and_once() {
     let mut shared = Shared::get();
     let world = shared.world();
@@ -36,6 +37,7 @@ fn what_is_refused_for_now_is_sent_again_and_once() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_unknown_is_no_no_when_the_dns_fails() {
     let mut shared = Shared::get();
     let world = shared.world();
@@ -55,6 +57,7 @@ fn an_unknown_is_no_no_when_the_dns_fails() {
 
 /// Messages for two domains, one of which returns slowly: neither waits for the other.
 #[test]
+#[ignore = "needs --system"]
 fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
     let queued: usize = if is_long() { 2_000 } else { 1_000 };
     let mut shared = Shared::get();
@@ -125,6 +128,7 @@ fn lost_and_doubled(remote: &Remote, count: usize) -> (usize, usize) {
 /// A user submits mail while the leaders of half of the shards are killed, and repeats it without a
 /// reply, as a mail program does. Everything acknowledged arrives once.
 #[test]
+#[ignore = "needs --system"]
 fn mail_is_taken_while_shards_have_no_leader() {
     const MESSAGES: usize = 200;
     let mut shared = Shared::get();

@@ -17,6 +17,7 @@ const DAY_SECONDS: i64 = 86_400;
 const CLOCKS_DIFFER_BY: Duration = Duration::from_millis(500);
 
 #[test]
+#[ignore = "needs --system"]
 fn a_clock_that_is_days_off_loses_no_mail() {
     let mut shared = Shared::get();
     let world = shared.world();

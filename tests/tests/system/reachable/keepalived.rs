@@ -38,6 +38,7 @@ fn start(cluster: &mut Cluster, node: usize, config: &Path) -> io::Result<Mover>
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn addresses_leave_nodes_that_fail() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {

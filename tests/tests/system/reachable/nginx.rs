@@ -4,6 +4,7 @@ use super::alone;
 use super::balanced::lead_clients_to_nodes_that_work;
 
 #[test]
+#[ignore = "needs --system"]
 fn clients_are_led_to_nodes_that_work() {
     let _turn = alone();
     lead_clients_to_nodes_that_work(|balancer, cluster| {

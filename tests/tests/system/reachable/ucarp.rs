@@ -6,6 +6,7 @@ use super::alone;
 use super::moving::{Mover, configure, folder, leave_nodes_that_fail, text};
 
 #[test]
+#[ignore = "needs --system"]
 fn addresses_leave_nodes_that_fail() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {

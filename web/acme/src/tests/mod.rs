@@ -38,6 +38,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn one_node_orders_all_serve_and_the_certificate_is_renewed() {
     let authority = TestAuthority::start(Duration::from_secs(8));
     let entries = SharedEntries::default();
@@ -67,6 +68,7 @@ async fn one_node_orders_all_serve_and_the_certificate_is_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn another_node_goes_on_with_the_order_of_one_that_died() {
     let authority = TestAuthority::start(Duration::from_secs(3_600));
     let entries = SharedEntries::default();
@@ -90,6 +92,7 @@ async fn another_node_goes_on_with_the_order_of_one_that_died() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn a_handshake_answers_and_a_failure_is_told() {
     let authority = TestAuthority::start(Duration::from_secs(3_600));
     let entries = SharedEntries::default();

@@ -49,6 +49,7 @@ async fn public_key(entries: &SharedEntries) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn nodes_with_different_cas_order_once_and_report_it() {
     let ca = TestAuthority::start(HOUR);
     let other = MockCa::start(&ca).await;
@@ -82,6 +83,7 @@ async fn nodes_with_different_cas_order_once_and_report_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn a_renewal_keeps_the_key_unless_a_new_one_is_asked_for() {
     let ca = TestAuthority::start(HOUR);
     let entries = SharedEntries::default();
@@ -111,6 +113,7 @@ async fn a_renewal_keeps_the_key_unless_a_new_one_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn a_rate_limit_stops_one_name_at_one_ca_and_stays_reported() {
     let ca = TestAuthority::start(HOUR);
     let mock = MockCa::start(&ca).await;
@@ -150,6 +153,7 @@ async fn a_rate_limit_stops_one_name_at_one_ca_and_stays_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn a_refused_key_is_reported_with_its_remedy() {
     let ca = TestAuthority::start(HOUR);
     let mock = MockCa::start(&ca).await;
@@ -166,6 +170,7 @@ async fn a_refused_key_is_reported_with_its_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn renewal_information_brings_a_renewal_forward() {
     let ca = TestAuthority::start(HOUR);
     let mock = MockCa::start(&ca).await;
@@ -201,6 +206,7 @@ async fn renewal_information_brings_a_renewal_forward() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn an_account_is_bound_to_an_external_one() {
     let key = "c2VjcmV0IG9mIHRoZSBleHRlcm5hbCBhY2NvdW50IQ";
     let ca = TestAuthority::start_with_binding(HOUR, Some(("kid-1", key)));
@@ -229,6 +235,7 @@ async fn an_account_is_bound_to_an_external_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn a_certificate_that_no_node_orders_is_reported() {
     let ca = TestAuthority::start(HOUR);
     let entries = SharedEntries::default();
@@ -251,6 +258,7 @@ async fn a_certificate_that_no_node_orders_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
     let ca = TestAuthority::start(HOUR);
     let mock = MockCa::start(&ca).await;
@@ -273,6 +281,7 @@ async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
 async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
     let ca = TestAuthority::start(HOUR);
     for (kind, requests) in [

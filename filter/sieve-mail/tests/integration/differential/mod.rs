@@ -31,6 +31,7 @@ const COMPILE_ERROR: &str = "compile error";
 const RUNTIME_ERROR: &str = "runtime error";
 
 #[test]
+#[ignore = "needs --system"]
 fn actions_and_flags_match_pigeonhole() {
     let kinds = compare(Mode::Actions, 250);
     for kind in [
@@ -41,6 +42,7 @@ fn actions_and_flags_match_pigeonhole() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn edited_headers_and_sent_mail_match_pigeonhole() {
     let kinds = compare(Mode::Messages, 100);
     for kind in ["stored", "redirected", "sent"] {
@@ -49,6 +51,7 @@ fn edited_headers_and_sent_mail_match_pigeonhole() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn damaged_scripts_compile_only_if_pigeonhole_compiles_them() {
     let kinds = compare(Mode::Syntax, 200);
     assert!(kinds.contains("compile") && kinds.contains("accepted"));
