@@ -34,15 +34,19 @@ lintian --dont-check-part binaries/spelling,files/contents/line-length,files/enc
     { cat "$work/log" >&2; fail "lintian failed; see above"; }
 say "the contents and lintian checks passed"
 
-if [ "$(id -u)" != 0 ]; then
-    say "installation, upgrade and removal were NOT tested, because that needs root. Run:"
+# The prerequisites are not installed here: whoever only wants packages should not get Postfix with them.
+obstacle=
+for program in curl ip openssl postfix systemctl; do
+    command -v "$program" >/dev/null || obstacle="$program is missing"
+done
+[ "$(id -u)" = 0 ] || obstacle="that needs root"
+[ ! -e /etc/mailrook ] || obstacle="Mailrook is installed here"
+if [ -n "$obstacle" ]; then
+    say "installation, upgrade and removal were NOT tested, because $obstacle. On a machine without Mailrook, run:"
     printf '  sudo apt-get install --no-install-recommends curl iproute2 openssl postfix systemd\n  sudo%s\n' \
         "$(printf ' %q' "$here/test-packages.sh" "$@")" >&2
     exit 0
 fi
-for program in curl ip openssl postfix systemctl; do
-    command -v "$program" >/dev/null || fail "the life cycle test needs $program: install curl, iproute2, openssl, postfix and systemd"
-done
 # root.sh creates its mount point in TMPDIR, where it is removed with the rest.
 if ! TMPDIR=$work unshare --mount --net --pid --fork --kill-child "$here/root.sh" "$here/life.sh" "$work/packages" >"$work/log" 2>&1 ||
     ! grep -qx "all is well" "$work/log"; then
