@@ -250,26 +250,47 @@ async fn move_in(rig: &mut Rig, names: &Names) {
             SCRIPT.replace("FOLDER", "Lists/Rust").as_bytes()
         );
     }
-    let listed = rig
-        .direct
-        .pop3()
-        .await
-        .unwrap()
-        .unwrap()
-        .list()
-        .await
-        .unwrap();
-    let mut stored = mail.uidls(&rig.folder("INBOX").await, None).await.unwrap();
+    assert_uidls_match_pop3(rig).await;
+}
+
+/// Asserts that each message has the UIDL under which the old server serves it.
+///
+/// POP3 order need not be UID order: Courier sorts by file name, in which the microseconds have no
+/// leading zeros, so `.M100000` comes before `.M99999`.
+async fn assert_uidls_match_pop3(rig: &Rig) {
+    let mut pop3 = rig.direct.pop3().await.unwrap().unwrap();
+    let listed = pop3.list().await.unwrap();
+    let numbers: Vec<_> = listed.iter().map(|message| message.number).collect();
+    let headers = pop3.headers(&numbers).await.unwrap();
+    pop3.quit().await;
+    let uid_of = |header: &[u8]| {
+        let header = String::from_utf8_lossy(header);
+        let mut lines = header.lines();
+        match lines.find_map(|line| line.strip_prefix("Subject: ")) {
+            Some("1") => 1,
+            Some("3") => 3,
+            Some("5") => 5,
+            Some("11") => 7,
+            // Servers differ in what they make of the 8-bit subject.
+            _ => 8_u32,
+        }
+    };
+    let mut expected: Vec<_> = (headers.into_iter().zip(&listed))
+        .map(|(header, message)| (uid_of(&header.unwrap()), message.uidl.as_str()))
+        .collect();
+    // The messages of the last delta follow those of the first pass.
+    expected.sort_by_key(|(uid, _)| *uid >= 7);
+
+    let inbox = rig.folder("INBOX").await;
+    let mut stored = rig.mail().uidls(&inbox, None).await.unwrap();
     stored.sort_by_key(|uidl| uidl.order);
-    let stored: Vec<_> = stored
+    let mut stored: Vec<_> = stored
         .iter()
         .map(|uidl| (uidl.uid.get(), uidl.uidl.as_str()))
         .collect();
-    let listed = listed.iter().map(|message| message.uidl.as_str());
-    assert_eq!(
-        stored,
-        [1, 3, 5, 7, 8].into_iter().zip(listed).collect::<Vec<_>>()
-    );
+    assert_eq!(stored, expected);
+    stored.sort_unstable();
+    assert!(stored.iter().map(|(uid, _)| *uid).eq([1, 3, 5, 7, 8]));
 }
 
 async fn work_here(rig: &mut Rig, names: &Names) {
