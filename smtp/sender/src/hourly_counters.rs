@@ -58,6 +58,7 @@ pub struct CounterName {
 /// This process's view of the hourly counters.
 pub struct HourlyCounters {
     tables: Arc<dyn SharedTables>,
+    clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     state: Mutex<State>,
     /// Lock held while local counts are added to the cluster's counters, so none is added twice.
     flushing: tokio::sync::Mutex<()>,
@@ -100,18 +101,25 @@ impl CounterName {
 
     /// Reads the cluster's count for the current hour.
     pub async fn fetch(self, tables: &dyn SharedTables) -> Result<u64, StoreError> {
-        let key = CounterKey::current(self).encode();
-        let value = tables.get(table_ids::RATES, key).await?;
-        let bytes = value.and_then(|value| <[u8; 8]>::try_from(value).ok());
-        Ok(bytes.map_or(0, u64::from_le_bytes))
+        let hour = hour_of(Timestamp::now());
+        CounterKey { name: self, hour }.fetch(tables).await
     }
 }
 
 impl HourlyCounters {
     /// Creates counters without any counts from other front ends.
     pub fn new(tables: Arc<dyn SharedTables>) -> Arc<HourlyCounters> {
+        HourlyCounters::with_clock(tables, Timestamp::now)
+    }
+
+    /// Creates counters that take the current hour from `clock`.
+    pub fn with_clock(
+        tables: Arc<dyn SharedTables>,
+        clock: impl Fn() -> Timestamp + Send + Sync + 'static,
+    ) -> Arc<HourlyCounters> {
         Arc::new(HourlyCounters {
             tables,
+            clock: Box::new(clock),
             state: Mutex::default(),
             flushing: tokio::sync::Mutex::new(()),
         })
@@ -120,7 +128,7 @@ impl HourlyCounters {
     /// Adds to a counter.
     pub fn add(self: &Arc<Self>, name: CounterName, more: u64) {
         let mut state = self.state.lock();
-        let key = CounterKey::current(name);
+        let key = self.current_key(name);
         state.counts.entry(key).or_default().not_synced += more;
         if !std::mem::replace(&mut state.is_running, true) {
             tokio::spawn(Arc::clone(self).sync());
@@ -130,27 +138,27 @@ impl HourlyCounters {
     /// Returns this process's current view of the count.
     pub fn count(&self, name: CounterName) -> u64 {
         let state = self.state.lock();
-        let count = state.counts.get(&CounterKey::current(name));
+        let count = state.counts.get(&self.current_key(name));
         count.map_or(0, |count| count.in_cluster + count.not_synced)
     }
 
     /// Reads the cluster's total, unless it is cached or a pending sync will return it.
     pub async fn refresh(&self, name: CounterName) {
-        let key = CounterKey::current(name);
+        let key = self.current_key(name);
         let known = self.state.lock().counts.get(&key).copied();
         let known = known.unwrap_or_default();
         let is_recent = (known.synced_at).is_some_and(|at| at.elapsed() < TOTAL_AGE_MAX);
         if is_recent || known.not_synced > 0 {
             return;
         }
-        let total = timeout(READ_TIMEOUT, name.fetch(&*self.tables)).await;
+        let total = timeout(READ_TIMEOUT, key.fetch(&*self.tables)).await;
         let mut state = self.state.lock();
         let count = state.counts.entry(key).or_default();
         count.synced_at = Some(Instant::now());
         // Otherwise the total may include local counts, or belong to the next hour.
         if let Ok(Ok(total)) = total
             && count.not_synced == 0
-            && key.hour == current_hour()
+            && key.hour == self.current_hour()
         {
             count.in_cluster = total.max(count.in_cluster);
         }
@@ -190,7 +198,7 @@ impl HourlyCounters {
     fn pending(&self) -> Vec<(CounterKey, u64)> {
         let mut state = self.state.lock();
         // Counters of past hours no longer limit anybody.
-        let hour = current_hour();
+        let hour = self.current_hour();
         state.counts.retain(|key, _| key.hour >= hour);
         (state.counts.iter())
             .filter(|(_, count)| count.not_synced > 0)
@@ -211,12 +219,22 @@ impl HourlyCounters {
             }
         }
     }
+
+    fn current_key(&self, name: CounterName) -> CounterKey {
+        let hour = self.current_hour();
+        CounterKey { name, hour }
+    }
+
+    fn current_hour(&self) -> i64 {
+        hour_of((self.clock)())
+    }
 }
 
 impl CounterKey {
-    fn current(name: CounterName) -> CounterKey {
-        let hour = current_hour();
-        CounterKey { name, hour }
+    async fn fetch(self, tables: &dyn SharedTables) -> Result<u64, StoreError> {
+        let value = tables.get(table_ids::RATES, self.encode()).await?;
+        let bytes = value.and_then(|value| <[u8; 8]>::try_from(value).ok());
+        Ok(bytes.map_or(0, u64::from_le_bytes))
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -238,6 +256,6 @@ impl CounterKey {
     }
 }
 
-fn current_hour() -> i64 {
-    Timestamp::now().0 / HOUR_MS
+fn hour_of(time: Timestamp) -> i64 {
+    time.0 / HOUR_MS
 }

@@ -161,18 +161,26 @@ impl SendingCounters {
 #[cfg(test)]
 mod tests {
     use mailrook_store_memory::MemoryCluster;
+    use mailrook_types::Timestamp;
     use tokio::time::sleep;
 
     use super::*;
 
     const USER: AccountId = AccountId(7);
 
+    /// Counters of two front ends whose clock stands still, so that no new hour resets them.
+    fn front_ends(processes: [MemoryCluster; 2]) -> [SendingCounters; 2] {
+        let now = Timestamp::now();
+        processes.map(|process| {
+            SendingCounters(HourlyCounters::with_clock(Arc::new(process), move || now))
+        })
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_front_end_learns_the_count_before_its_first_message() {
         let limits = SendingLimits::per_hour(3, 10);
         let twin = MemoryCluster::new();
-        let here = SendingCounters::new(Arc::new(twin.clone()));
-        let there = SendingCounters::new(Arc::new(twin.connect_process()));
+        let [here, there] = front_ends([twin.clone(), twin.connect_process()]);
         for sent in 1..=3 {
             here.count_message(USER, 1);
             sleep(Duration::from_secs(5)).await;
@@ -182,7 +190,7 @@ mod tests {
         assert!(there.check_recipient(USER, &limits, 7).is_err());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn front_ends_count_together_and_on_their_own() {
         let limits = SendingLimits {
             messages: Some(3),
@@ -190,10 +198,7 @@ mod tests {
         };
         let twin = MemoryCluster::new();
         let there = twin.connect_process();
-        let (here, there_tally) = (
-            SendingCounters::new(Arc::new(twin.clone())),
-            SendingCounters::new(Arc::new(there.clone())),
-        );
+        let [here, there_tally] = front_ends([twin.clone(), there.clone()]);
         there.set_reachable(false);
         for _ in 0..2 {
             here.count_message(USER, 2);
