@@ -19,8 +19,10 @@ use super::{GroupStateStore, read_record};
 const APPLY_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Readers that are waiting for a given log entry to be applied.
-#[derive(Default)]
-pub(super) struct EntryWaiters(Mutex<Vec<EntryWaiter>>);
+pub(super) struct EntryWaiters {
+    waiting: Mutex<Vec<EntryWaiter>>,
+    pause_max: Duration,
+}
 
 struct EntryWaiter {
     index: u64,
@@ -35,11 +37,20 @@ struct EntryWait {
     _left: Sender<()>,
 }
 
+impl Default for EntryWaiters {
+    fn default() -> EntryWaiters {
+        EntryWaiters {
+            waiting: Mutex::default(),
+            pause_max: APPLY_PAUSE_MAX,
+        }
+    }
+}
+
 impl EntryWaiters {
     fn add(&self, index: u64) -> EntryWait {
         let (arrived, arriving) = channel();
         let (leaving, left) = channel();
-        self.0.lock().push(EntryWaiter {
+        self.waiting.lock().push(EntryWaiter {
             index,
             arrived,
             left,
@@ -53,7 +64,7 @@ impl EntryWaiters {
     /// Wakes the readers that are waiting for entries up to `index`, and pauses while they take
     /// their snapshots.
     pub(super) fn notify_applied(&self, index: u64) {
-        let mut waiting = self.0.lock();
+        let mut waiting = self.waiting.lock();
         let reached: Vec<EntryWaiter> = waiting
             .extract_if(.., |waiter| waiter.index <= index)
             .collect();
@@ -61,7 +72,7 @@ impl EntryWaiters {
         for waiter in reached {
             // A send error means that the reader has given up.
             if waiter.arrived.send(()).is_ok() {
-                let _ = waiter.left.recv_timeout(APPLY_PAUSE_MAX);
+                let _ = waiter.left.recv_timeout(self.pause_max);
             }
         }
     }
@@ -70,7 +81,7 @@ impl EntryWaiters {
 impl GroupStateStore {
     /// True if a reader waits for the entry at `index`.
     pub(crate) fn is_awaited(&self, index: u64) -> bool {
-        let waiting = self.entry_waiters.0.lock();
+        let waiting = self.entry_waiters.waiting.lock();
         waiting.iter().any(|waiter| waiter.index == index)
     }
 
@@ -104,14 +115,11 @@ impl GroupStateStore {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use mailrook_kv::{KeySpace, KvWriteBatch};
 
-    use super::{
-        super::{AppliedState, tests::fresh},
-        APPLY_PAUSE_MAX,
-    };
+    use super::super::{AppliedState, tests::fresh};
     use crate::log::log_id;
 
     fn write(state: &super::GroupStateStore, index: u64) {
@@ -142,7 +150,9 @@ mod tests {
     #[test]
     fn reader_sees_the_requested_entry_during_writes() {
         let dir = tempfile::tempdir().unwrap();
-        let state = fresh(dir.path());
+        let mut state = fresh(dir.path());
+        // The writer waits for the reader, however late that is scheduled.
+        state.entry_waiters.pause_max = Duration::MAX;
         for first in (1..10_000).step_by(500) {
             let wanted = first + 250;
             std::thread::scope(|scope| {
@@ -150,17 +160,8 @@ mod tests {
                 while !state.is_awaited(wanted) {
                     std::thread::yield_now();
                 }
-                (first..wanted).for_each(|index| write(&state, index));
-                let started_at = Instant::now();
-                write(&state, wanted);
-                let is_reader_late = started_at.elapsed() >= APPLY_PAUSE_MAX;
-                (wanted + 1..first + 500).for_each(|index| write(&state, index));
-                let (index, value) = reader.join().unwrap();
-                assert_eq!(value, index.to_string());
-                assert!(
-                    index == wanted || (is_reader_late && index > wanted),
-                    "{index} instead of {wanted}"
-                );
+                (first..first + 500).for_each(|index| write(&state, index));
+                assert_eq!(reader.join().unwrap(), (wanted, wanted.to_string()));
             });
         }
     }
