@@ -10,7 +10,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -43,6 +43,14 @@ fn number_from_environment(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     let number = text.parse();
     Some(number.unwrap_or_else(|_| panic!("{name} is no number: {text}")))
+}
+
+/// Seed of the load and the faults. Only long runs explore new ones.
+fn seed() -> u64 {
+    number_from_environment("MAILROOK_FAULT_SEED").unwrap_or_else(|| match is_long() {
+        true => u64::from(rand::random::<u32>()),
+        false => 1,
+    })
 }
 
 fn options(nodes: usize) -> ClusterOptions {
@@ -92,7 +100,9 @@ impl Shared {
 /// Runs a load on all nodes during an event; then heals all faults, and checks everything
 /// acknowledged.
 fn under_load<T>(cluster: &mut Cluster, happens: impl FnOnce(&mut Cluster) -> T) -> T {
-    let seed = u64::from(rand::random::<u32>());
+    // Loads on the shared cluster must not repeat each other's messages.
+    static LOADS: AtomicU64 = AtomicU64::new(0);
+    let seed = seed().wrapping_add(LOADS.fetch_add(1, Ordering::Relaxed));
     let (stop, spaces) = (AtomicBool::new(false), cluster.spaces());
     let mut clients = Clients::new(&cluster.accounts()[1..], seed, &spaces).unwrap();
     clients.pace();
@@ -187,16 +197,18 @@ fn problems_at(cluster: &Cluster, node: usize) -> String {
     status["problems"].to_string()
 }
 
-/// Asserts that the node's first answer to a readiness probe is positive. On a busy machine, a
-/// probe can time out.
+/// Asserts that the node's first answer to a readiness probe is positive. A stalled node gives
+/// none in time; any other failure of a probe fails the test.
 #[track_caller]
 fn assert_ready(cluster: &Cluster, node: usize) {
-    let mut answer = None;
-    until(|| {
-        answer = cluster.member(node).check_readiness().ok();
-        answer.is_some()
+    use io::ErrorKind::{TimedOut, WouldBlock};
+    until(|| match cluster.member(node).check_readiness() {
+        Err(error) if matches!(error.kind(), TimedOut | WouldBlock) && !is_long() => false,
+        answer => {
+            assert_eq!(answer.unwrap(), None);
+            true
+        }
     });
-    assert_eq!(answer.unwrap(), None);
 }
 
 #[test]
@@ -211,14 +223,18 @@ fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
             [others[0], leader, others[1]].map(|node| cluster.member(node).name());
         let named =
             format!("The link from {from} to {to} is down. Traffic is relayed through {relay}.");
+        let unreached =
+            [&from, &to, &relay].map(|name| format!("The node {name} cannot be reached."));
         for node in cluster.numbers() {
-            // A single status also calls a node unreachable whose report is two seconds late.
+            // A status lacks the report of a node that stalls for two seconds.
+            let mut problems = String::new();
             until(|| {
-                let problems = problems_at(cluster, node);
+                problems = problems_at(cluster, node);
                 problems.contains(&named)
                     && problems.contains(&format!("Losing {relay} stops"))
-                    && !problems.contains("node replace")
+                    && !unreached.iter().any(|text| problems.contains(text))
             });
+            assert!(!problems.contains("node replace"), "{problems}");
             assert_ready(cluster, node);
         }
         cluster.heal().unwrap();
@@ -696,8 +712,7 @@ fn rounds_wanted(otherwise: u64) -> u32 {
 
 fn plan(count: u32) -> Rounds {
     Rounds {
-        seed: number_from_environment("MAILROOK_FAULT_SEED")
-            .unwrap_or_else(|| u64::from(rand::random::<u32>())),
+        seed: seed(),
         count,
         look_every: 3,
         fault_ms_max: 8_000,

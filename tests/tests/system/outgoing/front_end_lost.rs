@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use mailrook_tests::client::dot_stuffed;
 use mailrook_tests::cluster::Network;
-use mailrook_tests::harness::wait_until;
+use mailrook_tests::harness::{is_long, wait_until};
 use mailrook_tests::outside::{Hold, Remote, Step};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -173,7 +173,10 @@ fn rounds(blows: &[Blow], seed: u64) {
 #[ignore = "needs --system"]
 fn a_front_end_lost_at_every_step_loses_nothing() {
     let number = |name| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
-    let seed = number("MAILROOK_OUTGOING_SEED").unwrap_or_else(|| rand::random::<u32>().into());
+    let seed = number("MAILROOK_OUTGOING_SEED").unwrap_or_else(|| match is_long() {
+        true => rand::random::<u32>().into(),
+        false => 1,
+    });
     let mut blows = BLOWS.to_vec();
     if std::env::var_os("MAILROOK_LONG").is_some() {
         let mut random = StdRng::seed_from_u64(seed);
