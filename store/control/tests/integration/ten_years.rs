@@ -3,7 +3,7 @@
 //!
 //! Time passes between restarts, each of which flushes. `MAILROOK_LONG=1` restarts twice a week instead of four times a
 //! year, which takes more flushes than a shard may have blob files. The test sets the time of the whole process, so it
-//! needs one of its own, which `./mailrook-dev test` gives each top-level module.
+//! starts one of its own.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -12,6 +12,7 @@ use std::{
     fs,
     ops::ControlFlow,
     path::Path,
+    process::Command,
     sync::Arc,
     time::{Duration, Instant, UNIX_EPOCH},
 };
@@ -61,6 +62,9 @@ const BLOB_FILES_MAX: usize = 300;
 
 /// All other files of the data directory.
 const OTHER_FILES_MAX: usize = 100;
+
+/// Environment variable that is set in the test's own process.
+const OWN_PROCESS_VARIABLE: &str = "MAILROOK_TEN_YEARS_CHILD";
 
 struct NoNetwork;
 
@@ -308,8 +312,28 @@ fn let_pass(time: Duration) {
     Timestamp::set_cluster_time(Some(Timestamp::now().saturating_add(time)));
 }
 
+/// Runs the test in a child process, so that no other test sees its clock.
+fn run_in_own_process() {
+    const TEST: &str =
+        "ten_years::ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything";
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "--include-ignored", TEST])
+        .env(OWN_PROCESS_VARIABLE, "1")
+        .output()
+        .unwrap();
+    let [stdout, stderr] =
+        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+    assert!(
+        output.status.success() && stdout.contains(" 1 passed;"),
+        "{stdout}{stderr}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_years_leave_bounded_files_and_keys_and_a_new_node_gets_everything() {
+    if std::env::var_os(OWN_PROCESS_VARIABLE).is_none() {
+        return run_in_own_process();
+    }
     let periods: u32 = match std::env::var_os("MAILROOK_LONG") {
         Some(_) => 1_040,
         None => 40,
