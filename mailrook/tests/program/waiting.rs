@@ -1,7 +1,11 @@
 //! A node reports its state at any time: while it waits for the others, is cut off from them, or
 //! stops.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::{Duration, Instant},
+};
 
 use serde_json::Value;
 
@@ -31,13 +35,25 @@ fn overtaking_a_query<T>(node: &Node, what: &str, ask: impl Fn() -> T) -> T {
     answer.unwrap()
 }
 
-/// Fails if a request to a starting node has waited for the directory's timeout of 30 seconds. Such
-/// a node refuses all queries, so there is none to overtake.
+/// Fails if a request to a starting node has waited for the store's timeout of 20 seconds. Such a
+/// node refuses all queries, so there is none to overtake.
+///
+/// Counts the ticks of a timer meanwhile: a stall of the machine, however long, is a single tick.
 fn without_timeout<T>(what: &str, ask: impl FnOnce() -> T) -> T {
-    let begun = Instant::now();
+    const TICK: Duration = Duration::from_millis(250);
+    const TICKS_MAX: u32 = 60;
+    let (asking, answered) = mpsc::channel::<()>();
+    let timer = thread::spawn(move || {
+        let mut ticks = 0_u32;
+        while answered.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            ticks += 1;
+        }
+        ticks
+    });
     let answer = ask();
-    let took = begun.elapsed();
-    assert!(took < Duration::from_secs(25), "{what} took {took:?}");
+    drop(asking);
+    let ticks = timer.join().unwrap();
+    assert!(ticks < TICKS_MAX, "{what} took {ticks} ticks of {TICK:?}");
     answer
 }
 
