@@ -31,7 +31,8 @@ fn active_directory_page_works_and_an_old_password_locks_nobody_out() {
         assert_eq!(site.enabled(), ["alice", "bob"]);
         addresses_groups_and_login_names_work(site);
         rename_keeps_the_mail_and_disabling_takes_effect(site, tools);
-        let no_cache = "password_cache_lifetime = \"0s\"\n";
+        // A node that remembers the old password accepts it if a bind takes three seconds.
+        let no_cache = "password_cache_lifetime = \"0s\"\noutage_password_lifetime = \"0s\"\n";
         site.node.restart_with(no_cache).unwrap();
         old_password_does_not_lock_the_account(site, tools);
     })

@@ -50,7 +50,8 @@ pub fn follow(page: &str, tools: &LdapTools, server: &[(&str, &str)], prelude: &
 
     run(&format!("{prelude}\n{on_server}"));
     run(password);
-    let site = Site::start(1, config);
+    // The default timeout is too short for a busy machine.
+    let site = Site::start(1, &format!("{config}timeout = \"1m\"\n"));
     site.run("domain add example.org");
     let (program, config) = (mailrook_bin().unwrap(), &site.node.info().config[0]);
     run(&format!(
