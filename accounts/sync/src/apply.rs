@@ -33,6 +33,7 @@ pub(crate) struct Applier<'a> {
     pub(crate) epoch: u64,
     /// Accounts by LDAP entry ID, including those that this run has created.
     pub(crate) account_ids: HashMap<String, AccountId>,
+    pub(crate) hang_after_first_write: bool,
 }
 
 impl Applier<'_> {
@@ -92,6 +93,9 @@ impl Applier<'_> {
             Err(error) => return Err(error.into()),
         };
         self.progress.advance(steps.len());
+        if self.hang_after_first_write {
+            std::future::pending::<()>().await;
+        }
         let mut locked_out = Vec::new();
         for (step, outcome) in steps.into_iter().zip(outcomes) {
             match outcome {

@@ -15,6 +15,8 @@ pub struct SyncOptions {
     pub disable_percent_max: u64,
     /// Domain used to generate an address for groups that have none.
     pub group_domain: Option<Domain>,
+    /// Fault injection for tests: true to hang after the first write.
+    pub hang_after_first_write: bool,
 }
 
 impl Default for SyncOptions {
@@ -25,6 +27,7 @@ impl Default for SyncOptions {
             adopt: Selection::None,
             disable_percent_max: 10,
             group_domain: None,
+            hang_after_first_write: false,
         }
     }
 }

@@ -45,6 +45,7 @@ pub async fn reconcile(
             report: &mut report,
             epoch,
             account_ids: plan.account_ids,
+            hang_after_first_write: options.hang_after_first_write,
         };
         if !plan.leaving_domain.is_empty() {
             // An unavailable shard must not delay disabling the users who have left.

@@ -195,6 +195,7 @@ impl SyncService {
             adopt: (requested.adopt.clone()).map_or(Selection::None, Selection::from),
             disable_percent_max: self.settings.disable_percent_max,
             group_domain: self.settings.group_domain.clone(),
+            hang_after_first_write: self.settings.hang_after_first_write,
         }
     }
 

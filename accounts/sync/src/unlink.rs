@@ -47,6 +47,7 @@ pub async fn unlink(
             report: &mut report,
             epoch,
             account_ids: HashMap::new(),
+            hang_after_first_write: false,
         };
         applier.apply(steps).await
     }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use mailrook_account_sync::{RenameServices, service::SyncService};
+use mailrook_account_sync::{
+    RenameServices,
+    service::{SyncService, SyncSettings},
+};
 use mailrook_auth::{ForeignPasswords, LdapLoginSettings, LdapLogins};
 use mailrook_config::{Config, LdapConfig};
 use mailrook_ldap::LdapClient;
@@ -11,6 +14,10 @@ use mailrook_migrate_service::MigrationService;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
 use tokio::task::JoinSet;
+
+/// Environment variable that makes each sync of a throwaway server hang after its first write, so
+/// that a test can kill the node there.
+const HANG_VARIABLE: &str = "MAILROOK_SYNC_HANG";
 
 /// LDAP client with its settings.
 pub(super) struct Ldap {
@@ -44,6 +51,7 @@ impl Ldap {
     pub fn start_sync(
         &self,
         node: &str,
+        is_throwaway: bool,
         store: &StoreClient,
         migrations: Arc<MigrationService>,
         shutdown: &ShutdownSignal,
@@ -53,9 +61,11 @@ impl Ldap {
             let migrations = Arc::clone(&migrations);
             Box::pin(async move { migrations.migrating().await })
         });
+        let mut settings = SyncSettings::from(&self.config);
+        settings.hang_after_first_write = is_throwaway && std::env::var_os(HANG_VARIABLE).is_some();
         let service = Arc::new(SyncService::new(
             node.to_owned(),
-            (&self.config).into(),
+            settings,
             Arc::clone(&self.client) as _,
             Arc::new(store.clone()),
             Arc::new(store.clone()),

@@ -253,7 +253,7 @@ impl Server {
         let migrations = MigrationService::new(name, stores, backends, Arc::clone(&sessions) as _);
         let account_sync = ldap.map(|ldap| {
             let (node, migrations) = (&config.cluster.name, Arc::clone(&migrations));
-            ldap.start_sync(node, &client, migrations, &shutdown, &mut tasks)
+            ldap.start_sync(node, keep_root, &client, migrations, &shutdown, &mut tasks)
         });
         let running = Arc::new(RunningServer {
             sessions,

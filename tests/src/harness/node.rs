@@ -339,12 +339,21 @@ impl Node {
     /// Kills one of several nodes as a power failure would, and starts it again at once.
     pub fn lose_node(&mut self, index: usize) -> io::Result<()> {
         self.kill_node(index)?;
-        self.serve(index)
+        self.serve(index, &[])
     }
 
     /// Appends `settings` to every node's configuration, restarts the nodes, and waits until they
     /// are ready. They then run without `mailrook dev`, which would write the configuration anew.
     pub fn restart_with(&mut self, settings: &str) -> io::Result<()> {
+        self.restart_with_environment(settings, &[])
+    }
+
+    /// Like [`Node::restart_with`], with environment variables by node index, name and value.
+    pub fn restart_with_environment(
+        &mut self,
+        settings: &str,
+        environment: &[(usize, &str, &str)],
+    ) -> io::Result<()> {
         if self.is_running() {
             self.stop()?;
         }
@@ -356,7 +365,7 @@ impl Node {
             self.move_to_held_ports(index)?;
             let config = &self.info.config[index];
             fs::write(config, fs::read_to_string(config)? + "\n" + settings)?;
-            self.serve(index)?;
+            self.serve(index, environment)?;
         }
         for index in 0..self.info.nodes.len() {
             let is_ready = |status: Value| status["ready"] == true;
@@ -421,8 +430,11 @@ impl Node {
         Ok(())
     }
 
-    fn serve(&mut self, index: usize) -> io::Result<()> {
+    fn serve(&mut self, index: usize, environment: &[(usize, &str, &str)]) -> io::Result<()> {
         let mut command = self.program(index)?;
+        for (_, name, value) in environment.iter().filter(|(node, ..)| *node == index) {
+            command.env(name, value);
+        }
         // As `mailrook dev` does it. The node ends with this process, however that ends.
         command.args(["serve", "--keep-root", "--end-with-stdin"]);
         let command = command.stdin(Stdio::piped()).stdout(Stdio::null());

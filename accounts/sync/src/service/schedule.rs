@@ -35,6 +35,8 @@ pub struct SyncSettings {
     pub(super) digest: String,
     pub(super) disable_percent_max: u64,
     pub(super) group_domain: Option<Domain>,
+    /// Fault injection for tests: true if each sync hangs after its first write.
+    pub hang_after_first_write: bool,
 }
 
 impl From<&LdapConfig> for SyncSettings {
@@ -54,6 +56,7 @@ impl From<&LdapConfig> for SyncSettings {
             digest: blake3::hash(deciding.to_string().as_bytes()).to_string(),
             disable_percent_max: config.disable_percent_max,
             group_domain: config.group_domain.clone(),
+            hang_after_first_write: false,
         }
     }
 }

@@ -52,6 +52,7 @@ impl Site {
             digest: digest.to_owned(),
             disable_percent_max: 10,
             group_domain: None,
+            hang_after_first_write: false,
         };
         let store = Arc::new(self.store.clone());
         let mut service = SyncService::new(

@@ -1,8 +1,6 @@
 //! The node that syncs is killed after it has written a part of its changes.
 
 use std::process::{Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use mailrook_tests::harness::{mailrook_bin, wait_until};
 use mailrook_tests::ldap::{Slapd, SlapdOptions};
@@ -28,7 +26,8 @@ fn another_node_completes_the_sync_of_a_killed_one() {
         entries: &(0..USERS).map(person).collect::<String>(),
     })
     .unwrap();
-    let mut site = Site::start(3, &settings(&slapd, "openldap"));
+    let hang = [(KILLED, "MAILROOK_SYNC_HANG", "1")];
+    let mut site = Site::start_with_environment(3, &settings(&slapd, "openldap"), &hang);
 
     let mut command = Command::new(mailrook_bin().unwrap());
     command
@@ -37,15 +36,10 @@ fn another_node_completes_the_sync_of_a_killed_one() {
     let command = command.args(["account", "sync"]).stdin(Stdio::null());
     let command = command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut sync = command.spawn().unwrap();
-    // Without the backoff of `wait_until`, as the kill must come before the last write.
-    let (begun, mut has_written) = (Instant::now(), false);
-    while !has_written && begun.elapsed() < LONG {
-        thread::sleep(Duration::from_millis(200));
-        has_written = !site.enabled().is_empty();
-    }
+    let written = wait_until(LONG, "the sync to write", || !site.enabled().is_empty());
     site.node.kill_node(KILLED).unwrap();
     let exit = sync.wait().unwrap();
-    assert!(has_written, "the sync wrote no account");
+    written.unwrap();
     assert!(!exit.success(), "the sync ended before the kill");
 
     let mut status = Value::Null;

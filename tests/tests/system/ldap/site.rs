@@ -33,13 +33,23 @@ pub struct Site {
 impl Site {
     /// Starts nodes that have not synced yet.
     pub fn start(nodes: u16, settings: &str) -> Self {
+        Self::start_with_environment(nodes, settings, &[])
+    }
+
+    /// Like [`Site::start`], with environment variables by node index, name and value.
+    pub fn start_with_environment(
+        nodes: u16,
+        settings: &str,
+        environment: &[(usize, &str, &str)],
+    ) -> Self {
         let options = NodeOptions {
             nodes,
             accounts: 1,
             ..NodeOptions::default()
         };
         let mut node = Node::start_with(options).unwrap();
-        node.restart_with(settings).unwrap();
+        node.restart_with_environment(settings, environment)
+            .unwrap();
         Self { node }
     }
 
