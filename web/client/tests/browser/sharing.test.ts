@@ -302,8 +302,7 @@ test("sharing: a whole folder is dragged to another account once, although the s
   await annas.route("**/jmap/api", async (route: Route) => {
     if (!route.request().postData()?.includes("Email/copy") || ++copies !== 2) return route.continue();
     assert.match(await (await route.fetch({ timeout: TIMEOUT_MS })).text(), /"created":\{/);
-    await route.abort();
-    await cluster.killBack();
+    await cluster.killBack(() => route.abort());
   });
   await folder(annas, team, "Inbox").click();
   await annas.getByText("45 conversations").waitFor();

@@ -38,6 +38,31 @@ function ownId(session: Session): string {
   return session.primaryAccounts["urn:ietf:params:jmap:mail"] ?? "";
 }
 
+/** Returns the port if it is free, or any free port for 0; otherwise null. */
+async function freePort(port: number): Promise<number | null> {
+  const server = createServer().listen(port, "127.0.0.1");
+  try {
+    await once(server, "listening");
+    return (server.address() as AddressInfo).port;
+  } catch {
+    return null;
+  } finally {
+    await new Promise((resolve) => server.close(resolve));
+  }
+}
+
+/** Moves a stopped node away from the ports that other programs have taken. The balancers follow. */
+async function replaceTakenPorts(node: Node): Promise<void> {
+  let config = await readFile(node.config, "utf8");
+  for (const [service, port] of Object.entries(node.ports)) {
+    if (await freePort(port)) continue;
+    const free = (await freePort(0)) ?? port;
+    config = config.replace(`"127.0.0.1:${port}"`, `"127.0.0.1:${free}"`);
+    Object.assign(node.ports, { [service]: free });
+  }
+  await writeFile(node.config, config);
+}
+
 export class Cluster {
   readonly accounts: Account[];
   /** Address for browsers: a connection to it reaches a front end that lives. */
@@ -142,11 +167,11 @@ export class Cluster {
   }
 
   /** Kills a node with copies, each in its turn. */
-  async killBack(): Promise<void> {
+  async killBack(whileDown?: () => Promise<void>): Promise<void> {
     const node = this.backs.shift();
     if (!node) return;
     this.backs.push(node);
-    await this.kill(node);
+    await this.kill(node, whileDown);
   }
 
   /** Starts the nodes with copies anew with a reserve beyond the free space, so that their disks count as full. */
@@ -194,6 +219,8 @@ export class Cluster {
       if (Date.now() - begun > START_MS_MAX) throw new Error(`${node.config}: the node does not come back`);
       const running = this.restarted.get(node.pid);
       if (!running || running.exitCode !== null) {
+        // The starter reserves the ports of a node that is down, unless it was that node itself.
+        if (running && this.starter.signalCode) await replaceTakenPorts(node);
         this.restarted.delete(node.pid);
         const started = spawn(this.program, args, { stdio: ["pipe", "ignore", "ignore"] });
         node.pid = started.pid ?? 0;
