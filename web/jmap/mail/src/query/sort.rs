@@ -99,7 +99,7 @@ pub(crate) struct SortKeyCache(Cache<(AccountId, MessageId, DetailKey), Arc<[u8]
 
 impl Default for SortKeyCache {
     fn default() -> SortKeyCache {
-        const ENTRY_BYTES: usize = 100;
+        const ENTRY_BYTES: usize = 150;
         let bytes =
             |_: &_, key: &Arc<[u8]>| u32::try_from(key.len() + ENTRY_BYTES).unwrap_or(u32::MAX);
         let cache = Cache::builder()
