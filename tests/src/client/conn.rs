@@ -234,21 +234,12 @@ impl Conn {
         let Some(zip) = &mut self.deflate else {
             return self.stream_write(bytes);
         };
-        let mut out = Vec::with_capacity(bytes.len() + 1024);
-        let before = zip.deflate.total_in();
-        loop {
-            let done =
-                usize::try_from(zip.deflate.total_in() - before).map_err(io::Error::other)?;
-            out.reserve(4096);
-            zip.deflate
-                .compress_vec(&bytes[done..], &mut out, FlushCompress::Sync)
-                .map_err(io::Error::other)?;
-            let done =
-                usize::try_from(zip.deflate.total_in() - before).map_err(io::Error::other)?;
-            if done == bytes.len() && out.len() < out.capacity() {
-                break;
-            }
-        }
+        // More than DEFLATE can expand its input, so that one call completes the flush.
+        let mut out = Vec::with_capacity(2 * bytes.len() + 1024);
+        zip.deflate
+            .compress_vec(bytes, &mut out, FlushCompress::Sync)
+            .map_err(io::Error::other)?;
+        assert!(out.len() < out.capacity(), "the flush is incomplete");
         self.stream_write(&out)
     }
 
