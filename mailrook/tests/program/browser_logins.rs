@@ -31,7 +31,6 @@ fn cookie_of(response: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs --system"]
 fn password_change_and_session_kill_reach_browsers_and_mail_programs() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let text = |field: &str| dev.info["accounts"][0][field].as_str().unwrap();

@@ -271,7 +271,6 @@ fn listens_on_this_machine_alone() {
 }
 
 #[test]
-#[ignore = "needs --system"]
 fn mail_programs_find_their_settings() {
     let dev = Dev::start(&[], &[]);
     let port = dev.port("https");
