@@ -315,7 +315,7 @@ def rust_suites(
     Also counts the tests that match in other tiers.
     """
     options = [a for a in arguments if a == "--nocapture"]
-    ignores_tiers = "--ignored" in arguments or "--include-ignored" in arguments
+    has_all_tiers = tier == "long" or "--include-ignored" in arguments
     suites, elsewhere = [], Counter()
     for line in messages:
         message = json.loads(line) if line.startswith("{") else {}
@@ -326,7 +326,7 @@ def rust_suites(
         modules = defaultdict(list)
         for test, reason in list_tests(executable, arguments).items():
             its_tier = tier_of(f"{source} {test}", reason)
-            if ignores_tiers or its_tier == tier or (its_tier and tier == "long"):
+            if "--ignored" in arguments or its_tier == tier or (its_tier and has_all_tiers):
                 modules[test.partition("::")[0] if "::" in test else ""].append(test)
             elif its_tier:
                 elsewhere[its_tier] += 1

@@ -127,6 +127,7 @@ fn flip(path: &Path, at: u64) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn random_damage_is_found_and_repaired() {
     let seeds = match std::env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],

@@ -105,6 +105,7 @@ fn mortal_writer(site: &Site, changes: u64) -> Result<BackupWriter, BackupError>
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn snapshots_survive_killed_writers_and_prunes() {
     let seeds = match std::env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],

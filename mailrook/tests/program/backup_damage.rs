@@ -330,6 +330,7 @@ fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn recorded_damage_is_in_the_next_status() {
     let site = Site::start();
     let last = site.status()["last"].clone();

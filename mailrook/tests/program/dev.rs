@@ -124,6 +124,7 @@ fn a_second_start_finds_everything_also_after_a_kill() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();

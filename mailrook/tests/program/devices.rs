@@ -181,6 +181,7 @@ fn late_bounce_of_a_program_reaches_the_postmaster() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn mail_with_a_remote_bounce_is_kept_and_shown_in_status() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let sender = "shop@example.test";

@@ -114,6 +114,7 @@ fn back_up(machines: &Machines) -> [String; 6] {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn restore_follows_a_renamed_domain() {
     let mut machines = Machines::new(1);
     start(&mut machines);
@@ -143,6 +144,7 @@ fn restore_follows_a_renamed_domain() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn restored_domain_has_its_rules_before_its_accounts() {
     let mut machines = Machines::new(1);
     start(&mut machines);

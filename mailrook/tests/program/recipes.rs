@@ -297,6 +297,7 @@ fn compliance_and_deliverability(site: &mut Site) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_restore_brings_back_only_what_went_with_the_account() {
     let site = Site::start(1, &["alice", "bob", "carol"]);
     let backup = site.machines.data("backup").display().to_string();

@@ -501,6 +501,7 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
     let mut machines = Machines::new(1);
     let [backup, key] =

@@ -125,6 +125,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn revoked_access_ends_on_another_node() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);

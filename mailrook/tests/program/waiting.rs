@@ -63,6 +63,7 @@ fn greeting(node: &Node, service: &str) -> String {
 
 /// After a power failure, one of three nodes is up.
 #[test]
+#[ignore = "needs --system"]
 fn a_node_that_waits_for_the_others_says_so() {
     let mut machines = Machines::new(3);
     machines.start(3);

@@ -383,6 +383,7 @@ fn moves_are_planned_paused_shown_and_cancelled() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn what_makes_no_sense_is_refused_in_words() {
     let node = cluster();
     let user = node.account(0).user.clone();

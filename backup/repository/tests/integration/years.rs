@@ -113,6 +113,7 @@ fn count_files(folder: &Path) -> usize {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn ten_years_of_backups_leave_no_more_files_than_two() {
     const STEP_DAYS: i64 = 20;
     const FOLDERS: [&str; 6] = ["packs", "indexes", "uses", "snapshots", "logs", "removed"];

@@ -163,6 +163,7 @@ fn user() -> Address {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn a_removal_is_completed_after_a_crash_between_its_steps() {
     let dir = tempfile::tempdir().unwrap();
     let record = {

@@ -395,6 +395,7 @@ async fn a_watch_hears_of_changes_made_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn a_watch_without_an_own_copy_goes_on_when_leaders_die() {
     let mut cluster = Cluster::new(3, 1).await;
     let front = NodeId(3);

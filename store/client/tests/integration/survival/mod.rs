@@ -116,6 +116,7 @@ fn a_session_does_not_notice_that_back_ends_die() {
 /// Outages are longer than a call is repeated: the session answers NO [UNAVAILABLE], and its client repeats the
 /// command.
 #[test]
+#[ignore = "needs --system"]
 fn a_repeated_command_has_the_same_result() {
     let broken = try_seeds(FaultProfile::Outages);
     assert!(broken.is_empty(), "{}", broken.join("\n\n"));
@@ -132,6 +133,7 @@ fn caught(injected_bug: InjectedBug) {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn repeating_under_a_new_operation_id_is_caught() {
     caught(InjectedBug::NewOperationForARepeat);
 }

@@ -128,6 +128,7 @@ impl Absence {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
     let mut absence = Absence::new(short_log, 0..48, 48..72).await;
     absence.cluster.put(ONE, 7, b"overwritten").await;
@@ -152,6 +153,7 @@ async fn returning_replica_receives_what_it_missed_and_keeps_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn one_transfer_suffices_under_load_and_obeys_the_rate_limit() {
     let mut absence = Absence::new(short_log_and_slow_transfers, 0..1, 1..49).await;
     let started_at = Instant::now();
@@ -168,6 +170,7 @@ async fn one_transfer_suffices_under_load_and_obeys_the_rate_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn transfer_resumes_after_a_restart_and_with_another_leader() {
     let mut absence = Absence::new(short_log_and_slow_transfers, 0..1, 1..81).await;
     let (absent, leader) = (absence.absent, absence.leader);
@@ -184,6 +187,7 @@ async fn transfer_resumes_after_a_restart_and_with_another_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn replica_with_a_damaged_index_gets_everything() {
     let mut absence = Absence::new(short_log_and_slow_transfers, 0..8, 8..32).await;
     // The first block of a table has its records, which are not read at a start.
@@ -209,6 +213,7 @@ async fn replica_with_a_damaged_index_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired() {
     let mut absence = Absence::new(short_log, 0..1, 1..25).await;
     let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
@@ -235,6 +240,7 @@ async fn leader_with_a_damaged_body_keeps_the_quorum_and_sends_it_once_repaired(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn leader_with_a_damaged_table_keeps_its_vote_and_lets_another_send() {
     let mut absence = Absence::new(short_log, 0..1, 1..25).await;
     let leader = absence.cluster.nodes[&absence.leader].inner.group(ONE);
@@ -260,6 +266,7 @@ async fn leader_with_a_damaged_table_keeps_its_vote_and_lets_another_send() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn repeated_failures_are_in_the_status_until_the_replica_has_caught_up() {
     let options = |options: &mut NodeOptions| {
         short_log(options);
@@ -278,6 +285,7 @@ async fn repeated_failures_are_in_the_status_until_the_replica_has_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn replica_of_an_older_release_gets_whole_files() {
     let mut absence = Absence::new(short_log, 0..24, 24..48).await;
     (absence.cluster.snapshots.refuses_probe).store(true, Ordering::Relaxed);

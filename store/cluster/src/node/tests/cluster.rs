@@ -69,6 +69,7 @@ async fn dead_leader_is_replaced_before_its_lease_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn isolated_leader_acknowledges_nothing_and_is_replaced() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;
@@ -105,6 +106,7 @@ async fn isolated_leader_acknowledges_nothing_and_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn node_that_was_absent_for_long_gets_a_snapshot() {
     // Flushed entries are compacted at once, so that the log has none for the absent node.
     let mut cluster = Cluster::with_three_replicas(|options| options.log_bytes_max = 2 << 20).await;
@@ -136,6 +138,7 @@ async fn node_that_was_absent_for_long_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn snapshot_transfer_resumes_after_a_broken_connection() {
     const VALUE_BYTES: usize = 256 << 10;
     const COMMANDS: u64 = 80;
@@ -465,6 +468,7 @@ async fn cluster_is_available_soon_after_a_power_cut_of_all_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn cluster_is_available_soon_after_a_power_cut_without_its_former_leader() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;

@@ -225,6 +225,7 @@ async fn kill_9_loses_nothing_acknowledged() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn a_power_cut_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let mut dice = Dice::seeded();

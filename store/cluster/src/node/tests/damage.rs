@@ -70,6 +70,7 @@ async fn torn_last_write_is_removed() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn damage_inside_the_last_file_is_refused() {
     let image = crashed(40).await;
     let (_, bytes, end) = last_file(image.path());
@@ -134,6 +135,7 @@ fn rewrite_entries(dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn damage_at_the_end_of_a_file_is_refused_if_needed() {
     let damage = |dir: &Path| {
         let files = log_files(dir);
@@ -153,6 +155,7 @@ async fn damage_at_the_end_of_a_file_is_refused_if_needed() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn missing_file_is_refused() {
     let image = crashed(1000).await;
     let files = log_files(image.path());

@@ -218,6 +218,7 @@ async fn damage_found_by_a_compaction_restarts_a_single_replica() {
 
 /// Damages or removes each file: reads must return the right value or report damage.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn damaged_data_is_never_served() {
     let image = stopped().await;
     let (mut opened, mut refused) = (0, 0);
@@ -290,6 +291,7 @@ async fn missing_body_file_makes_other_nodes_take_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn node_starts_without_a_replica_with_damaged_tables() {
     for missing in ["CURRENT", "MANIFEST"] {
         let mut cluster = Cluster::with_three_replicas(|_| {}).await;

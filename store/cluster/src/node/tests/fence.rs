@@ -25,6 +25,7 @@ async fn two() -> (Cluster, NodeId) {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn sole_voter_waits_for_contact_but_not_with_a_dead_node() {
     let (mut cluster, voter) = two().await;
     for id in [voter, JOINED] {

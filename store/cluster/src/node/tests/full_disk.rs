@@ -94,6 +94,7 @@ async fn replica_without_space_recovers_after_deletions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn staging_store_that_filled_the_disk_is_deleted_once_the_leader_has_shrunk() {
     const MIB: u64 = 1 << 20;
     let mut cluster = Cluster::new(2, |options| options.disk_reserve_bytes = 64 * MIB).await;
@@ -197,6 +198,7 @@ async fn delete_large_values(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn replica_without_space_to_catch_up_is_deleted_once_the_others_are_fit() {
     let (cluster, leader, full) =
         with_full_follower(|options| options.disk_reserve_bytes = 64 << 20, 1 << 20).await;
@@ -229,6 +231,7 @@ async fn replica_without_space_to_catch_up_is_deleted_once_the_others_are_fit() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn replica_without_space_for_a_step_is_given_up() {
     // Enough for short entries, but not for the live values of a blob file.
     let (cluster, _, full) =
@@ -243,6 +246,7 @@ async fn replica_without_space_for_a_step_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn staging_store_is_deleted_once_the_missed_mail_is() {
     let (cluster, _, full) =
         with_full_follower(|options| options.disk_reserve_bytes = 64 << 20, 1 << 20).await;
@@ -259,6 +263,7 @@ async fn staging_store_is_deleted_once_the_missed_mail_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn node_with_a_hanging_disk_hands_over() {
     let cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;

@@ -112,6 +112,7 @@ async fn wait_for_garbage(node: &Node, is_reached: impl Fn(&ReplicaGarbage) -> b
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn forced_erasure_leaves_deleted_data_in_no_file_of_any_replica() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     let leader = cluster.leader(ONE).await;
@@ -209,6 +210,7 @@ async fn late_erasure_gives_the_backup_time_before_it_cuts_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn forced_erasure_names_a_replica_whose_reader_keeps_deleted_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut parts = parts();
@@ -236,6 +238,7 @@ async fn forced_erasure_names_a_replica_whose_reader_keeps_deleted_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn shard_with_a_file_for_each_flush_heals_at_the_configured_rate() {
     const FILES: u64 = 260;
     const RATE: u64 = 512 << 10;

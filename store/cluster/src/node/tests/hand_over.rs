@@ -8,6 +8,7 @@ use std::{
 use super::test_cluster::{Cluster, ONE, TIMEOUT, wait_for_new_leader};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn running_leadership_transfer_is_not_started_twice() {
     let cluster = Cluster::with_three_replicas(|options| options.disk_reserve_bytes = 1000).await;
     let leader = cluster.leader(ONE).await;
@@ -46,6 +47,7 @@ async fn running_leadership_transfer_is_not_started_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn a_witness_with_the_longest_log_leads_until_another_voter_has_it() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     let east = cluster.leader(ONE).await;

@@ -79,6 +79,7 @@ async fn group_is_recovered_from_one_replica_of_three() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn stale_replicas_neither_lead_nor_are_followed() {
     let mut cluster = Cluster::with_three_replicas(|_| {}).await;
     cluster.put(ONE, 1, b"before").await;

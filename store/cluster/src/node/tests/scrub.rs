@@ -156,6 +156,7 @@ async fn filled_cluster() -> (Cluster, [NodeId; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn three_replicas_with_different_damage_repair_each_other() {
     let (cluster, ids) = filled_cluster().await;
     // Only the third has body 1, only the first has body 2, and only the second has body 3.
@@ -205,6 +206,7 @@ async fn late_report_of_a_repaired_chunk_is_not_counted_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn comparison_of_replicas_leaves_damage_to_the_scrub() {
     let (cluster, [id, ..]) = filled_cluster().await;
     damage_body(&cluster.nodes[&id], 4);
@@ -260,6 +262,7 @@ async fn reads_of_damage_on_all_replicas_stop_none_and_are_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repair() {
     let (cluster, [first, second, _]) = filled_cluster().await;
     let replica = |id: NodeId| cluster.nodes[&id].inner.group(ONE).unwrap();
@@ -298,6 +301,7 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
     let (cluster, [damaged, ..]) = filled_cluster().await;
     cluster.set_free_bytes(damaged, 10_000);
@@ -318,6 +322,7 @@ async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn damaged_table_stops_a_replica_once_the_others_are_verified() {
     let (cluster, [damaged, second, third]) = filled_cluster().await;
     damage_table(&cluster.nodes[&damaged]);
@@ -334,6 +339,7 @@ async fn damaged_table_stops_a_replica_once_the_others_are_verified() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn two_replicas_with_damaged_tables_keep_running() {
     let (cluster, [first, second, _]) = filled_cluster().await;
     damage_table(&cluster.nodes[&first]);

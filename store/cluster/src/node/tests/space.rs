@@ -167,6 +167,7 @@ async fn free_space_is_sampled_while_a_flush_hangs() {
 }
 
 #[tokio::test]
+#[ignore = "needs --system"]
 async fn shutdown_does_not_wait_for_a_compaction() {
     const BODY_BYTES: usize = 64 << 10;
     let dir = tempfile::tempdir().unwrap();

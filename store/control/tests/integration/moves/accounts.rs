@@ -290,6 +290,7 @@ pub(crate) async fn control(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn nothing_is_lost_or_duplicated_wherever_a_mover_dies() {
     let mut cluster = Cluster::new(3).await;
     let ids = cluster.ids();

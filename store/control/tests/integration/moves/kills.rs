@@ -56,6 +56,7 @@ async fn kill(cluster: &mut Cluster, nodes: &[NodeId]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn nothing_is_lost_or_duplicated_whichever_node_is_killed_at_any_step() {
     let mut cluster = Cluster::new(3).await;
     // The clients are on a node that survives.

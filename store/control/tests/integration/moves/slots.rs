@@ -158,6 +158,7 @@ async fn control(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
 async fn counters_stay_exact_while_shards_are_added() {
     let mut cluster = Cluster::new(3).await;
     let ids = cluster.ids();

@@ -108,6 +108,7 @@ fn the_invariants_hold_under_all_faults() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn an_old_copy_of_a_disk_loses_nothing() {
     log();
     let last = if is_long() { 4 } else { 2 };
@@ -117,6 +118,7 @@ fn an_old_copy_of_a_disk_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn clocks_that_jump_on_all_nodes_leave_no_trace() {
     log();
     // Seed 2 has two shards.
@@ -127,6 +129,7 @@ fn clocks_that_jump_on_all_nodes_leave_no_trace() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn a_run_is_a_function_of_its_seed() {
     // Seed 3 has five nodes, and seed 4 has three nodes with two shards.
     let first = if is_long() { 3 } else { 4 };
@@ -146,6 +149,7 @@ const GROWTH_MAX: f64 = 1.2;
 
 /// `MAILROOK_SIM_NODES=3,12,48` prints the traffic of clusters of these sizes instead.
 #[test]
+#[ignore = "needs --system"]
 fn a_node_sends_no_more_in_a_larger_cluster() {
     log();
     let measure = |nodes: u64| {
@@ -187,6 +191,7 @@ fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64,
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn acknowledging_before_a_quorum_is_caught() {
     let injected_fault = Some(FaultInjection::AckBeforeQuorum);
     caught(
@@ -198,17 +203,20 @@ fn acknowledging_before_a_quorum_is_caught() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn forgetting_the_operation_id_is_caught() {
     caught(None, Retry::UnderANewId, 4, "each_operation_once");
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn reading_without_a_barrier_is_caught() {
     let injected_fault = Some(FaultInjection::ReadWithoutBarrier);
     caught(injected_fault, Retry::Never, 1, "reads_are_linearizable");
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn forgetting_a_vote_is_caught() {
     caught(
         Some(FaultInjection::ForgetVote),
@@ -219,6 +227,7 @@ fn forgetting_a_vote_is_caught() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn cutting_the_log_too_early_is_caught() {
     // The node's own check of its log finds it, before anything is started on it.
     caught(

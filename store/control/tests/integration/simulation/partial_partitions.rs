@@ -20,6 +20,7 @@ fn majority_and(links: &[(usize, usize)], served: &[usize]) -> Layout {
 
 /// With a fourth node, the controller could also replace the one that it does not reach directly.
 #[test]
+#[ignore = "needs --system"]
 fn a_link_that_is_down_one_way_stops_no_node_and_moves_no_replica() {
     let layout = Layout {
         nodes: 4,
@@ -34,6 +35,7 @@ fn a_link_that_is_down_one_way_stops_no_node_and_moves_no_replica() {
 
 /// The layout of openraft's issue 2080: the leader's heartbeats keep one voter of the majority from voting.
 #[test]
+#[ignore = "needs --system"]
 fn a_leader_without_a_quorum_steps_down() {
     let layout = Layout {
         is_relaying: false,
@@ -43,6 +45,7 @@ fn a_leader_without_a_quorum_steps_down() {
 }
 
 #[test]
+#[ignore = "needs --system"]
 fn leaders_move_to_where_all_reach_them_and_stay() {
     // With as many groups as nodes, the balancer wants a leader on each node.
     let layout = Layout {
@@ -54,6 +57,7 @@ fn leaders_move_to_where_all_reach_them_and_stay() {
 
 /// Node 4 still receives the leader's entries, and so stands for election, but its requests reach only node 3.
 #[test]
+#[ignore = "needs --system"]
 fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
     let layout = Layout {
         cuts: vec![
@@ -73,6 +77,7 @@ fn an_election_that_only_deposes_the_leader_is_soon_repeated() {
 
 /// `MAILROOK_SIM_SEEDS=1000` tries a tenth as many layouts, and `MAILROOK_SIM_SEED=7` repeats one.
 #[test]
+#[ignore = "needs --system"]
 fn nodes_that_reach_a_majority_are_served_in_any_layout() {
     let seeds = match number("MAILROOK_SIM_SEED") {
         Some(seed) => seed..=seed,
