@@ -66,8 +66,8 @@ async function sentEmail(): Promise<Email> {
 }
 
 test("a reply opens below its message, and keeps its text in every size and place", async () => {
-  server.jmap.deliver("Question", "Tea?");
-  await page.locator(".row a", { hasText: "Question" }).click();
+  server.jmap.deliver("Time for tea", "Tea?");
+  await page.locator(".row a", { hasText: "Time for tea" }).click();
   await page.locator(".answers").getByText("Reply", { exact: true }).click();
   await editor().waitFor();
   await page.keyboard.type("Yes.");
