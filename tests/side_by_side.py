@@ -48,8 +48,9 @@ READ_BYTES_MAX = 64 * 1024
 # Exit status of a Rust test binary in which a test failed.
 HARNESS_FAILURE_STATUS = 101
 
-# Tiers by the reason of `#[ignore]`. Each run is named after a tier, and `long` includes the others.
-TIERS = {"": "default", "needs --system": "system", "needs --long": "long"}
+# Tiers by the reason of `#[ignore]`. A run of `long` includes the others.
+LONG_ONLY = "needs --long"
+TIERS = {"": "default", "needs --system": "system", LONG_ONLY: "long"}
 # Reasons of functions that are no tests. They run with `--ignored`, or in another test's process.
 NOT_TESTS = ("subprocess of", "a measurement", "a tool")
 
@@ -194,6 +195,8 @@ class NodeSuite:
                 report.failed[self.label(test)] = cause(details, "error:")
         for test, reason in NODE_NESTED_SKIP.findall(text):
             report.skipped[self.label(test)] = reason
+        # A test that skips itself because it belongs to another tier does not count.
+        report.skipped = {test: why for test, why in report.skipped.items() if why != LONG_ONLY}
         has_failed = code != 0 or not counts["pass"] or counts["fail"] or counts["cancelled"]
         if has_failed and not report.failed:
             report.failed[self.command] = f"exit status {code}"
