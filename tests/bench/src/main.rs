@@ -1,4 +1,4 @@
-//! `mailrook-bench`: the benchmark of `./mailrook-dev bench`. See `mailrook_bench`.
+//! `mailrook-bench`: the benchmark of `./mailrook-dev bench`. See `benchmark`.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -11,7 +11,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use mailrook_bench::{
+use benchmark::{
     BACKUP_PARTS, BackupOptions, Event, FrontEndLoss, JmapOptions, Kind, MIGRATION_PARTS, Options,
     PARTS, SIZE_PARTS, SIZES, SizeOptions, cluster_table, come_back_table, fail_over_table,
     growth_table, idle_connections_table, json, loads, markdown, measure_backups, measure_bursts,
