@@ -7,6 +7,7 @@
 
 mod address;
 mod address_pattern;
+mod call;
 mod date;
 mod flags;
 mod ids;
@@ -27,6 +28,7 @@ mod uid_set;
 
 pub use address::{Address, AddressError, Domain, LocalPart, ReversePath};
 pub use address_pattern::{AddressPattern, RewriteTarget};
+pub use call::{Call, ReplyDecoder, UnexpectedReply};
 pub use date::Date;
 pub use flags::{FlagUpdate, Flags, Keyword, KeywordError, SystemFlags};
 pub use ids::{
