@@ -33,7 +33,6 @@ mod registry;
 mod serve;
 mod server_trust;
 mod session_id;
-mod shutdown;
 mod stream;
 #[cfg(test)]
 mod test_tls;
@@ -56,6 +55,7 @@ pub use limits::{
 };
 pub use listener::{BindAddress, InheritedSockets, Listener, remove_stale_socket};
 pub use log_limiter::LogLineLimiter;
+pub use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger};
 pub use network::{IpNetwork, IpNetworkError, is_internet_address, is_public_address};
 pub use not_ready::refuse_until_ready;
 pub use registry::{
@@ -66,7 +66,6 @@ pub use registry::{
 pub use serve::{ClientConnection, ListenerSettings, PeerAddress, serve};
 pub use server_trust::Trust;
 pub use session_id::SessionId;
-pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use stream::{Stream, TlsChannelBindings, TlsInfo};
 pub use throttle::{
     LoginAttemptFacts, LoginNameHash, LoginThrottle, LoginThrottleSettings, LoginThrottleStats,

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_pacing::Backoff;
 use tokio::{
     task::{JoinError, JoinSet},
     time::{sleep, timeout},
@@ -26,9 +27,8 @@ use crate::{
 /// Timeout for the PROXY header. A load balancer sends it immediately; §2 of the specification
 /// recommends at least 3 s.
 const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial backoff when `accept` runs out of file descriptors or memory. Doubles up to
-/// [`ACCEPT_BACKOFF_MAX`].
-const ACCEPT_BACKOFF_MIN: Duration = Duration::from_millis(20);
+/// Backoff when `accept` runs out of file descriptors or memory.
+const ACCEPT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), ACCEPT_BACKOFF_MAX);
 pub(crate) const ACCEPT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Settings of a listener.
@@ -96,7 +96,7 @@ pub async fn serve<F, S>(
     let start: Arc<dyn Fn(ClientConnection) -> SessionFuture + Send + Sync> =
         Arc::new(move |connection| Box::pin(session(connection)));
     let mut sessions = JoinSet::new();
-    let mut rest = ACCEPT_BACKOFF_MIN;
+    let mut backoff = ACCEPT_BACKOFF;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -109,7 +109,7 @@ pub async fn serve<F, S>(
         };
         match accepted {
             Ok((stream, peer)) => {
-                rest = ACCEPT_BACKOFF_MIN;
+                backoff.reset();
                 if let Some(task) = admit(&settings, &shutdown, stream, peer) {
                     sessions.spawn(task.run(Arc::clone(&settings), Arc::clone(&start)));
                 }
@@ -119,8 +119,7 @@ pub async fn serve<F, S>(
                 warn!(listener = settings.name, %error, "cannot accept connections; retrying after a pause");
                 // Sessions that end during the backoff free descriptors. Shutdown interrupts the
                 // wait.
-                tokio::select! { () = sleep(rest) => {}, () = shutdown.wait_for_request() => break }
-                rest = (rest * 2).min(ACCEPT_BACKOFF_MAX);
+                tokio::select! { () = sleep(backoff.next_delay()) => {}, () = shutdown.wait_for_request() => break }
             }
         }
     }

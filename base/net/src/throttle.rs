@@ -30,6 +30,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_pacing::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, futures::Notified};
 
@@ -361,10 +362,9 @@ impl LoginThrottle {
         let settings = &self.settings;
         match failures.checked_sub(free + 1) {
             None => Duration::ZERO,
-            Some(doublings) => settings
-                .delay_first
-                .saturating_mul(2u32.saturating_pow(doublings))
-                .min(settings.delay_max),
+            Some(doublings) => {
+                Backoff::new(settings.delay_first, settings.delay_max).delay(doublings)
+            }
         }
     }
 }

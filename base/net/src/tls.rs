@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_pacing::LogLimiter;
 use parking_lot::RwLock;
 use rustls::{
     ServerConfig,
@@ -32,11 +33,9 @@ use tracing::{debug, info, warn};
 pub use challenge::TlsChallenges;
 pub use ticket_keys::TicketKeys;
 
-use crate::{
-    CertificateExpiry, CertificateFiles, Certificates, LogLineLimiter, TlsCertificateError,
-};
+use crate::{CertificateExpiry, CertificateFiles, Certificates, TlsCertificateError};
 
-static FAILURE_LOG: LogLineLimiter = LogLineLimiter::new();
+static FAILURE_LOG: LogLimiter = LogLimiter::for_clients();
 
 /// Limits for handshakes.
 #[derive(Clone, Debug)]

@@ -7,6 +7,7 @@
 
 use std::{io, net::Shutdown, time::Duration};
 
+use mailrook_pacing::Backoff;
 use socket2::SockRef;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -72,11 +73,10 @@ async fn discard_input(transport: &mut Transport) -> io::Result<()> {
 
 /// Waits until the kernel has fully closed a connection after sending the FIN.
 async fn wait_until_acknowledged(tcp: &TcpStream) -> bool {
-    let mut pause = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), POLL_INTERVAL_MAX);
     // `peer_addr` fails with `ENOTCONN` once the connection is closed.
     while tcp.peer_addr().is_ok() {
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_INTERVAL_MAX);
+        sleep(backoff.next_delay()).await;
     }
     matches!(tcp.take_error(), Ok(None))
 }
