@@ -5,13 +5,13 @@ use std::sync::Arc;
 use mailrook_shard::{
     AccountOperation, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionQuery,
     AppendBatch, BodySource, LEVEL_ADOPTION, MailboxRef, MailboxStatus, NewMessage,
-    ReplacementMessage, ShardAnswer, ShardQuery, StoredUidl, UidChoice,
+    ReplacementMessage, StoredUidl, UidChoice, adoption_query, shard_query,
 };
 use mailrook_types::{
     AccountId, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
 };
 
-use crate::{Mailstore, PreparedMessage, StoreError, mailstore::none_if_absent, unexpected_reply};
+use crate::{Mailstore, MailstoreCalls, PreparedMessage, StoreError};
 
 /// Messages to adopt into one mailbox.
 #[derive(Clone, Debug)]
@@ -63,11 +63,8 @@ impl dyn Mailstore {
         account: AccountId,
         query: AdoptionQuery,
     ) -> Result<Option<AdoptionAnswer>, StoreError> {
-        let query = ShardQuery::Adoption { account, query };
-        match self.query(account, query).await? {
-            ShardAnswer::Adoption(answer) => Ok(Some(answer)),
-            other => none_if_absent(other),
-        }
+        self.read_account(account, shard_query::adoption(account, query))
+            .await
     }
 
     /// Returns the counters of INBOX, and the MODSEQ of the last change to a stored UIDL (zero if
@@ -80,17 +77,8 @@ impl dyn Mailstore {
             let status = self.status(account, MailboxRef::Name(MailboxName::inbox()));
             return Ok(status.await?.map(|status| (status, ModSeq::ZERO)));
         }
-        match self
-            .query_adoption(account, AdoptionQuery::Maildrop)
-            .await?
-        {
-            Some(AdoptionAnswer::Maildrop {
-                status,
-                uidls_modseq,
-            }) => Ok(Some((status, uidls_modseq))),
-            Some(other) => Err(unexpected_reply(&other)),
-            None => Ok(None),
-        }
+        self.read_account(account, adoption_query::maildrop(account))
+            .await
     }
 
     /// Returns the next page of stored UIDLs after a UID, ascending; empty after the last page.
@@ -101,11 +89,7 @@ impl dyn Mailstore {
         mailbox: MailboxId,
         after: Option<Uid>,
     ) -> Result<Option<Vec<StoredUidl>>, StoreError> {
-        let query = AdoptionQuery::Uidls(mailbox, after);
-        match self.query_adoption(account, query).await? {
-            Some(AdoptionAnswer::Uidls(uidls)) => Ok(Some(uidls)),
-            Some(other) => Err(unexpected_reply(&other)),
-            None => Ok(None),
-        }
+        let call = adoption_query::uidls(account, mailbox, after);
+        self.read_account(account, call).await
     }
 }

@@ -1,12 +1,13 @@
 //! Reading and writing an account's contact cards.
 
 use mailrook_shard::{
-    CardWrite, ContactsPage, ContactsQuery, LEVEL_CONTACTS, ShardAnswer, ShardQuery,
+    CardWrite, ContactsPage, ContactsQuery, LEVEL_CONTACTS,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
+    shard_query,
 };
 use mailrook_types::AccountId;
 
-use crate::{Mailstore, StoreError, unexpected_reply};
+use crate::{Mailstore, MailstoreCalls, StoreError};
 
 impl dyn Mailstore {
     /// Returns one page of an account's cards; `None` if the account does not exist. Below
@@ -22,12 +23,8 @@ impl dyn Mailstore {
         if !self.has_feature_level(LEVEL_CONTACTS).await? {
             return Ok(Some(ContactsPage::default()));
         }
-        let query = ShardQuery::Contacts { account, query };
-        match self.query(account, query).await? {
-            ShardAnswer::Contacts(page) => Ok(Some(page)),
-            ShardAnswer::NoSuchAccount => Ok(None),
-            other => Err(unexpected_reply(&other)),
-        }
+        self.read_account(account, shard_query::contacts(account, query))
+            .await
     }
 
     /// Returns all cards with these keys; `None` if the account does not exist. The returned state

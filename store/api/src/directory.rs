@@ -2,11 +2,11 @@
 
 use mailrook_meta::{
     AccountRecord, BackendRecord, DomainRecord, LoginAccount, LoginTarget, MetaAnswer, MetaCommand,
-    MetaQuery, MetaReply, RecipientResolution,
+    MetaQuery, MetaReply, RecipientResolution, meta_list, meta_query,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
-use crate::{StoreFuture, unexpected_reply};
+use crate::{DirectoryCalls, StoreFuture};
 
 /// Directory of accounts, addresses and domains, kept by the meta group.
 pub trait AccountDirectory: Send + Sync + 'static {
@@ -31,14 +31,7 @@ pub trait AccountDirectory: Send + Sync + 'static {
 
     /// Reads a cluster-wide setting; `None` if it is not set.
     fn setting<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Vec<u8>>> {
-        let answer = self.query(MetaQuery::Setting(name.to_owned()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Setting(value) => Ok(value),
-                // Do not include the response in the error: it may contain keys.
-                _ => Err(unexpected_reply(&"no setting")),
-            }
-        })
+        Box::pin(self.read(meta_query::setting(name.to_owned())))
     }
 
     /// Reads a setting that is stored as text; `None` also if it is not UTF-8.
@@ -49,24 +42,12 @@ pub trait AccountDirectory: Send + Sync + 'static {
 
     /// Looks up an account by ID; `None` if it was removed.
     fn account_by_id(&self, id: AccountId) -> StoreFuture<'_, Option<Box<AccountRecord>>> {
-        let answer = self.query(MetaQuery::AccountById(id));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Account(record) => Ok(record),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::account_by_id(id)))
     }
 
     /// Finds the accounts that receive mail for `address`.
     fn resolve<'a>(&'a self, address: &Address) -> StoreFuture<'a, RecipientResolution> {
-        let answer = self.query(MetaQuery::Resolve(address.clone()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Resolution(resolution) => Ok(resolution),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::resolve(address.clone())))
     }
 
     /// True if the cluster accepts mail for `domain`.
@@ -82,13 +63,7 @@ pub trait AccountDirectory: Send + Sync + 'static {
 
     /// Looks up a local domain. Finds none below the feature level of alias domains.
     fn domain_record<'a>(&'a self, domain: &Domain) -> StoreFuture<'a, Option<DomainRecord>> {
-        let answer = self.query(MetaQuery::Domain(domain.clone()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Domains(mut found) => Ok(found.pop()),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::domain(domain.clone())))
     }
 
     /// Replaces an alias domain with its primary domain; returns any other domain unchanged.
@@ -103,25 +78,13 @@ pub trait AccountDirectory: Send + Sync + 'static {
     /// Maps an address in an alias domain to the domain under which its account or alias is stored;
     /// returns any other address unchanged.
     fn canonical_address<'a>(&'a self, address: &Address) -> StoreFuture<'a, Address> {
-        let answer = self.query(MetaQuery::CanonicalAddress(address.clone()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Address(address) => Ok(address),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::canonical_address(address.clone())))
     }
 
     /// Lists the aliases through which mail for `address` is expanded, outermost first, spelled as
     /// in their records.
     fn traversed_aliases<'a>(&'a self, address: &Address) -> StoreFuture<'a, Vec<Address>> {
-        let answer = self.query(MetaQuery::TraversedAliases(address.clone()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Addresses(aliases) => Ok(aliases),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::traversed_aliases(address.clone())))
     }
 
     /// Finds the account that logs in as `name`, whether its mail is on this cluster or on an
@@ -139,43 +102,17 @@ pub trait AccountDirectory: Send + Sync + 'static {
     /// Finds the account that logs in as `name` or, if there is none, the external back end of the
     /// name's domain.
     fn login_target<'a>(&'a self, name: &str) -> StoreFuture<'a, LoginTarget> {
-        let answer = self.query(MetaQuery::Login(name.to_owned()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Login(Some(account)) => Ok(LoginTarget::Account(account)),
-                MetaAnswer::Login(None) => Ok(LoginTarget::Unknown),
-                MetaAnswer::BackendLogin { address, backend } => {
-                    Ok(LoginTarget::Backend { address, backend })
-                }
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::login(name.to_owned())))
     }
 
     /// Looks up an external back end by name.
     fn backend<'a>(&'a self, name: &str) -> StoreFuture<'a, Option<Box<BackendRecord>>> {
-        let answer = self.query(MetaQuery::Backend(name.to_owned()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Backend(record) => Ok(record),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::backend(name.to_owned())))
     }
 
     /// Lists all external back ends, sorted by name.
     fn backends(&self) -> StoreFuture<'_, Vec<BackendRecord>> {
-        Box::pin(async move {
-            let mut all: Vec<BackendRecord> = Vec::new();
-            loop {
-                let after = all.last().map(|last| last.backend.name.clone());
-                match self.query(MetaQuery::Backends { after }).await? {
-                    MetaAnswer::Backends(page) if page.is_empty() => return Ok(all),
-                    MetaAnswer::Backends(page) => all.extend(page),
-                    other => return Err(unexpected_reply(&other)),
-                }
-            }
-        })
+        Box::pin(self.list(meta_list::backends()).all())
     }
 
     /// Finds the account that owns `address`.
@@ -183,12 +120,6 @@ pub trait AccountDirectory: Send + Sync + 'static {
         &'a self,
         address: &Address,
     ) -> StoreFuture<'a, Option<Box<AccountRecord>>> {
-        let answer = self.query(MetaQuery::Account(address.clone()));
-        Box::pin(async move {
-            match answer.await? {
-                MetaAnswer::Account(account) => Ok(account),
-                other => Err(unexpected_reply(&other)),
-            }
-        })
+        Box::pin(self.read(meta_query::account(address.clone())))
     }
 }

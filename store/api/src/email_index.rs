@@ -1,11 +1,11 @@
 //! On-demand indexing of an account's emails that were stored before feature level 12.
 
-use mailrook_shard::{AccountOperation, AccountOperationReply, ShardAnswer, ShardQuery};
+use mailrook_shard::{account_operation, shard_query};
 use mailrook_types::{AccountId, MessageId};
 
 use crate::{
-    Mailstore, OperationTracker, ParsedMessageDetail, StoreError, thread_keys::derive_thread_keys,
-    unexpected_reply,
+    Mailstore, MailstoreCalls, OperationTracker, ParsedMessageDetail, StoreError,
+    thread_keys::derive_thread_keys,
 };
 
 impl dyn Mailstore {
@@ -31,26 +31,16 @@ impl dyn Mailstore {
         sequence: &mut OperationTracker,
         account: AccountId,
     ) -> Result<bool, StoreError> {
-        let query = ShardQuery::UnindexedEmails { account };
-        let emails = match self.query(account, query).await? {
-            ShardAnswer::UnindexedEmails {
-                is_complete: false,
-                emails,
-            } => emails,
-            ShardAnswer::UnindexedEmails { .. } | ShardAnswer::NoSuchAccount => return Ok(true),
-            other => return Err(unexpected_reply(&other)),
+        let unindexed = shard_query::unindexed_emails(account);
+        let Some(emails) = self.read_account(account, unindexed).await? else {
+            return Ok(true);
         };
         let emails = emails.into_iter().map(with_thread_keys).collect();
-        let operation = AccountOperation::IndexEmails(emails);
-        let outcome = self.execute_operation(sequence, account, operation);
-        match outcome.await? {
-            Ok(AccountOperationReply::EmailsIndexed { is_complete }) => Ok(is_complete),
-            Ok(other) => Err(unexpected_reply(&other)),
-            Err(refusal) => {
-                let text = format!("cannot index the emails of {account}: {refusal}");
-                Err(StoreError::Unavailable(text))
-            }
-        }
+        let index = account_operation::index_emails(emails);
+        let outcome = self.write_account(sequence, account, index).await?;
+        outcome.map_err(|refusal| {
+            StoreError::Unavailable(format!("cannot index the emails of {account}: {refusal}"))
+        })
     }
 }
 

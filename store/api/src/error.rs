@@ -1,5 +1,6 @@
 //! Errors of calls to the store.
 
+use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
 /// Failure of a call to the store. A refused command (no such mailbox, over quota) is a regular
@@ -32,6 +33,12 @@ pub enum StoreError {
     /// Internal error: stored data cannot be decoded, or a reply does not match its request.
     #[error("the mail store failed: {0}")]
     Internal(String),
+}
+
+impl From<UnexpectedReply> for StoreError {
+    fn from(error: UnexpectedReply) -> StoreError {
+        StoreError::Internal(error.to_string())
+    }
 }
 
 /// Returns the error for a reply whose kind does not match the request.

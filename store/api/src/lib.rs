@@ -5,17 +5,21 @@
 //! implementation sends each call to the shard's leader; the one in `mailrook-store-memory` runs
 //! the same state machines over a map.
 //!
+//! Callers send typed calls through [`DirectoryCalls`], [`MailstoreCalls`] and [`QueueCalls`].
+//!
 //! *Architecture Invariant:* this crate depends on neither RocksDB, Raft nor the shard's state
 //! machine, so that everything above it compiles and tests quickly.
 
 mod adoption;
 mod body_read_ahead;
+mod calls;
 mod chunk_codec;
 mod cluster_broadcast;
 mod contacts;
 pub mod delegation;
 mod detail_head;
 mod directory;
+mod directory_pages;
 mod domain_access;
 mod email_index;
 mod error;
@@ -40,11 +44,13 @@ mod uploaded_files;
 
 pub use adoption::AdoptionRequest;
 pub use body_read_ahead::BodyReadAhead;
+pub use calls::{DirectoryCalls, MailstoreCalls, PendingCall, PendingOperation, QueueCalls};
 pub use chunk_codec::{copy_body_range, decompress_chunk};
 pub use cluster_broadcast::ClusterBroadcast;
 pub use contacts::batch_card_writes;
 pub use detail_head::{DetailHead, StoredAddresses};
 pub use directory::AccountDirectory;
+pub use directory_pages::DirectoryPages;
 pub use domain_access::RevokedDomainAccess;
 pub use error::{StoreError, unexpected_reply};
 pub use job_batches::batch_jobs;

@@ -7,13 +7,13 @@ use mailrook_shard::{
     BodyChunk, BodySource, ClaimedJobBatch, DeduplicationKey, DeliveryJobAction, DeliveryJobId,
     DeliveryJobInfo, DeliveryJobReport, EnqueueAckConfirmation, EnqueueResult, JobClaimId,
     JobClaimRequest, JobReportOutcome, NewDeliveryJob, NewMessageBody, NewQueuedMessage,
-    QueueAnswer, QueueCommand, QueueQuery, QueueReply, QueueSummary, QueuedEnvelope,
-    QueuedMessageId, QueuedMessageInfo, QueuedMessageOrigin, QueuedRecipient,
-    TransportRequirements,
+    QueueAnswer, QueueCommand, QueueCommandCall, QueueQuery, QueueReply, QueueSummary,
+    QueuedEnvelope, QueuedMessageId, QueuedMessageInfo, QueuedMessageOrigin, QueuedRecipient,
+    TransportRequirements, queue_command, queue_query,
 };
 use mailrook_types::{Address, BlobHash, Domain, ReversePath, ShardId, StoreClientId, Timestamp};
 
-use crate::{PreparedMessage, StoreError, StoreFuture, TransmissionBegin, unexpected_reply};
+use crate::{PreparedMessage, QueueCalls, StoreError, StoreFuture, TransmissionBegin};
 
 /// Message to be queued.
 #[derive(Clone, Debug)]
@@ -103,16 +103,6 @@ pub struct JobReportWithDsn {
     pub other_reports: Vec<DeliveryJobReport>,
 }
 
-/// Extracts the expected variant from a response.
-macro_rules! answered {
-    ($answer:pat => $value:expr) => {
-        |answer| match answer? {
-            $answer => Ok($value),
-            other => Err(unexpected_reply(&other)),
-        }
-    };
-}
-
 /// Replicated queue of outgoing mail. Each shard has a part of it; a message stays in the shard
 /// that queued it.
 pub trait MailQueue: Send + Sync + 'static {
@@ -177,18 +167,12 @@ pub trait MailQueue: Send + Sync + 'static {
     /// Earliest time at which a shard has jobs to claim; in the past if some are already due. The
     /// result may be slightly stale: only the claim itself is authoritative.
     fn next_claim_time(&self, shard: ShardId) -> StoreFuture<'_, Option<Timestamp>> {
-        let asked = self.queue_query(shard, QueueQuery::NextClaimTime);
-        asked
-            .map(answered!(QueueAnswer::NextClaimTime(next) => next))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::next_claim_time()))
     }
 
     /// Returns the counters of a shard's queue.
     fn summary(&self, shard: ShardId) -> StoreFuture<'_, QueueSummary> {
-        let asked = self.queue_query(shard, QueueQuery::Summary);
-        asked
-            .map(answered!(QueueAnswer::Summary(summary) => summary))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::summary()))
     }
 
     /// Claims due jobs of a shard.
@@ -197,9 +181,7 @@ pub trait MailQueue: Send + Sync + 'static {
         shard: ShardId,
         claim: JobClaimRequest,
     ) -> StoreFuture<'_, ClaimedJobBatch> {
-        let done = self.queue_command(shard, QueueCommand::Claim(claim));
-        done.map(answered!(QueueReply::Claimed(claimed) => claimed))
-            .boxed()
+        Box::pin(self.write_queue(shard, queue_command::claim(claim)))
     }
 
     /// Extends the leases of claims. Returns the claims that were lost.
@@ -210,20 +192,12 @@ pub trait MailQueue: Send + Sync + 'static {
         claims: Vec<JobClaimId>,
         lease_ms: u32,
     ) -> StoreFuture<'_, Vec<JobClaimId>> {
-        let renew = QueueCommand::Renew {
-            runner,
-            claims,
-            lease_ms,
-        };
-        let done = self.queue_command(shard, renew);
-        done.map(answered!(QueueReply::Renewed { lost } => lost))
-            .boxed()
+        Box::pin(self.write_queue(shard, queue_command::renew(runner, claims, lease_ms)))
     }
 
     /// Releases claims on delivery jobs, which become due again.
     fn release_claims(&self, shard: ShardId, claims: Vec<JobClaimId>) -> StoreFuture<'_, ()> {
-        let done = self.queue_command(shard, QueueCommand::Release(claims));
-        done.map(answered!(QueueReply::Done => ())).boxed()
+        Box::pin(self.write_queue(shard, queue_command::release(claims)))
     }
 
     /// Lists jobs by ascending ID, and returns where the next page starts.
@@ -234,15 +208,7 @@ pub trait MailQueue: Send + Sync + 'static {
         destination: Option<Domain>,
         limit: u32,
     ) -> StoreFuture<'_, (Vec<DeliveryJobInfo>, Option<DeliveryJobId>)> {
-        let list = QueueQuery::List {
-            after,
-            destination,
-            limit,
-        };
-        let asked = self.queue_query(shard, list);
-        asked
-            .map(answered!(QueueAnswer::List(jobs, next) => (jobs, next)))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::list(after, destination, limit)))
     }
 
     /// Returns a queued message with its jobs.
@@ -251,10 +217,7 @@ pub trait MailQueue: Send + Sync + 'static {
         shard: ShardId,
         message: QueuedMessageId,
     ) -> StoreFuture<'_, Option<Box<QueuedMessageInfo>>> {
-        let asked = self.queue_query(shard, QueueQuery::Message(message));
-        asked
-            .map(answered!(QueueAnswer::Message(shown) => shown))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::message(message)))
     }
 
     /// Returns the log IDs of queued messages.
@@ -263,10 +226,7 @@ pub trait MailQueue: Send + Sync + 'static {
         shard: ShardId,
         messages: Vec<QueuedMessageId>,
     ) -> StoreFuture<'_, Vec<Option<String>>> {
-        let asked = self.queue_query(shard, QueueQuery::LogIds(messages));
-        asked
-            .map(answered!(QueueAnswer::LogIds(ids) => ids))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::log_ids(messages)))
     }
 
     /// Finds messages by log ID, and returns where the next page starts.
@@ -276,10 +236,7 @@ pub trait MailQueue: Send + Sync + 'static {
         log_id: String,
         after: Option<QueuedMessageId>,
     ) -> StoreFuture<'_, (Vec<QueuedMessageId>, Option<QueuedMessageId>)> {
-        let asked = self.queue_query(shard, QueueQuery::MessagesByLogId { log_id, after });
-        asked
-            .map(answered!(QueueAnswer::MessagesByLogId(found, next) => (found, next)))
-            .boxed()
+        Box::pin(self.read_queue(shard, queue_query::messages_by_log_id(log_id, after)))
     }
 
     /// Finds all messages with a log ID, in all shards.
@@ -314,17 +271,13 @@ pub trait MailQueue: Send + Sync + 'static {
         jobs: Vec<DeliveryJobId>,
         change: DeliveryJobAction,
     ) -> StoreFuture<'_, u32> {
-        let done = self.queue_command(shard, QueueCommand::Change { jobs, change });
-        done.map(answered!(QueueReply::Changed(changed) => changed))
-            .boxed()
+        Box::pin(self.write_queue(shard, queue_command::change(jobs, change)))
     }
 
     /// Cancels jobs that have never been due, all or none. Returns false if none were cancelled.
     /// See [`QueueCommand::Recall`].
     fn recall_jobs(&self, shard: ShardId, jobs: Vec<DeliveryJobId>) -> StoreFuture<'_, bool> {
-        let done = self.queue_command(shard, QueueCommand::Recall(jobs));
-        done.map(answered!(QueueReply::Recalled(is_recalled) => is_recalled))
-            .boxed()
+        Box::pin(self.write_queue(shard, queue_command::recall(jobs)))
     }
 }
 
@@ -347,16 +300,19 @@ impl OutgoingMessage {
 impl JobReportWithDsn {
     /// Creates the command that reports all delivery jobs together with their shared DSN, whose
     /// body is at `source`. Returns `None` if there is only one job or no DSN.
-    pub fn to_joint_report(&self, source: &BodySource) -> Option<QueueCommand> {
+    pub fn to_joint_report(
+        &self,
+        source: &BodySource,
+    ) -> Option<QueueCommandCall<Vec<JobReportOutcome>>> {
         let dsn = self
             .dsn
             .as_ref()
             .filter(|_| !self.other_reports.is_empty())?;
         let own = std::iter::once(&self.report);
-        Some(QueueCommand::ReportJointly {
-            reports: own.chain(&self.other_reports).cloned().collect(),
-            dsn: Box::new(dsn.to_new_queued_message(source.clone())),
-        })
+        Some(queue_command::report_jointly(
+            own.chain(&self.other_reports).cloned().collect(),
+            Box::new(dsn.to_new_queued_message(source.clone())),
+        ))
     }
 
     /// Combines the outcomes of delivery jobs that were reported individually. The combined report

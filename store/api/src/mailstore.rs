@@ -9,8 +9,9 @@ use mailrook_shard::{
     AppendResult, CommandRefusal, DeduplicationKey, DeliveryAckConfirmation, DeliveryOutcome,
     EmailChanges, EmailRecord, LEVEL_SHORT_READS, MailboxChangeCursor, MailboxChanges, MailboxList,
     MailboxListChanges, MailboxRef, MailboxStatus, MaildropLockCommand, MessageDetail,
-    MessageIndexEntry, NewMailbox, QuotaUsage, ShardAnswer, ShardQuery, SharedMailbox,
-    SieveActions,
+    MessageIndexEntry, NewMailbox, QuotaUsage, ShardAnswer, ShardQuery, ShardQueryCall,
+    SharedMailbox, SieveActions,
+    shard_query::{self, EmailsNotIndexed},
 };
 use mailrook_types::{
     AccountId, BlobHash, Flags, Keyword, MailboxId, MailboxName, MessageId, ModSeq, SpecialUse,
@@ -19,8 +20,8 @@ use mailrook_types::{
 use tokio::sync::watch;
 
 use crate::{
-    AdoptionRequest, OperationTracker, PreparedMessage, SearchIndex, StoreError, StoreFuture,
-    TransmissionBegin, unexpected_reply,
+    AdoptionRequest, MailstoreCalls, OperationTracker, PreparedMessage, SearchIndex, StoreError,
+    StoreFuture, TransmissionBegin,
 };
 
 /// Mail of all accounts of the cluster. A change is committed when its call returns; a read
@@ -357,13 +358,8 @@ impl AccountWatch {
 impl dyn Mailstore {
     /// Lists all mailboxes and subscriptions.
     pub async fn mailboxes(&self, account: AccountId) -> Result<Option<MailboxList>, StoreError> {
-        match self
-            .query(account, ShardQuery::Mailboxes { account })
-            .await?
-        {
-            ShardAnswer::Mailboxes(list) => Ok(Some(list)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::mailboxes(account);
+        self.read_account(account, call).await
     }
 
     /// Lists the mailboxes and subscriptions whose names begin with `prefix`. The result may
@@ -376,12 +372,8 @@ impl dyn Mailstore {
         if prefix.is_empty() || !self.has_feature_level(LEVEL_SHORT_READS).await? {
             return self.mailboxes(account).await;
         }
-        let prefix = prefix.to_owned();
-        let query = ShardQuery::MailboxesByPrefix { account, prefix };
-        match self.query(account, query).await? {
-            ShardAnswer::Mailboxes(list) => Ok(Some(list)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::mailboxes_by_prefix(account, prefix.to_owned());
+        self.read_account(account, call).await
     }
 
     /// Returns the counters of a mailbox.
@@ -390,13 +382,8 @@ impl dyn Mailstore {
         account: AccountId,
         mailbox: MailboxRef,
     ) -> Result<Option<MailboxStatus>, StoreError> {
-        match self
-            .query(account, ShardQuery::Status { account, mailbox })
-            .await?
-        {
-            ShardAnswer::Status(status) => Ok(Some(status)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::status(account, mailbox);
+        self.read_account(account, call).await
     }
 
     /// Returns the UIDs of a mailbox.
@@ -405,13 +392,8 @@ impl dyn Mailstore {
         account: AccountId,
         mailbox: MailboxId,
     ) -> Result<Option<UidSet>, StoreError> {
-        match self
-            .query(account, ShardQuery::Uids { account, mailbox })
-            .await?
-        {
-            ShardAnswer::Uids(uids) => Ok(Some(uids)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::uids(account, mailbox);
+        self.read_account(account, call).await
     }
 
     /// Returns the messages, optionally restricted to `uids`, that have all the flags in `with` and
@@ -423,17 +405,8 @@ impl dyn Mailstore {
         uids: Option<UidSet>,
         (with, without): (SystemFlags, SystemFlags),
     ) -> Result<Option<UidSet>, StoreError> {
-        let query = ShardQuery::UidsByFlags {
-            account,
-            mailbox,
-            uids,
-            with,
-            without,
-        };
-        match self.query(account, query).await? {
-            ShardAnswer::Uids(uids) => Ok(Some(uids)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::uids_by_flags(account, mailbox, uids, with, without);
+        self.read_account(account, call).await
     }
 
     /// Returns a superset of the messages that have a keyword. Requires feature level
@@ -445,16 +418,8 @@ impl dyn Mailstore {
         uids: Option<UidSet>,
         keyword: Keyword,
     ) -> Result<Option<UidSet>, StoreError> {
-        let query = ShardQuery::KeywordCandidates {
-            account,
-            mailbox,
-            uids,
-            keyword,
-        };
-        match self.query(account, query).await? {
-            ShardAnswer::Uids(uids) => Ok(Some(uids)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::keyword_candidates(account, mailbox, uids, keyword);
+        self.read_account(account, call).await
     }
 
     /// Runs `query` page by page, until all `uids` are covered or `limit` items have been
@@ -464,15 +429,14 @@ impl dyn Mailstore {
         account: AccountId,
         mut uids: UidSet,
         limit: u32,
-        query: impl Fn(UidSet, u32) -> ShardQuery,
-        items: impl Fn(ShardAnswer) -> Result<Option<Vec<T>>, StoreError>,
+        query: impl Fn(UidSet, u32) -> ShardQueryCall<Option<Vec<T>>>,
         uid: impl Fn(&T) -> Uid,
     ) -> Result<Option<Vec<T>>, StoreError> {
         let mut all: Vec<T> = Vec::new();
         loop {
             let left = limit.saturating_sub(u32::try_from(all.len()).unwrap_or(u32::MAX));
-            let answer = self.query(account, query(uids.clone(), left)).await?;
-            let Some(found) = items(answer)? else {
+            let call = query(uids.clone(), left);
+            let Some(found) = self.read_account(account, call).await? else {
                 return Ok(None);
             };
             let last = found.last().map(&uid);
@@ -497,17 +461,8 @@ impl dyn Mailstore {
         uids: UidSet,
         limit: u32,
     ) -> Result<Option<Vec<(Uid, Flags)>>, StoreError> {
-        let query = |uids, limit| ShardQuery::Flags {
-            account,
-            mailbox,
-            uids,
-            limit,
-        };
-        let items = |answer| match answer {
-            ShardAnswer::Flags(flags) => Ok(Some(flags)),
-            other => none_if_absent(other),
-        };
-        self.query_in_pages(account, uids, limit, query, items, |(uid, _)| *uid)
+        let query = |uids, limit| shard_query::flags(account, mailbox, uids, limit);
+        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid)
             .await
     }
 
@@ -519,17 +474,8 @@ impl dyn Mailstore {
         uids: UidSet,
         limit: u32,
     ) -> Result<Option<Vec<MessageIndexEntry>>, StoreError> {
-        let query = |uids, limit| ShardQuery::Index {
-            account,
-            mailbox,
-            uids,
-            limit,
-        };
-        let items = |answer| match answer {
-            ShardAnswer::Index(entries) => Ok(Some(entries)),
-            other => none_if_absent(other),
-        };
-        self.query_in_pages(account, uids, limit, query, items, |entry| entry.uid)
+        let query = |uids, limit| shard_query::index(account, mailbox, uids, limit);
+        self.query_in_pages(account, uids, limit, query, |entry| entry.uid)
             .await
     }
 
@@ -543,23 +489,8 @@ impl dyn Mailstore {
         uids: Option<UidSet>,
         (after, limit): (Option<MailboxChangeCursor>, u32),
     ) -> Result<Option<MailboxChanges>, StoreError> {
-        match self
-            .query(
-                account,
-                ShardQuery::Changes {
-                    account,
-                    mailbox,
-                    since,
-                    uids,
-                    after,
-                    limit,
-                },
-            )
-            .await?
-        {
-            ShardAnswer::Changes(changes) => Ok(Some(changes)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::changes(account, mailbox, since, uids, after, limit);
+        self.read_account(account, call).await
     }
 
     /// Returns the details of at most `limit` messages, by ascending UID. A page may be shorter, as
@@ -572,21 +503,8 @@ impl dyn Mailstore {
         uids: UidSet,
         limit: u32,
     ) -> Result<Option<Vec<MessageDetail>>, StoreError> {
-        match self
-            .query(
-                account,
-                ShardQuery::Details {
-                    account,
-                    mailbox,
-                    uids,
-                    limit,
-                },
-            )
-            .await?
-        {
-            ShardAnswer::Details(details) => Ok(Some(details)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::details(account, mailbox, uids, limit);
+        self.read_account(account, call).await
     }
 
     /// Returns the search signatures of at most `limit` messages, by ascending UID.
@@ -597,17 +515,8 @@ impl dyn Mailstore {
         uids: UidSet,
         limit: u32,
     ) -> Result<Option<Vec<(Uid, Vec<u8>)>>, StoreError> {
-        let query = |uids, limit| ShardQuery::Signatures {
-            account,
-            mailbox,
-            uids,
-            limit,
-        };
-        let items = |answer| match answer {
-            ShardAnswer::Signatures(signatures) => Ok(Some(signatures)),
-            other => none_if_absent(other),
-        };
-        self.query_in_pages(account, uids, limit, query, items, |(uid, _)| *uid)
+        let query = |uids, limit| shard_query::signatures(account, mailbox, uids, limit);
+        self.query_in_pages(account, uids, limit, query, |(uid, _)| *uid)
             .await
     }
 
@@ -617,11 +526,8 @@ impl dyn Mailstore {
         account: AccountId,
         mailbox: MailboxRef,
     ) -> Result<Option<Vec<AclEntry>>, StoreError> {
-        let query = ShardQuery::AccessList { account, mailbox };
-        match self.query(account, query).await? {
-            ShardAnswer::AccessList(entries) => Ok(Some(entries)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::access_list(account, mailbox);
+        self.read_account(account, call).await
     }
 
     /// Lists the account's mailboxes whose ACL grants any right to one of `subjects`.
@@ -630,11 +536,8 @@ impl dyn Mailstore {
         account: AccountId,
         subjects: Vec<AclGrantee>,
     ) -> Result<Option<Vec<SharedMailbox>>, StoreError> {
-        let query = ShardQuery::SharedMailboxes { account, subjects };
-        match self.query(account, query).await? {
-            ShardAnswer::SharedMailboxes(mailboxes) => Ok(Some(mailboxes)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::shared_mailboxes(account, subjects);
+        self.read_account(account, call).await
     }
 
     /// Returns the annotations of one mailbox or of the server
@@ -646,15 +549,8 @@ impl dyn Mailstore {
         mailbox: Option<MailboxId>,
         with_values: bool,
     ) -> Result<Option<Vec<Annotation>>, StoreError> {
-        let query = ShardQuery::Annotations {
-            account,
-            mailbox,
-            with_values,
-        };
-        match self.query(account, query).await? {
-            ShardAnswer::Annotations(annotations) => Ok(Some(annotations)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::annotations(account, mailbox, with_values);
+        self.read_account(account, call).await
     }
 
     /// Returns the mailboxes of the account that changed after `since`.
@@ -663,25 +559,22 @@ impl dyn Mailstore {
         account: AccountId,
         since: ModSeq,
     ) -> Result<Option<AccountChanges>, StoreError> {
-        let query = ShardQuery::AccountChanges { account, since };
-        match self.query(account, query).await? {
-            ShardAnswer::AccountChanges(changes) => Ok(Some(changes)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::account_changes(account, since);
+        self.read_account(account, call).await
     }
 
     /// Runs a query that depends on the account's email index, after completing the index if
     /// necessary.
-    async fn query_emails(
+    async fn query_emails<T>(
         &self,
         account: AccountId,
-        query: ShardQuery,
-    ) -> Result<ShardAnswer, StoreError> {
+        call: ShardQueryCall<Result<T, EmailsNotIndexed>>,
+    ) -> Result<T, StoreError> {
         loop {
-            match self.query(account, query.clone()).await? {
-                ShardAnswer::EmailsNotIndexed => self.index_emails(account).await?,
-                answer => return Ok(answer),
+            if let Ok(answer) = self.read_account(account, call.clone()).await? {
+                return Ok(answer);
             }
+            self.index_emails(account).await?;
         }
     }
 
@@ -697,14 +590,9 @@ impl dyn Mailstore {
     ) -> Result<Option<Vec<EmailRecord>>, StoreError> {
         let mut all: Vec<EmailRecord> = Vec::new();
         while !messages.is_empty() {
-            let query = ShardQuery::Emails {
-                account,
-                messages: messages.clone(),
-                with_details,
-            };
-            let page = match self.query_emails(account, query).await? {
-                ShardAnswer::Emails(emails) => emails,
-                other => return none_if_absent(other),
+            let call = shard_query::emails(account, messages.clone(), with_details);
+            let Some(page) = self.query_emails(account, call).await? else {
+                return Ok(None);
             };
             let Some(last) = page.last().map(|email| email.message) else {
                 break;
@@ -722,11 +610,8 @@ impl dyn Mailstore {
         account: AccountId,
         threads: Vec<ThreadId>,
     ) -> Result<Option<Vec<(ThreadId, Vec<MessageId>)>>, StoreError> {
-        let query = ShardQuery::Threads { account, threads };
-        match self.query_emails(account, query).await? {
-            ShardAnswer::Threads(threads) => Ok(Some(threads)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::threads(account, threads);
+        self.query_emails(account, call).await
     }
 
     /// Returns the threads of at most `limit` messages from `first` on, by ascending ID. A page may
@@ -738,15 +623,8 @@ impl dyn Mailstore {
         first: MessageId,
         limit: u32,
     ) -> Result<Option<Vec<(MessageId, ThreadId)>>, StoreError> {
-        let query = ShardQuery::ThreadIds {
-            account,
-            first,
-            limit,
-        };
-        match self.query_emails(account, query).await? {
-            ShardAnswer::ThreadIds(threads) => Ok(Some(threads)),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::thread_ids(account, first, limit);
+        self.query_emails(account, call).await
     }
 
     /// Returns the changes of emails and threads after `since`, with at most `limit` changed
@@ -758,15 +636,8 @@ impl dyn Mailstore {
         since: ModSeq,
         limit: u32,
     ) -> Result<Option<EmailChanges>, StoreError> {
-        let query = ShardQuery::EmailChanges {
-            account,
-            since,
-            limit,
-        };
-        match self.query_emails(account, query).await? {
-            ShardAnswer::EmailChanges(changes) => Ok(changes),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::email_changes(account, since, limit);
+        self.query_emails(account, call).await
     }
 
     /// Returns the changes of the mailboxes themselves after `since`. `None` if the changes cannot
@@ -776,27 +647,13 @@ impl dyn Mailstore {
         account: AccountId,
         since: ModSeq,
     ) -> Result<Option<MailboxListChanges>, StoreError> {
-        let query = ShardQuery::MailboxListChanges { account, since };
-        match self.query_emails(account, query).await? {
-            ShardAnswer::MailboxListChanges(changes) => Ok(changes),
-            other => none_if_absent(other),
-        }
+        let call = shard_query::mailbox_list_changes(account, since);
+        self.query_emails(account, call).await
     }
 
     /// Returns the storage usage and limits of the account.
     pub async fn quota(&self, account: AccountId) -> Result<Option<QuotaUsage>, StoreError> {
-        match self.query(account, ShardQuery::Quota { account }).await? {
-            ShardAnswer::Quota(usage) => Ok(Some(usage)),
-            other => none_if_absent(other),
-        }
-    }
-}
-
-pub(crate) fn none_if_absent<T>(answer: ShardAnswer) -> Result<Option<T>, StoreError> {
-    match answer {
-        ShardAnswer::NoSuchAccount | ShardAnswer::NoSuchMailbox | ShardAnswer::NoSuchBody => {
-            Ok(None)
-        }
-        other => Err(unexpected_reply(&other)),
+        let call = shard_query::quota(account);
+        self.read_account(account, call).await
     }
 }

@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use mailrook_meta::{
-    MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply, PolicyChange, PolicyKey,
-    PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    MetaRefusal, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    meta_command, meta_list, meta_query,
 };
 use mailrook_types::Timestamp;
 use parking_lot::RwLock;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{AccountDirectory, StoreError, unexpected_reply};
+use crate::{AccountDirectory, DirectoryCalls, StoreError};
 
 /// Value of one kind of policy record.
 pub trait Policy: Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -74,12 +74,9 @@ pub async fn change(
     directory: &dyn AccountDirectory,
     changes: Vec<PolicyChange>,
 ) -> Result<Result<Vec<bool>, MetaRefusal>, StoreError> {
-    let command = MetaCommand::ChangePolicies(changes);
-    match directory.command(command).await? {
-        MetaReply::PoliciesChanged(changed) => Ok(Ok(changed)),
-        MetaReply::Refused(refusal) => Ok(Err(refusal)),
-        other => Err(unexpected_reply(&other)),
-    }
+    directory
+        .write(meta_command::change_policies(changes))
+        .await
 }
 
 /// Reads one record.
@@ -87,7 +84,8 @@ pub async fn get<P: Policy>(
     directory: &dyn AccountDirectory,
     key: PolicyKey,
 ) -> Result<Option<Stored<P>>, StoreError> {
-    let mut found = page(directory, PolicySelection::Key(key), None).await?;
+    let call = meta_query::policies(PolicySelection::Key(key), None);
+    let mut found = directory.read(call).await?;
     found.pop().map(Stored::try_from).transpose()
 }
 
@@ -109,28 +107,7 @@ pub async fn records(
     directory: &dyn AccountDirectory,
     selection: PolicySelection,
 ) -> Result<Vec<PolicyRecord>, StoreError> {
-    let mut all: Vec<PolicyRecord> = Vec::new();
-    loop {
-        let after = all.last().map(|last| last.key.clone());
-        let found = page(directory, selection.clone(), after).await?;
-        if found.is_empty() {
-            return Ok(all);
-        }
-        all.extend(found);
-    }
-}
-
-async fn page(
-    directory: &dyn AccountDirectory,
-    selection: PolicySelection,
-    after: Option<PolicyKey>,
-) -> Result<Vec<PolicyRecord>, StoreError> {
-    let query = MetaQuery::Policies { selection, after };
-    match directory.query(query).await? {
-        MetaAnswer::Policies(found) => Ok(found),
-        // Do not include the response in the error: it may contain keys.
-        _ => Err(unexpected_reply(&"no policy records")),
-    }
+    directory.list(meta_list::policies(selection)).all().await
 }
 
 /// Cached index `T` over all policy records of kind `P`, rebuilt when any of them changes.

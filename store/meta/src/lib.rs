@@ -7,6 +7,7 @@
 mod account_move;
 mod answer;
 mod backend;
+mod calls;
 mod cluster;
 mod command;
 mod domain_alias;
@@ -40,6 +41,7 @@ pub use backend::{
     BackendCredentials, BackendDelivery, BackendEndpoint, BackendRecord, BackendSecret, BackendTls,
     ClientAddressForwarding, DeliveryProtocol, LEVEL_BACKENDS, MasterLoginStyle,
 };
+pub use calls::{MetaCommandCall, MetaQueryCall, meta_command, meta_list, meta_query};
 pub use cluster::{
     CaKeyPair, ClusterCaRecord, ClusterSettings, ClusterTrust, LEVEL_SITES, PrivateKeyPem,
     SETTING_PREFERRED_ZONE,

@@ -1,7 +1,8 @@
 //! Vocabulary of a shard: its commands, replies and queries, with their limits and feature levels.
 //!
 //! The log carries [`ShardCommand`]s, each of which yields a [`ShardReply`]. A [`ShardQuery`] yields
-//! a [`ShardAnswer`]. The state machine in `mailrook-mailbox` executes both.
+//! a [`ShardAnswer`]. The state machine in `mailrook-mailbox` executes both. Modules such as
+//! [`shard_query`] and [`account_operation`] pair each request with the type of its reply.
 //!
 //! *Architecture Invariant:* this crate knows neither the state machine nor its key layout, so that
 //! front ends compile without them.
@@ -9,6 +10,7 @@
 mod access;
 mod account_move;
 mod adoption;
+mod calls;
 mod command;
 mod contacts;
 mod delivery;
@@ -35,6 +37,11 @@ pub use adoption::{
     AdoptedMessages, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionOutcome,
     AdoptionQuery, AdoptionReply, ForeignNumbers, LEVEL_ADOPTION, MessageOrigin, MigrationFence,
     StoredUidl, UidChoice, Uidl,
+};
+pub use calls::{
+    AccountMoveStepCall, AccountOperationCall, AdoptionChangeCall, QueueCommandCall,
+    QueueQueryCall, ShardCommandCall, ShardQueryCall, account_move_step, account_operation,
+    adoption_change, adoption_query, queue_command, queue_query, shard_command, shard_query,
 };
 pub use command::{
     AccountAdminOperation, AccountCommand, AccountOperation, AnnotationUpdate, AppendBatch,
@@ -74,7 +81,8 @@ pub use queue::{
     QueuedMessageOrigin, QueuedRecipient, TransportRequirements, deduplication_slot,
 };
 pub use reply::{
-    AccountOperationReply, AppendResult, CommandRefusal, CopyResult, ShardReply, StoreFlagsResult,
+    AccountOperationReply, AppendResult, CommandRefusal, CopyResult, ExpungeResult, ShardReply,
+    StoreFlagsResult,
 };
 pub use shared_table::{
     MovedTableEntry, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,

@@ -104,6 +104,15 @@ pub struct StoreFlagsResult {
     pub modseq: ModSeq,
 }
 
+/// Result of expunging messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpungeResult {
+    /// The expunged messages.
+    pub uids: UidSet,
+    /// MODSEQ of the change; the mailbox's highest if nothing was expunged.
+    pub modseq: ModSeq,
+}
+
 /// Location of copied messages (COPYUID, RFC 4315).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyResult {
