@@ -4,11 +4,9 @@ use std::collections::HashMap;
 
 use mailrook_mailbox::{
     AccountAdminOperation, AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal,
-    QuotaLimit, ShardCommand, ShardReply,
+    QuotaLimit, shard_command,
 };
-use mailrook_meta::{
-    AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery,
-};
+use mailrook_meta::{AccountRecord, LEVEL_ACCOUNT_MOVES, LEVEL_POLICIES, MetaCommand, meta_query};
 use mailrook_store_api::{
     StoreError, default_mailboxes,
     quota::{UNLIMITED, effective_limit},
@@ -17,7 +15,7 @@ use mailrook_types::{AccountId, Domain, ShardId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::{StoreClient, group_client::internal};
 
 /// Cache of each account's shard. An entry may be outdated: then the shard refuses the request, and the entry is
 /// refreshed.
@@ -115,15 +113,8 @@ impl StoreClient {
         &self,
         account: AccountId,
     ) -> Result<Option<Box<AccountRecord>>, StoreError> {
-        match self
-            .inner
-            .groups
-            .meta_query(&MetaQuery::AccountById(account))
-            .await?
-        {
-            MetaAnswer::Account(record) => Ok(record),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_query::account_by_id(account);
+        self.inner.groups.read_meta(&call).await
     }
 
     /// Creates the account on its shard, unless it exists. Adding an account takes two steps, in
@@ -141,7 +132,7 @@ impl StoreClient {
                 Ok(true)
             }
             Err(CommandRefusal::NoSuchAccount) => Ok(false),
-            Err(other) => Err(unexpected_reply(&other)),
+            Err(refusal) => Err(internal(refusal)),
         }
     }
 
@@ -214,7 +205,7 @@ impl StoreClient {
             match self.change_whole(record.id, record.shard, set()).await? {
                 Ok(_) => return Ok(()),
                 Err(CommandRefusal::NoSuchAccount) => {}
-                Err(other) => return Err(unexpected_reply(&other)),
+                Err(refusal) => return Err(internal(refusal)),
             }
             // Another process may create the account at the same time from an older record: once it exists, the quota
             // is set again.
@@ -239,7 +230,7 @@ impl StoreClient {
                 self.inner.placement.forget(account);
                 Ok(())
             }
-            Err(other) => Err(unexpected_reply(&other)),
+            Err(refusal) => Err(internal(refusal)),
         }
     }
 
@@ -251,21 +242,20 @@ impl StoreClient {
         change: AccountAdminOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
         let op = self.new_operation_sequence().await?.begin_operation();
-        let command = ShardCommand::Account(AccountCommand {
+        let call = shard_command::account(AccountCommand {
             account,
             op,
             operation: AccountOperation::Account(change),
         });
         let (mut shard, mut move_wait) = (shard, self.begin_move_wait());
         loop {
-            match self.inner.groups.shard_command(shard, &command).await? {
-                ShardReply::Account(Err(CommandRefusal::AccountNotHere)) => {
+            match self.inner.groups.write_shard(shard, &call).await? {
+                Err(CommandRefusal::AccountNotHere) => {
                     self.wait_for_moved_account(account, &mut move_wait).await?;
                     // A removed account stays on its last known shard once its move has ended.
                     shard = self.shard_of(account).await?.unwrap_or(shard);
                 }
-                ShardReply::Account(result) => return Ok(result),
-                other => return Err(unexpected_reply(&other)),
+                outcome => return Ok(outcome),
             }
         }
     }
@@ -294,20 +284,14 @@ impl StoreClient {
     }
 
     async fn has_moved(&self, account: AccountId) -> Result<bool, StoreError> {
-        let calls = &self.inner.groups;
-        match calls.meta_query(&MetaQuery::ClusterSettings).await? {
-            MetaAnswer::ClusterSettings(settings)
-                if settings.feature_level >= LEVEL_ACCOUNT_MOVES => {}
-            MetaAnswer::ClusterSettings(_) => return Ok(false),
-            other => return Err(unexpected_reply(&other)),
+        let groups = &self.inner.groups;
+        let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
+        if settings.feature_level < LEVEL_ACCOUNT_MOVES {
+            return Ok(false);
         }
-        match calls
-            .meta_query(&MetaQuery::LastAccountMove(account))
-            .await?
-        {
-            MetaAnswer::LastAccountMove { moved, .. } => Ok(moved),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_query::last_account_move(account);
+        let (moved, _) = groups.read_meta(&call).await?;
+        Ok(moved)
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_kv::ReadView;
-use mailrook_mailbox::{BodyChunk, ShardAnswer, ShardQuery, execute_query};
+use mailrook_mailbox::{BodyChunk, execute_query, shard_query};
 use mailrook_store_api::copy_body_range;
 use mailrook_types::{AccountId, BlobHash};
 
@@ -41,12 +41,10 @@ fn read_ranges(
     let mut stored_bytes = 0;
     let bodies = ranges.into_iter().map_while(|(hash, range)| {
         let (first, count) = (range.start / BodyChunk::RAW_LEN as u32, 1);
-        let answer = execute_query(state, time_ms, &ShardQuery::Chunks { hash, first, count });
-        let answer = answer.ok()?;
+        let call = shard_query::chunks(hash, first, count);
+        let answer = execute_query(state, time_ms, &call.request).ok()?;
         stored_bytes += answer_bytes(&answer);
-        let ShardAnswer::Chunks(chunks) = answer else {
-            return None;
-        };
+        let chunks = call.decoder.decode(answer).ok()??;
         let bytes = copy_body_range(chunks, first, range.start, range.end);
         bytes.ok().map(Bytes::from)
     });

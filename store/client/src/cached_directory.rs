@@ -19,12 +19,11 @@ use mailrook_meta::{
 };
 use mailrook_metrics::CacheStats;
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId, calls};
 use tokio::{task::coop::unconstrained, time::Instant};
 
 use crate::{
     StoreClient,
-    client::unexpected_reply,
     directory_leases::{LeaseAnswer, LeaseGrant, LeaseRequest},
 };
 
@@ -40,6 +39,20 @@ const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// Estimated memory overhead of a cache entry, excluding its encoded query and response.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
+
+calls! {
+    LeaseRequest => LeaseAnswer;
+
+    fn renew(holder: NodeId) -> Option<LeaseGrant> {
+        LeaseRequest::Renew { holder };
+        LeaseAnswer::Granted(grant) => grant,
+    }
+
+    fn read_leader(query: MetaQuery) -> (u64, MetaAnswer) {
+        LeaseRequest::ReadLeader(query);
+        LeaseAnswer::Read { revision, answer } => (revision, answer),
+    }
+}
 
 /// Directory that serves most reads of domains, accounts and settings locally.
 ///
@@ -200,18 +213,17 @@ impl StoreClient {
         }
         let leases = &self.inner.leases;
         let (holder, requested) = (leases.network.node_id(), Instant::now());
-        let request = LeaseRequest::Renew { holder };
-        match self.ask_lease_leader(&request).await? {
-            LeaseAnswer::Granted(Some(grant)) => leases.held.lock().renew(requested, grant),
-            LeaseAnswer::Granted(None) => {}
-            other => return Err(unexpected_reply(&other)),
+        let call = renew(holder);
+        let answer = self.ask_lease_leader(&call.request).await?;
+        if let Some(grant) = call.decoder.decode(answer)? {
+            leases.held.lock().renew(requested, grant);
         }
         Ok(())
     }
 }
 
 impl CachedDirectory {
-    async fn read(&self, query: MetaQuery) -> Result<MetaAnswer, StoreError> {
+    async fn read_leased(&self, query: MetaQuery) -> Result<MetaAnswer, StoreError> {
         // The slow paths are boxed, so that a cache hit does not allocate their state.
         let answer = match self.read_without_leader(&query).await {
             Some(answer) => answer,
@@ -285,14 +297,11 @@ impl CachedDirectory {
     }
 
     async fn read_at_leader(&self, query: MetaQuery) -> Result<MetaAnswer, StoreError> {
-        let request = LeaseRequest::ReadLeader(query);
-        match self.0.ask_lease_leader(&request).await? {
-            LeaseAnswer::Read { revision, answer } => {
-                self.0.inner.leases.held.lock().advance(revision);
-                Ok(answer)
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = read_leader(query);
+        let answer = self.0.ask_lease_leader(&call.request).await?;
+        let (revision, answer) = call.decoder.decode(answer)?;
+        self.0.inner.leases.held.lock().advance(revision);
+        Ok(answer)
     }
 }
 
@@ -322,7 +331,7 @@ impl AccountDirectory for CachedDirectory {
                 | MetaQuery::Policies { .. }
         );
         match is_leased && self.0.has_reached(LEVEL_READ_LEASES) {
-            true => self.read(query).boxed(),
+            true => self.read_leased(query).boxed(),
             false => AccountDirectory::query(&self.0, query),
         }
     }

@@ -11,8 +11,7 @@ use std::{
 use mailrook_cluster::StateMachineFactory;
 use mailrook_kv::StateMachine;
 use mailrook_mailbox::ShardStateMachine;
-use mailrook_meta::{MetaCommand, MetaReply, MetaStateMachine};
-pub(crate) use mailrook_store_api::unexpected_reply;
+use mailrook_meta::{MetaStateMachine, meta_command};
 use mailrook_store_api::{OperationTracker, SearchIndex, StoreError};
 use mailrook_types::{NodeId, ShardId, StoreClientId};
 use tokio::sync::OnceCell;
@@ -143,13 +142,8 @@ impl StoreClient {
     /// The directory cannot be reached.
     pub async fn client_id(&self) -> Result<StoreClientId, StoreError> {
         let grant = || async {
-            let command = MetaCommand::GrantClient {
-                nonce: self.inner.nonce,
-            };
-            match self.inner.groups.meta_command(&command).await? {
-                MetaReply::Client(id) => Ok(id),
-                other => Err(unexpected_reply(&other)),
-            }
+            let call = meta_command::grant_client(self.inner.nonce);
+            self.inner.groups.write_meta(&call).await
         };
         self.inner.id.get_or_try_init(grant).await.copied()
     }

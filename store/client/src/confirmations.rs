@@ -7,13 +7,13 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_mailbox::{DeliveryAckConfirmation, ShardCommand, ShardReply};
+use mailrook_mailbox::{DeliveryAckConfirmation, ShardCommandCall, ShardReply, shard_command};
 use mailrook_store_api::StoreError;
 use mailrook_types::ShardId;
 
 use crate::{
     StoreClient,
-    client::{Inner, unexpected_reply},
+    client::Inner,
     confirmation_queue::{BATCH_DELAY, ConfirmationBatch},
 };
 
@@ -88,25 +88,29 @@ impl StoreClient {
 
     /// Sends a command with confirmations. Requeues any that the shard returns because their
     /// accounts have moved.
-    pub(crate) async fn send_with_confirmations(
+    pub(crate) async fn send_with_confirmations<T>(
         &self,
         batch: ConfirmationBatch<'_>,
         shard: ShardId,
-        command: &ShardCommand,
-    ) -> Result<ShardReply, StoreError> {
-        let reply = self.inner.groups.shard_command(shard, command).await?;
+        call: &ShardCommandCall<T>,
+    ) -> Result<T, StoreError> {
+        let reply = self
+            .inner
+            .groups
+            .shard_command(shard, &call.request)
+            .await?;
         let (ShardReply::ConfirmationsNotHere(back)
         | ShardReply::DeliverAndConfirmationsNotHere(_, back)) = &reply
         else {
             batch.complete();
-            return Ok(reply);
+            return Ok(call.decoder.decode(reply)?);
         };
         for confirmation in back {
             self.inner.placement.mark_stale(confirmation.account);
         }
         batch.complete_except(back);
         self.ensure_confirmation_task(shard);
-        Ok(reply)
+        Ok(call.decoder.decode(reply)?)
     }
 
     /// Sends a shard's queued confirmations. Returns false if the shard returned some of them.
@@ -116,12 +120,9 @@ impl StoreClient {
         if batch.carried.is_empty() {
             return Ok(true);
         }
-        let command = ShardCommand::Confirm(batch.carried.clone());
-        match self.send_with_confirmations(batch, shard, &command).await? {
-            ShardReply::Done => Ok(true),
-            ShardReply::ConfirmationsNotHere(_) => Ok(false),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = shard_command::confirm(batch.carried.clone());
+        let elsewhere = self.send_with_confirmations(batch, shard, &call).await?;
+        Ok(elsewhere.is_empty())
     }
 
     /// Requeues the confirmations of accounts that have moved off the shard for their new shards.

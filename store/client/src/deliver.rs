@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::{FutureExt, future};
 use mailrook_mailbox::{
     CommandRefusal, DeliverCommand, DeliverCommandRecipient, DeliveryOutcome,
-    LEVEL_LATE_TRANSMISSIONS, ShardCommand, ShardReply,
+    LEVEL_LATE_TRANSMISSIONS, shard_command,
 };
 use mailrook_store_api::{DeliveryRequest, OperationTracker, PreparedActions, StoreError};
 use mailrook_types::{OperationId, ShardId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    StoreClient, client::unexpected_reply, feature_level::new_body, move_wait::MoveWait,
+    StoreClient, feature_level::new_body, group_client::one_result_each, move_wait::MoveWait,
     upload::sieve_inline_len,
 };
 
@@ -255,22 +255,14 @@ impl StoreClient {
                 recipients: recipients.collect(),
                 confirmed_acks: batch.carried.clone(),
             };
-            let command = match transmission {
-                None => ShardCommand::Deliver(command),
-                Some(_) => ShardCommand::transmission(command, begun, actions),
+            let call = match transmission {
+                None => shard_command::deliver(command),
+                Some(_) => shard_command::transmission(command, begun, actions),
             };
-            let answers = match self
-                .send_with_confirmations(batch, part.shard, &command)
-                .await?
-            {
-                ShardReply::Deliver(answers) if answers.len() == part.recipients.len() => answers,
-                ShardReply::DeliverAndConfirmationsNotHere(answers, _)
-                    if answers.len() == part.recipients.len() =>
-                {
-                    answers
-                }
-                other => return Err(unexpected_reply(&other)),
-            };
+            let answers = self
+                .send_with_confirmations(batch, part.shard, &call)
+                .await?;
+            let answers = one_result_each(answers, part.recipients.len())?;
             let needed = DeliveryOutcome::Refused(CommandRefusal::TransmissionTimeNeeded);
             if let Some(transmission) = transmission.filter(|_| answers.contains(&needed)) {
                 begun = Some(self.log_time_of(transmission, part.shard).await?);

@@ -4,12 +4,12 @@ use futures::FutureExt;
 use mailrook_meta::{
     IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_DOMAIN_ALIASES,
     LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand,
-    MetaQuery, MetaReply, RecipientResolution,
+    MetaQuery, MetaReply, RecipientResolution, meta_command,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::StoreClient;
 
 impl StoreClient {
     /// Adds existing shards to the directory, which then puts new accounts on them.
@@ -17,15 +17,8 @@ impl StoreClient {
     /// # Errors
     /// The meta group is unreachable, or refuses the command ([`StoreError::Internal`]).
     pub async fn register_shards(&self, shards: Vec<ShardId>) -> Result<(), StoreError> {
-        match self
-            .inner
-            .groups
-            .meta_command(&MetaCommand::SetShards(shards))
-            .await?
-        {
-            MetaReply::Done => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_command::set_shards(shards);
+        self.inner.groups.write_meta(&call).await
     }
 
     /// Applies a command to the directory, and then to the account's shard if the command has a

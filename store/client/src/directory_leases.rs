@@ -15,6 +15,7 @@ use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_kv::{KvError, ReadView, decode, encode};
 use mailrook_meta::{
     LEVEL_READ_LEASES, MetaAnswer, MetaCommand, MetaQuery, answer_query, directory_revision,
+    meta_query,
 };
 use mailrook_store_api::StoreError;
 use mailrook_transport::{ClusterNetwork, LinkState, TrafficClass};
@@ -149,13 +150,14 @@ impl DirectoryLeases {
             replicas.retain(|node| *node != own);
         }
         group.read(|state| {
-            let record = answer_query(state, 0, &MetaQuery::NodeById(holder))?;
+            let call = meta_query::node_by_id(holder);
+            let record = call.decoder.decode(answer_query(state, 0, &call.request)?);
             let grant = LeaseGrant {
                 revision: directory_revision(state)?,
                 valid_ms: LEASE.saturating_sub(confirmed.elapsed()).as_millis() as u64,
                 replicas,
             };
-            let is_known = matches!(record, MetaAnswer::Node(Some(_)));
+            let is_known = matches!(record, Ok(Some(_)));
             Ok(LeaseAnswer::Granted(is_known.then_some(grant)))
         })
     }
@@ -308,14 +310,10 @@ fn answer_with_revision(
 
 /// True if the directory lists any node other than `own`; only other nodes get leases.
 fn has_other_nodes(state: &dyn ReadView, own: NodeId) -> Result<bool, KvError> {
-    let query = MetaQuery::Nodes {
-        after: None,
-        limit: 2,
-    };
-    Ok(match answer_query(state, 0, &query)? {
-        MetaAnswer::Nodes(nodes) => nodes.iter().any(|node| node.id != own),
-        _ => true,
-    })
+    let call = meta_query::nodes(None, 2);
+    let nodes = call.decoder.decode(answer_query(state, 0, &call.request)?);
+    // In doubt, assume that there are lease holders.
+    Ok(nodes.map_or(true, |nodes| nodes.iter().any(|node| node.id != own)))
 }
 
 #[cfg(test)]

@@ -1,14 +1,12 @@
 //! Removal of expired data on shards without traffic.
 
 use mailrook_cluster::RaftRole;
-use mailrook_mailbox::{
-    LEVEL_SHARING, ShardCommand, ShardReply, has_bodies_to_free, has_overdue_cleanup,
-};
-use mailrook_meta::{MetaAnswer, MetaQuery};
+use mailrook_mailbox::{LEVEL_SHARING, has_bodies_to_free, has_overdue_cleanup, shard_command};
+use mailrook_meta::meta_query;
 use mailrook_store_api::StoreError;
 use mailrook_types::{ShardId, Timestamp};
 
-use crate::{ShardClient, StoreClient, client::unexpected_reply, group_client::internal};
+use crate::{ShardCalls, StoreClient, group_client::internal};
 
 /// Maximum number of expiry commands per shard in one call. The next call continues the work.
 const TICKS_MAX: u32 = 100;
@@ -66,12 +64,8 @@ impl StoreClient {
     }
 
     async fn all_shards(&self) -> Result<Vec<ShardId>, StoreError> {
-        match self.inner.groups.meta_query(&MetaQuery::Shards).await? {
-            MetaAnswer::Shards(shards) => {
-                Ok(shards.into_iter().map(|(shard, _accounts)| shard).collect())
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
+        Ok(shards.into_iter().map(|(shard, _accounts)| shard).collect())
     }
 
     async fn remove_unused_bodies_of(
@@ -95,11 +89,9 @@ impl StoreClient {
         }
         let mut from: Option<Timestamp> = None;
         for commands in 1..=TICKS_MAX {
-            let command = ShardCommand::FreeBodies(from);
-            from = match self.shard_command(shard, command).await? {
-                ShardReply::BodiesFreed(next) => next,
-                other => return Err(unexpected_reply(&other)),
-            };
+            from = self
+                .write_shard(shard, shard_command::free_bodies(from))
+                .await?;
             if from.is_none() {
                 return Ok(commands);
             }
@@ -121,7 +113,7 @@ impl StoreClient {
             if !overdue.map_err(|error| internal(&error))? {
                 return Ok(ticks);
             }
-            self.shard_command(shard, ShardCommand::Tick).await?;
+            self.write_shard(shard, shard_command::tick()).await?;
         }
         Ok(TICKS_MAX)
     }

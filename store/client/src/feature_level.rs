@@ -6,12 +6,12 @@ use std::{
 };
 
 use mailrook_mailbox::{BodySource, LEVEL_EMAILS, LEVEL_SHARING, NewMessageBody};
-use mailrook_meta::{MetaAnswer, MetaQuery};
+use mailrook_meta::meta_query;
 use mailrook_store_api::{ParsedMessageDetail, PreparedMessage, StoreError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::StoreClient;
 
 /// Interval at which deliveries refresh the level during an upgrade. The level is raised only ten
 /// minutes after the last node is upgraded.
@@ -49,14 +49,10 @@ impl StoreClient {
         if last >= needed {
             return Ok(last);
         }
-        let query = MetaQuery::ClusterSettings;
-        match self.inner.groups.meta_query(&query).await? {
-            MetaAnswer::ClusterSettings(settings) => {
-                known.fetch_max(settings.feature_level, Ordering::Relaxed);
-                Ok(settings.feature_level)
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_query::cluster_settings();
+        let level = self.inner.groups.read_meta(&call).await?.feature_level;
+        known.fetch_max(level, Ordering::Relaxed);
+        Ok(level)
     }
 
     /// Returns the feature level for which a message's details must be encoded. Never delays or

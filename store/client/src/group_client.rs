@@ -6,8 +6,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
 use mailrook_kv::{KvError, ReadView, decode, encode};
-use mailrook_mailbox::{ShardAnswer, ShardCommand, ShardQuery, ShardReply};
-use mailrook_meta::{IdempotentMetaCommand, MetaAnswer, MetaCommand, MetaQuery, MetaReply};
+use mailrook_mailbox::{
+    ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
+};
+use mailrook_meta::{
+    IdempotentMetaCommand, MetaAnswer, MetaCommandCall, MetaQuery, MetaQueryCall, MetaReply,
+};
 use mailrook_store_api::StoreError;
 use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
@@ -120,6 +124,30 @@ impl GroupClient {
         self.deadline
     }
 
+    /// Sends a typed command to a shard. The call is borrowed, so that it can be sent again.
+    pub(crate) async fn write_shard<T>(
+        &self,
+        shard: ShardId,
+        call: &ShardCommandCall<T>,
+    ) -> Result<T, StoreError> {
+        let reply = self.shard_command(shard, &call.request).await?;
+        Ok(call.decoder.decode(reply)?)
+    }
+
+    pub(crate) async fn read_shard<T>(
+        &self,
+        shard: ShardId,
+        call: &ShardQueryCall<T>,
+    ) -> Result<T, StoreError> {
+        let answer = self.shard_query(shard, &call.request).await?;
+        Ok(call.decoder.decode(answer)?)
+    }
+
+    pub(crate) async fn read_meta<T>(&self, call: &MetaQueryCall<T>) -> Result<T, StoreError> {
+        let answer = self.meta_query(&call.request).await?;
+        Ok(call.decoder.decode(answer)?)
+    }
+
     /// Sends a command to a shard. The command may be applied several times, but takes effect once.
     pub(crate) async fn shard_command(
         &self,
@@ -167,13 +195,14 @@ impl GroupClient {
         MetaReply::decode(&reply).map_err(internal)
     }
 
-    /// Sends an idempotent command, which needs no operation ID, to the meta group.
-    pub(crate) async fn meta_command(
-        &self,
-        command: &MetaCommand,
-    ) -> Result<MetaReply, StoreError> {
-        let reply = self.propose(ShardId::META, command.encode().into()).await?;
-        MetaReply::decode(&reply).map_err(internal)
+    /// Sends an idempotent command, which needs no operation ID, to the meta group. A refusal is an
+    /// internal error.
+    pub(crate) async fn write_meta<T>(&self, call: &MetaCommandCall<T>) -> Result<T, StoreError> {
+        let reply = self
+            .propose(ShardId::META, call.request.encode().into())
+            .await?;
+        let reply = MetaReply::decode(&reply).map_err(internal)?;
+        call.decoder.decode(reply)?.map_err(internal)
     }
 
     pub(crate) async fn meta_query(&self, query: &MetaQuery) -> Result<MetaAnswer, StoreError> {
@@ -514,4 +543,14 @@ where
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> StoreError {
     StoreError::Internal(error.to_string())
+}
+
+/// Checks that a shard returned one result for each of the `sent` items of a command.
+pub(crate) fn one_result_each<T>(results: Vec<T>, sent: usize) -> Result<Vec<T>, StoreError> {
+    match results.len() {
+        count if count == sent => Ok(results),
+        count => Err(internal(format_args!(
+            "the shard returned {count} results for {sent} items"
+        ))),
+    }
 }

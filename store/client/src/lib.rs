@@ -51,5 +51,5 @@ pub use account_load::{AccountLoad, LOAD_HALF_LIFE};
 pub use cached_directory::CachedDirectory;
 pub use client::{StoreClient, StoreClientOptions, state_machine_factory};
 pub use group_routes::{KnownPeers, LocalReplicas, StoreClientDependencies};
-pub use shard_client::ShardClient;
+pub use shard_client::{ShardCalls, ShardClient};
 pub use upload::new_upload_id;

@@ -13,16 +13,19 @@ use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
     EnqueueCommand, JobClaimRequest, JobReportOutcome, LEVEL_EMAILS, LEVEL_IRREGULAR_ADDRESSES,
     LEVEL_JOINT_REPORTS, LEVEL_LATE_TRANSMISSIONS, LEVEL_QUEUE, LEVEL_QUEUE_LOG_IDS, QueueAnswer,
-    QueueCommand, QueueQuery, QueueReply, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
-    deduplication_slot,
+    QueueCommand, QueueQuery, QueueQueryCall, QueueReply, deduplication_slot, queue_command,
+    queue_query, shard_command, shard_query,
 };
 use mailrook_store_api::{
-    EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, StoreError, StoreFuture,
-    Transmission, TransmissionBegin,
+    EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, QueueCalls, StoreError,
+    StoreFuture, Transmission, TransmissionBegin,
 };
-use mailrook_types::{BlobHash, ShardId, Timestamp};
+use mailrook_types::{BlobHash, Call, ShardId, Timestamp};
 
-use crate::{StoreClient, client::unexpected_reply, group_client::internal};
+use crate::{
+    StoreClient,
+    group_client::{internal, one_result_each},
+};
 
 /// Maximum attempts per command. Before each retry, the client fixes the cause of the refusal.
 const REPAIR_ATTEMPTS_MAX: usize = 3;
@@ -40,11 +43,8 @@ impl StoreClient {
             QueueCommand::Recall(_) => self.require_level(LEVEL_EMAILS, "undo send").await?,
             _ => self.require_queue().await?,
         }
-        let command = ShardCommand::Queue(command);
-        match self.inner.groups.shard_command(shard, &command).await? {
-            ShardReply::Queue(reply) => Ok(reply),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = shard_command::queue(command);
+        self.inner.groups.write_shard(shard, &call).await
     }
 
     /// Fails unless the cluster's feature level includes the queue.
@@ -138,16 +138,16 @@ impl StoreClient {
                 transmission_id: mark,
                 claim: claim.cloned(),
             });
-            let command = match transmission {
-                None => QueueCommand::Enqueue(enqueue),
-                Some(_) => QueueCommand::EnqueueTransmission { enqueue, begun },
+            let call = match transmission {
+                None => queue_command::enqueue(enqueue),
+                Some(_) => queue_command::enqueue_transmission(enqueue, begun),
             };
-            match self.send_queue_command(shard, command).await? {
-                Ok(QueueReply::Enqueued(enqueued)) => {
+            match self.send_queue_command(shard, call.request).await? {
+                Ok(reply) => {
+                    let enqueued = call.decoder.decode(reply)?;
                     sequence.mark_answered(op);
                     return Ok(Ok(EnqueueReceipt::new(shard, key, enqueued)));
                 }
-                Ok(other) => return Err(unexpected_reply(&other)),
                 // These refusals are not cached, so the same operation can be retried.
                 Err(CommandRefusal::BodyMissing) => {}
                 Err(CommandRefusal::TransmissionTimeNeeded) => {
@@ -180,15 +180,11 @@ impl StoreClient {
                 by_shard.entry(shard).or_default().push(confirmation);
             }
             let told = by_shard.into_iter().map(|(shard, confirmations)| {
-                self.queue_command(shard, QueueCommand::Confirm(confirmations))
+                self.write_queue(shard, queue_command::confirm(confirmations))
             });
             // An unreachable shard does not prevent the other shards from being notified.
-            for reply in future::join_all(told).await {
-                match reply? {
-                    QueueReply::Done => {}
-                    QueueReply::ConfirmationsNotHere(elsewhere) => left.extend(elsewhere),
-                    other => return Err(unexpected_reply(&other)),
-                }
+            for elsewhere in future::join_all(told).await {
+                left.extend(elsewhere?);
             }
             if left.is_empty() {
                 return Ok(());
@@ -238,15 +234,13 @@ impl StoreClient {
         report: &JobReportWithDsn,
         source: Option<BodySource>,
     ) -> Result<JobReportOutcome, StoreError> {
-        if let Some(command) = source
+        if let Some(call) = source
             .as_ref()
             .and_then(|source| report.to_joint_report(source))
             && self.is_at_level(LEVEL_JOINT_REPORTS).await?
         {
-            return match self.queue_command(shard, command).await? {
-                QueueReply::Reported(outcomes) => Ok(JobReportWithDsn::combined_outcome(&outcomes)),
-                other => Err(unexpected_reply(&other)),
-            };
+            let outcomes = self.write_queue(shard, call).await?;
+            return Ok(JobReportWithDsn::combined_outcome(&outcomes));
         }
         let own = std::iter::once(report.to_job_report(source));
         let reports = own.chain(report.other_reports.iter().cloned()).collect();
@@ -271,29 +265,22 @@ impl StoreClient {
         reports: Vec<mailrook_mailbox::DeliveryJobReport>,
     ) -> Result<Vec<JobReportOutcome>, StoreError> {
         let sent = reports.len();
-        match self
-            .queue_command(shard, QueueCommand::Report(reports))
-            .await?
-        {
-            QueueReply::Reported(outcomes) if outcomes.len() == sent => Ok(outcomes),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = queue_command::report(reports);
+        one_result_each(self.write_queue(shard, call).await?, sent)
     }
 }
 
 /// Runs a queue query on a replica that may be stale.
-fn answer_from_replica(
+fn read_from_replica<T>(
     replica: &dyn ConsensusGroup,
-    query: QueueQuery,
-) -> Result<QueueAnswer, StoreError> {
-    let query = ShardQuery::Queue(query);
+    call: QueueQueryCall<T>,
+) -> Result<T, StoreError> {
+    let Call { request, decoder } = shard_query::queue(call.request);
     let answer = replica
-        .read_with_time(|state, time_ms| mailrook_mailbox::execute_query(state, time_ms, &query))
+        .read_with_time(|state, time_ms| mailrook_mailbox::execute_query(state, time_ms, &request))
         .map_err(|error| StoreError::Unavailable(error.to_string()))?;
-    match answer.map_err(internal)? {
-        ShardAnswer::Queue(answer) => Ok(answer),
-        other => Err(unexpected_reply(&other)),
-    }
+    let answer = decoder.decode(answer.map_err(internal)?)?;
+    Ok(call.decoder.decode(answer)?)
 }
 
 /// Approximate size of a report in a command.
@@ -377,12 +364,8 @@ impl MailQueue for StoreClient {
         count: u32,
     ) -> StoreFuture<'_, Option<Vec<BodyChunk>>> {
         async move {
-            let query = ShardQuery::Chunks { hash, first, count };
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::Chunks(chunks) => Ok(Some(chunks)),
-                ShardAnswer::NoSuchBody => Ok(None),
-                other => Err(unexpected_reply(&other)),
-            }
+            let call = shard_query::chunks(hash, first, count);
+            self.inner.groups.read_shard(shard, &call).await
         }
         .boxed()
     }
@@ -395,22 +378,15 @@ impl MailQueue for StoreClient {
     /// leader would need a read barrier each time.
     fn next_claim_time(&self, shard: ShardId) -> StoreFuture<'_, Option<Timestamp>> {
         async move {
-            let query = QueueQuery::NextClaimTime;
-            let answer = match self.inner.groups.local_replica(shard) {
-                Some(replica) => {
-                    self.require_query_level(&query).await?;
-                    match answer_from_replica(&*replica, QueueQuery::NextClaimTime) {
-                        Ok(answer) => answer,
-                        // A damaged replica keeps running until its repair.
-                        Err(_) => self.queue_query(shard, query).await?,
-                    }
+            let call = queue_query::next_claim_time();
+            if let Some(replica) = self.inner.groups.local_replica(shard) {
+                self.require_query_level(&call.request).await?;
+                // A damaged replica keeps running until its repair: the leader answers instead.
+                if let Ok(next) = read_from_replica(&*replica, call.clone()) {
+                    return Ok(next);
                 }
-                None => self.queue_query(shard, query).await?,
-            };
-            match answer {
-                QueueAnswer::NextClaimTime(next) => Ok(next),
-                other => Err(unexpected_reply(&other)),
             }
+            self.read_queue(shard, call).await
         }
         .boxed()
     }
@@ -426,11 +402,8 @@ impl MailQueue for StoreClient {
     fn queue_query(&self, shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer> {
         async move {
             self.require_query_level(&query).await?;
-            let query = ShardQuery::Queue(query);
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::Queue(answer) => Ok(answer),
-                other => Err(unexpected_reply(&other)),
-            }
+            let call = shard_query::queue(query);
+            self.inner.groups.read_shard(shard, &call).await
         }
         .boxed()
     }

@@ -1,14 +1,12 @@
 //! Locking of POP3 maildrops.
 
 use mailrook_mailbox::{
-    CommandRefusal, LEVEL_POP3_LOCK, MaildropLockCommand, MaildropLockReply, ShardCommand,
-    ShardReply,
+    CommandRefusal, LEVEL_POP3_LOCK, MaildropLockCommand, MaildropLockReply, shard_command,
 };
 use mailrook_store_api::{MaildropLockOutcome, StoreError};
 
 use crate::{
     StoreClient,
-    client::unexpected_reply,
     mailstore::{REPAIR_ATTEMPTS_MAX, account_missing_on_shard},
 };
 
@@ -23,31 +21,30 @@ impl StoreClient {
             return Ok(Ok(MaildropLockOutcome::NotSupportedYet));
         }
         let account = command.account;
-        let command = ShardCommand::MaildropLock(command);
+        let call = shard_command::maildrop_lock(command);
         let (mut mended, mut move_wait) = (0, self.begin_move_wait());
         while mended < REPAIR_ATTEMPTS_MAX {
             let Some(shard) = self.shard_of(account).await? else {
                 return Ok(Err(CommandRefusal::NoSuchAccount));
             };
-            match self.inner.groups.shard_command(shard, &command).await? {
+            match self.inner.groups.write_shard(shard, &call).await? {
                 // The lock moves with the account.
-                ShardReply::Maildrop(Err(CommandRefusal::AccountNotHere)) => {
+                Err(CommandRefusal::AccountNotHere) => {
                     self.wait_for_moved_account(account, &mut move_wait).await?;
                 }
-                ShardReply::Maildrop(Err(CommandRefusal::NoSuchAccount)) => {
+                Err(CommandRefusal::NoSuchAccount) => {
                     mended += 1;
                     if !self.recover_account(account).await? {
                         return Ok(Err(CommandRefusal::NoSuchAccount));
                     }
                 }
-                ShardReply::Maildrop(reply) => {
+                reply => {
                     self.inner.loads.record_request(account, shard, 0);
                     return Ok(reply.map(|reply| match reply {
                         MaildropLockReply::Done => MaildropLockOutcome::Done,
                         MaildropLockReply::InUse => MaildropLockOutcome::InUse,
                     }));
                 }
-                other => return Err(unexpected_reply(&other)),
             }
         }
         Err(account_missing_on_shard())

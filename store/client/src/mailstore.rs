@@ -5,22 +5,22 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{
-    AccountCommand, AccountOperation, AccountOperationReply, AppendResult, BodyChunk,
-    CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION, LEVEL_CONTACTS,
-    LEVEL_EMAILS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE, LEVEL_TRASH_ROOM, MailboxRef,
-    MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    AccountCommand, AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult,
+    BodyChunk, CommandRefusal, DeliveryAckConfirmation, DeliveryOutcome, LEVEL_ADOPTION,
+    LEVEL_CONTACTS, LEVEL_EMAILS, LEVEL_RESTORE, LEVEL_SHARING, LEVEL_SPECIAL_USE,
+    LEVEL_TRASH_ROOM, MailboxRef, MaildropLockCommand, ReplacementMessage, ShardAnswer, ShardQuery,
+    account_operation,
     limits::{CARD_BATCH_BYTES_MAX, CARD_BATCH_MAX},
+    shard_command, shard_query,
 };
 use mailrook_store_api::{
     AccountWatch, AdoptionRequest, AppendRequest, BODY_READ_MAX, DeliveryRequest,
     MaildropLockOutcome, Mailstore, MessageLocation, OperationFingerprint, OperationTracker,
     PreparedActions, RestoreRequest, SearchIndex, StoreError, StoreFuture, copy_body_range,
 };
-use mailrook_types::{AccountId, BlobHash, OperationId, UidSet};
+use mailrook_types::{AccountId, BlobHash, Call, OperationId, UidSet};
 
-use crate::{
-    StoreClient, account_load::answer_bytes, client::unexpected_reply, upload::StoredMessageParts,
-};
+use crate::{StoreClient, account_load::answer_bytes, upload::StoredMessageParts};
 
 /// Maximum attempts per command. After each refusal, the client supplies the missing body or
 /// account; three refusals indicate a different problem.
@@ -149,7 +149,7 @@ impl StoreClient {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        let command = ShardCommand::Account(AccountCommand {
+        let call = shard_command::account(AccountCommand {
             account,
             op,
             operation: change,
@@ -160,25 +160,24 @@ impl StoreClient {
                 sequence.mark_answered(op);
                 return Ok(Err(CommandRefusal::NoSuchAccount));
             };
-            match self.inner.groups.shard_command(shard, &command).await? {
+            match self.inner.groups.write_shard(shard, &call).await? {
                 // The reply cache moves with the account, so the same operation ID is valid on the
                 // new shard.
-                ShardReply::Account(Err(CommandRefusal::AccountNotHere)) => {
+                Err(CommandRefusal::AccountNotHere) => {
                     self.wait_for_moved_account(account, &mut move_wait).await?;
                 }
-                ShardReply::Account(Err(CommandRefusal::NoSuchAccount)) => {
+                Err(CommandRefusal::NoSuchAccount) => {
                     mended += 1;
                     if !self.recover_account(account).await? {
                         sequence.mark_answered(op);
                         return Ok(Err(CommandRefusal::NoSuchAccount));
                     }
                 }
-                ShardReply::Account(result) => {
+                result => {
                     sequence.mark_answered(op);
                     self.inner.loads.record_request(account, shard, 0);
                     return Ok(result);
                 }
-                other => return Err(unexpected_reply(&other)),
             }
         }
         // Refusals of this kind are not cached.
@@ -207,12 +206,10 @@ impl StoreClient {
             })
             .collect();
         let operation = |messages| match replaced {
-            Some(MessageLocation { mailbox, uid }) => AccountOperation::Replace {
-                mailbox,
-                uid,
-                by: messages,
-            },
-            None => to_append(messages),
+            Some(MessageLocation { mailbox, uid }) => {
+                account_operation::replace(mailbox, uid, messages)
+            }
+            None => account_operation::append(messages),
         };
         let to = (account, &append.mailbox);
         self.add_messages(sequence, intent, to, &messages, operation)
@@ -226,7 +223,7 @@ impl StoreClient {
         intent: OperationFingerprint,
         (account, mailbox): (AccountId, &MailboxRef),
         messages: &[StoredMessageParts<'_>],
-        operation: impl Fn(ReplacementMessage) -> AccountOperation,
+        operation: impl Fn(ReplacementMessage) -> AccountOperationCall<AppendResult>,
     ) -> Result<Result<AppendResult, CommandRefusal>, StoreError> {
         let is_wild = matches!(mailbox, MailboxRef::Name(name) if name.has_wildcards());
         if is_wild && !self.is_at_level(LEVEL_TRASH_ROOM).await? {
@@ -240,17 +237,17 @@ impl StoreClient {
             };
             let messages = self.send_messages(shard, mailbox, messages).await?;
             let begun = sequence.begin_or_resume(intent);
+            let Call { request, decoder } = operation(messages);
             let outcome = self
-                .send_change(sequence, begun.op, account, operation(messages))
+                .send_change(sequence, begun.op, account, request)
                 .await?;
             let may_try_again = begun.should_retry_as_new(&outcome)
                 || attempt == 0 && self.reclaim_keywords(sequence, account, &outcome).await;
             match outcome {
-                Ok(AccountOperationReply::Appended(appended)) => {
+                Ok(reply) => {
                     self.inner.loads.record_bytes(account, shard, bytes);
-                    return Ok(Ok(appended));
+                    return Ok(Ok(decoder.decode(reply)?));
                 }
-                Ok(other) => return Err(unexpected_reply(&other)),
                 Err(refusal) if may_try_again || refusal == CommandRefusal::BodyMissing => {
                     last = refusal
                 }
@@ -280,11 +277,8 @@ impl StoreClient {
             })
             .collect();
         let operation = |messages| match keeps_uids {
-            true => AccountOperation::RestoreMessages {
-                messages,
-                uids: uids.clone(),
-            },
-            false => to_append(messages),
+            true => account_operation::restore_messages(messages, uids.clone()),
+            false => account_operation::append(messages),
         };
         let to = (account, &restore.mailbox);
         self.add_messages(sequence, intent, to, &messages, operation)
@@ -392,7 +386,10 @@ impl StoreClient {
         let chunk_len = BodyChunk::RAW_LEN as u32;
         let first = start / chunk_len;
         let count = end.div_ceil(chunk_len) - first;
-        let query = ShardQuery::Chunks { hash, first, count };
+        let Call {
+            request: query,
+            decoder,
+        } = shard_query::chunks(hash, first, count);
         let mut answer = self.query_now(account, query.clone()).await?;
         if answer == ShardAnswer::NoSuchBody {
             // Bodies belong to no account, so the shard cannot report that the account has moved.
@@ -406,25 +403,10 @@ impl StoreClient {
             // The message was removed while it was read, before the account moved.
             answer = self.inner.groups.shard_query(before, &query).await?;
         }
-        match answer {
-            ShardAnswer::Chunks(chunks) => {
-                copy_body_range(chunks, first, start, end).map(Bytes::from)
-            }
-            ShardAnswer::NoSuchBody | ShardAnswer::NoSuchAccount => {
-                Err(StoreError::Internal(format!("body {hash} does not exist")))
-            }
-            other => Err(unexpected_reply(&other)),
-        }
-    }
-}
-
-/// Builds the operation that appends the messages.
-fn to_append(messages: ReplacementMessage) -> AccountOperation {
-    match messages {
-        ReplacementMessage::Carried(append) => AccountOperation::Append(append),
-        ReplacementMessage::Uploaded { upload, digests } => {
-            AccountOperation::AppendUploaded { upload, digests }
-        }
+        let Some(chunks) = decoder.decode(answer)? else {
+            return Err(StoreError::Internal(format!("body {hash} does not exist")));
+        };
+        copy_body_range(chunks, first, start, end).map(Bytes::from)
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, ShardAnswer, ShardQuery};
+use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
 use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 use tokio::time::Instant;
 
-use crate::{StoreClient, client::unexpected_reply, stalled_calls::MovedAccountStallTracker};
+use crate::{StoreClient, stalled_calls::MovedAccountStallTracker};
 
 /// Initial backoff while waiting for a move, whose last phase takes a few commands to two groups.
 const WAIT_MIN: Duration = Duration::from_millis(2);
@@ -78,12 +78,10 @@ impl StoreClient {
             let Some(shard) = self.shard_of(account).await? else {
                 return Ok(());
             };
-            let query = ShardQuery::AccountMoveProgress { account };
+            let call = shard_query::account_move_progress(account);
             asked = Some(shard);
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::AccountMoveProgress(progress) if is_served(progress) => return Ok(()),
-                ShardAnswer::AccountMoveProgress(_) => {}
-                other => return Err(unexpected_reply(&other)),
+            if is_served(self.inner.groups.read_shard(shard, &call).await?) {
+                return Ok(());
             }
         }
     }

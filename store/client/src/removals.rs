@@ -6,13 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_meta::{
-    LIST_MAX, MetaAnswer, MetaCommand, MetaQuery, MetaReply, PendingAccountRemoval,
-};
-use mailrook_store_api::StoreError;
+use mailrook_meta::{meta_command, meta_list};
+use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_types::{AccountId, ShardId};
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::StoreClient;
 
 impl StoreClient {
     /// Removes the mail of all accounts that have been removed from the directory but not from
@@ -22,28 +20,23 @@ impl StoreClient {
     /// # Errors
     /// A shard is unreachable. The accounts on all other shards have been removed.
     pub async fn complete_removals(&self) -> Result<u64, StoreError> {
-        let (mut completed, mut after) = (0, None);
+        let mut completed = 0;
         let mut unreachable = BTreeSet::new();
         let mut first_error = None;
-        loop {
-            let removals = self.removals(after).await?;
-            let Some(last) = removals.last() else {
-                return first_error.map_or(Ok(completed), Err);
-            };
-            after = Some(last.account);
-            for removal in removals {
-                if unreachable.contains(&removal.shard) {
-                    continue;
-                }
-                match self.complete_removal(removal.account, removal.shard).await {
-                    Ok(()) => completed += 1,
-                    Err(error) => {
-                        unreachable.insert(removal.shard);
-                        first_error.get_or_insert(error);
-                    }
+        let mut removals = self.list(meta_list::removals());
+        while let Some(removal) = removals.next_record().await? {
+            if unreachable.contains(&removal.shard) {
+                continue;
+            }
+            match self.complete_removal(removal.account, removal.shard).await {
+                Ok(()) => completed += 1,
+                Err(error) => {
+                    unreachable.insert(removal.shard);
+                    first_error.get_or_insert(error);
                 }
             }
         }
+        first_error.map_or(Ok(completed), Err)
     }
 
     /// Waits until this process has left a removal incomplete; returns immediately if it already
@@ -59,24 +52,7 @@ impl StoreClient {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         self.delete_on_shard(account, shard).await?;
-        let command = MetaCommand::EndRemoval(account);
-        match self.inner.groups.meta_command(&command).await? {
-            MetaReply::Done => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
-    }
-
-    async fn removals(
-        &self,
-        after: Option<AccountId>,
-    ) -> Result<Vec<PendingAccountRemoval>, StoreError> {
-        let query = MetaQuery::Removals {
-            after,
-            limit: LIST_MAX,
-        };
-        match self.inner.groups.meta_query(&query).await? {
-            MetaAnswer::Removals(removals) => Ok(removals),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_command::end_removal(account);
+        self.inner.groups.write_meta(&call).await
     }
 }

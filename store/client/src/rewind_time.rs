@@ -1,12 +1,12 @@
 //! Rewinding of the log time after a clock ran ahead.
 
 use mailrook_cluster::CLOCK_JUMP_MIN;
-use mailrook_mailbox::{LEVEL_TIME_REWIND, ShardCommand};
-use mailrook_meta::MetaCommand;
+use mailrook_mailbox::{LEVEL_TIME_REWIND, shard_command};
+use mailrook_meta::meta_command;
 use mailrook_store_api::StoreError;
 use mailrook_types::{ShardId, Timestamp};
 
-use crate::{ShardClient, StoreClient};
+use crate::{ShardCalls, ShardClient, StoreClient};
 
 impl StoreClient {
     /// For each group whose log time is more than [`CLOCK_JUMP_MIN`] ahead of this node's clock,
@@ -34,8 +34,8 @@ impl StoreClient {
     /// Tells a shard to distrust future timestamps, which may arrive with accounts and table slots
     /// that move from a rewound shard. Does not adjust any deadlines.
     async fn announce_rewind(&self, shard: ShardId) -> Result<u32, StoreError> {
-        let rewind = ShardCommand::RewindTime { from: Timestamp(0) };
-        self.shard_command(shard, rewind).await.map(|_| 0)
+        let rewind = shard_command::rewind_time(Timestamp(0));
+        self.write_shard(shard, rewind).await.map(|()| 0)
     }
 
     async fn rewind_time_of(&self, group: ShardId) -> Result<u32, StoreError> {
@@ -53,10 +53,10 @@ impl StoreClient {
         if group == ShardId::META {
             self.inner
                 .groups
-                .meta_command(&MetaCommand::RewindTime)
+                .write_meta(&meta_command::rewind_time())
                 .await?;
         } else {
-            self.shard_command(group, ShardCommand::RewindTime { from })
+            self.write_shard(group, shard_command::rewind_time(from))
                 .await?;
         }
         if is_ahead(self.log_time(group).await?) {

@@ -1,8 +1,10 @@
 //! Access to individual shards for the cluster's controller.
 
 use futures::FutureExt;
-use mailrook_mailbox::{ShardAnswer, ShardCommand, ShardQuery, ShardReply};
-use mailrook_store_api::StoreFuture;
+use mailrook_mailbox::{
+    ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
+};
+use mailrook_store_api::{PendingCall, StoreFuture};
 use mailrook_types::{ShardId, Timestamp};
 
 use crate::StoreClient;
@@ -19,6 +21,29 @@ pub trait ShardClient: Send + Sync + 'static {
     /// Log time of a group.
     fn log_time(&self, group: ShardId) -> StoreFuture<'_, Timestamp>;
 }
+
+/// Typed calls to a [`ShardClient`].
+pub trait ShardCalls: ShardClient {
+    /// Runs a query from [`shard_query`](mailrook_mailbox::shard_query).
+    fn read_shard<T>(
+        &self,
+        shard: ShardId,
+        call: ShardQueryCall<T>,
+    ) -> PendingCall<'_, ShardAnswer, T> {
+        PendingCall::new(self.shard_query(shard, call.request), call.decoder)
+    }
+
+    /// Executes a command from [`shard_command`](mailrook_mailbox::shard_command).
+    fn write_shard<T>(
+        &self,
+        shard: ShardId,
+        call: ShardCommandCall<T>,
+    ) -> PendingCall<'_, ShardReply, T> {
+        PendingCall::new(self.shard_command(shard, call.request), call.decoder)
+    }
+}
+
+impl<C: ShardClient + ?Sized> ShardCalls for C {}
 
 impl ShardClient for StoreClient {
     fn shard_command(&self, shard: ShardId, command: ShardCommand) -> StoreFuture<'_, ShardReply> {

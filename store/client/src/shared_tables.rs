@@ -10,15 +10,21 @@ use std::{
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
-    CommandRefusal, LEVEL_TABLE_RANGES, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
-    SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply, TablePage,
-    TablePageBuilder, limits::TABLE_ENTRY_BYTES_MAX, slot_of_table_key,
+    CommandRefusal, LEVEL_TABLE_RANGES, ShardCommand, SharedTableCommand, SharedTableId,
+    SharedTableOp, SharedTableReply, TablePage, TablePageBuilder,
+    limits::TABLE_ENTRY_BYTES_MAX,
+    shard_command,
+    shard_query::{self, SlotNotHere},
+    slot_of_table_key,
 };
 use mailrook_meta::ShardSlotMap;
 use mailrook_store_api::{OperationTracker, SharedTables, StoreError, StoreFuture};
 use mailrook_types::ShardId;
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::{
+    StoreClient,
+    group_client::{internal, one_result_each},
+};
 
 /// Number of shards that a range scan queries concurrently. Each answers with up to 4 MiB.
 const SHARDS_AT_ONCE: usize = 8;
@@ -74,23 +80,24 @@ impl StoreClient {
         for (shard, changes) in by_shard {
             let (places, ops): (Vec<usize>, Vec<_>) = changes.into_iter().unzip();
             let op = sequence.begin_operation();
-            let command = ShardCommand::Table(SharedTableCommand { op, ops });
-            let reply = self.inner.groups.shard_command(shard, &command).await?;
-            match (reply, command) {
-                (ShardReply::Table(Ok(answers)), _) if answers.len() == places.len() => {
+            let call = shard_command::table(SharedTableCommand { op, ops });
+            let outcome = self.inner.groups.write_shard(shard, &call).await?;
+            match (outcome, call.request) {
+                (Ok(answers), _) => {
+                    let answers = one_result_each(answers, places.len())?;
                     sequence.mark_answered(op);
                     for (at, answer) in places.into_iter().zip(answers) {
                         replies[at] = answer;
                     }
                 }
                 (
-                    ShardReply::Table(Err(CommandRefusal::SlotNotHere(_))),
+                    Err(CommandRefusal::SlotNotHere(_)),
                     ShardCommand::Table(SharedTableCommand { ops, .. }),
                 ) => {
                     sequence.mark_answered(op);
                     left.extend(places.into_iter().zip(ops));
                 }
-                (other, _) => return Err(unexpected_reply(&other)),
+                (Err(refusal), _) => return Err(internal(refusal)),
             }
         }
         Ok(left)
@@ -104,13 +111,12 @@ impl StoreClient {
         let mut move_wait = self.begin_move_wait();
         let mut slots = self.slot_map().await?;
         let slot = slot_of_table_key(table, &key);
-        let query = ShardQuery::TableGet { table, key };
+        let call = shard_query::table_get(table, key);
         loop {
             let shard = slots.shard_of(slot);
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::TableValue(value) => return Ok(value),
-                ShardAnswer::SlotNotHere => slots = self.refresh_slot_map(&mut move_wait).await?,
-                other => return Err(unexpected_reply(&other)),
+            match self.inner.groups.read_shard(shard, &call).await? {
+                Ok(value) => return Ok(value),
+                Err(SlotNotHere) => slots = self.refresh_slot_map(&mut move_wait).await?,
             }
         }
     }
@@ -160,19 +166,11 @@ impl StoreClient {
             if room == 0 {
                 break;
             }
-            let query = ShardQuery::TableScan {
-                table,
-                prefix: prefix.to_vec(),
-                after: None,
-                limit: room,
+            let call = shard_query::table_scan(table, prefix.to_vec(), None, room);
+            let Ok(entries) = self.inner.groups.read_shard(shard, &call).await? else {
+                return Ok(None);
             };
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::TableEntries(entries) => {
-                    found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
-                }
-                ShardAnswer::SlotNotHere => return Ok(None),
-                other => return Err(unexpected_reply(&other)),
-            }
+            found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
         }
         Ok(Some(found))
     }
@@ -195,20 +193,10 @@ impl StoreClient {
             if room == 0 {
                 return Ok(Vec::new());
             }
-            let query = ShardQuery::TableScanSlots {
-                table,
-                prefix: prefix.to_vec(),
-                slots,
-                after: None,
-                limit: room,
-            };
-            match self.inner.groups.shard_query(shard, &query).await? {
-                ShardAnswer::SlotsScanned { entries, elsewhere } => {
-                    found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
-                    left.extend(elsewhere);
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
+            let call = shard_query::table_scan_slots(table, prefix.to_vec(), slots, None, room);
+            let (entries, elsewhere) = self.inner.groups.read_shard(shard, &call).await?;
+            found.extend(entries.into_iter().map(|(_, key, value)| (key, value)));
+            left.extend(elsewhere);
         }
         Ok(left)
     }
@@ -267,22 +255,8 @@ struct RangeScan<'a> {
 
 impl RangeScan<'_> {
     async fn by_range(self) -> Result<(TablePage, Vec<u16>), StoreError> {
-        let query = ShardQuery::TableRange {
-            table: self.table,
-            keys: self.keys,
-            slots: self.slots,
-            limit: self.limit,
-        };
-        match self
-            .client
-            .inner
-            .groups
-            .shard_query(self.shard, &query)
-            .await?
-        {
-            ShardAnswer::TableRange { page, elsewhere } => Ok((page, elsewhere)),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = shard_query::table_range(self.table, self.keys, self.slots, self.limit);
+        self.client.inner.groups.read_shard(self.shard, &call).await
     }
 
     /// Reads all entries with the range's common prefix. Older versions also support this kind of
@@ -291,22 +265,15 @@ impl RangeScan<'_> {
         let (mut page, mut moved) = (TablePageBuilder::new(self.limit), BTreeSet::new());
         let mut after = None;
         loop {
-            let query = ShardQuery::TableScanSlots {
-                table: self.table,
-                prefix: common_prefix(&self.keys),
-                slots: self.slots.clone(),
+            let call = shard_query::table_scan_slots(
+                self.table,
+                common_prefix(&self.keys),
+                self.slots.clone(),
                 after,
-                limit: PREFIX_PAGE_ENTRIES,
-            };
-            let answer = self
-                .client
-                .inner
-                .groups
-                .shard_query(self.shard, &query)
-                .await?;
-            let ShardAnswer::SlotsScanned { entries, elsewhere } = answer else {
-                return Err(unexpected_reply(&answer));
-            };
+                PREFIX_PAGE_ENTRIES,
+            );
+            let groups = &self.client.inner.groups;
+            let (entries, elsewhere) = groups.read_shard(self.shard, &call).await?;
             moved.extend(elsewhere);
             let is_last = entries.len() < PREFIX_PAGE_ENTRIES as usize;
             after = entries.last().map(|(slot, key, _)| (*slot, key.clone()));

@@ -8,11 +8,11 @@ use std::sync::{
 };
 
 use mailrook_mailbox::limits;
-use mailrook_meta::{MetaAnswer, MetaQuery, ShardSlotMap};
+use mailrook_meta::{ShardSlotMap, meta_query};
 use mailrook_store_api::StoreError;
 use parking_lot::Mutex;
 
-use crate::{StoreClient, client::unexpected_reply, move_wait::MoveWait};
+use crate::{StoreClient, move_wait::MoveWait};
 
 // The crates must agree on the slots of a table and of a move.
 const _: () = assert!(limits::TABLE_SLOTS as usize == mailrook_meta::TABLE_SLOTS);
@@ -67,15 +67,12 @@ impl StoreClient {
         {
             return Ok(map);
         }
-        let map = match self.inner.groups.meta_query(&MetaQuery::SlotMap).await? {
-            MetaAnswer::SlotMap(Some(map)) => Arc::new(*map),
-            MetaAnswer::SlotMap(None) => {
-                return Err(StoreError::Unavailable(
-                    "the cluster has no shards yet".to_owned(),
-                ));
-            }
-            other => return Err(unexpected_reply(&other)),
+        let Some(map) = self.inner.groups.read_meta(&meta_query::slot_map()).await? else {
+            return Err(StoreError::Unavailable(
+                "the cluster has no shards yet".to_owned(),
+            ));
         };
+        let map = Arc::new(*map);
         *slots.known.lock() = Some(Arc::clone(&map));
         slots.reads.fetch_add(1, Ordering::Release);
         Ok(map)

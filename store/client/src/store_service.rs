@@ -8,7 +8,7 @@ use mailrook_cluster::ConsensusGroup;
 use mailrook_kv::{decode, encode};
 use mailrook_mailbox::ShardQuery;
 use mailrook_meta::MetaQuery;
-use mailrook_transport::{NodeChannel, NodeRequestHandler};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler};
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
@@ -27,7 +27,7 @@ impl StoreClient {
     }
 
     async fn handle_request(&self, request: Bytes) -> Result<Bytes, GroupFailure> {
-        let (shard, kind, body) = decode_request(request).map_err(GroupFailure::Internal)?;
+        let (shard, kind, body) = decode_request(request)?;
         let Some(group) = self.inner.groups.local_replica(shard) else {
             if kind == StoreRequestKind::Lease {
                 return self.handle_lease_request(None, &body).await;
@@ -81,7 +81,7 @@ impl NodeRequestHandler for StoreHandler {
         &self,
         _from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let client = self.0.clone();
         async move { Ok(encode_reply(client.handle_request(request).await)) }.boxed()
     }

@@ -5,14 +5,12 @@
 //! times out waiting finds the shard that serves the account, and requests a move there. The mover
 //! finds the account already in place, and corrects the directory.
 
-use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, ShardAnswer, ShardQuery};
-use mailrook_meta::{
-    AccountMove, LEVEL_UNRECORDED_MOVES, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-};
-use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
+use mailrook_meta::{AccountMove, LEVEL_UNRECORDED_MOVES, meta_command, meta_query};
+use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_types::{AccountId, ShardId};
 
-use crate::{StoreClient, client::unexpected_reply};
+use crate::StoreClient;
 
 impl StoreClient {
     /// Requests a move that corrects the directory, if the directory has no record of the move that
@@ -37,20 +35,17 @@ impl StoreClient {
         account: AccountId,
         shard: ShardId,
     ) -> Result<Option<ShardId>, StoreError> {
-        let calls = &self.inner.groups;
-        match calls.meta_query(&MetaQuery::ClusterSettings).await? {
-            MetaAnswer::ClusterSettings(settings)
-                if settings.feature_level >= LEVEL_UNRECORDED_MOVES => {}
-            // The recovered cluster must reach the feature level again first.
-            MetaAnswer::ClusterSettings(_) => return Ok(None),
-            other => return Err(unexpected_reply(&other)),
+        let groups = &self.inner.groups;
+        let settings = groups.read_meta(&meta_query::cluster_settings()).await?;
+        // The recovered cluster must reach the feature level again first.
+        if settings.feature_level < LEVEL_UNRECORDED_MOVES {
+            return Ok(None);
         }
         // The last move must be the same before and after the shard is asked: otherwise a move has just ended.
         let last = self.last_move(account).await?;
-        let is_there = match calls.meta_query(&MetaQuery::AccountById(account)).await? {
-            MetaAnswer::Account(record) => record.is_some_and(|record| record.shard == shard),
-            other => return Err(unexpected_reply(&other)),
-        };
+        let call = meta_query::account_by_id(account);
+        let record = groups.read_meta(&call).await?;
+        let is_there = record.is_some_and(|record| record.shard == shard);
         let progress = self.progress(account, shard).await?;
         let progress = progress.filter(|progress| !is_served(progress.stage));
         let (Some(progress), true) = (progress, is_there) else {
@@ -65,13 +60,11 @@ impl StoreClient {
         let Some(to) = self.likely_shard(account, shard).await? else {
             return Ok(None);
         };
-        let accounts = vec![account];
-        let command = MetaCommand::MoveAccounts { accounts, to };
-        match AccountDirectory::command(self, command).await? {
-            MetaReply::AccountMoves(_) => Ok(Some(to)),
-            MetaReply::Refused(refusal) => Err(StoreError::Unavailable(refusal.to_string())),
-            other => Err(unexpected_reply(&other)),
-        }
+        let outcome = self
+            .write(meta_command::move_accounts(vec![account], to))
+            .await?;
+        outcome.map_err(|refusal| StoreError::Unavailable(refusal.to_string()))?;
+        Ok(Some(to))
     }
 
     /// Returns the shard that serves the account. If none does, returns any shard other than
@@ -81,10 +74,7 @@ impl StoreClient {
         account: AccountId,
         shard: ShardId,
     ) -> Result<Option<ShardId>, StoreError> {
-        let shards = match self.inner.groups.meta_query(&MetaQuery::Shards).await? {
-            MetaAnswer::Shards(shards) => shards,
-            other => return Err(unexpected_reply(&other)),
-        };
+        let shards = self.inner.groups.read_meta(&meta_query::shards()).await?;
         let (mut any, mut serves) = (None, None);
         for (other, _) in shards {
             if other == shard {
@@ -103,23 +93,15 @@ impl StoreClient {
 
     /// Last move of the account that is recorded in the directory.
     async fn last_move(&self, account: AccountId) -> Result<Option<Box<AccountMove>>, StoreError> {
-        let query = MetaQuery::LastAccountMove(account);
-        match self.inner.groups.meta_query(&query).await? {
-            MetaAnswer::LastAccountMove { last, .. } => Ok(last),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_query::last_account_move(account);
+        let (_, last) = self.inner.groups.read_meta(&call).await?;
+        Ok(last)
     }
 
     async fn move_by_id(&self, id: u64) -> Result<Option<AccountMove>, StoreError> {
-        let query = MetaQuery::AccountMoves {
-            pending: false,
-            after: id.saturating_sub(1),
-            limit: 1,
-        };
-        match self.inner.groups.meta_query(&query).await? {
-            MetaAnswer::AccountMoves(mut moves) => Ok(moves.pop().filter(|of| of.id == id)),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = meta_query::account_moves(false, id.saturating_sub(1), 1);
+        let mut moves = self.inner.groups.read_meta(&call).await?;
+        Ok(moves.pop().filter(|of| of.id == id))
     }
 
     async fn progress(
@@ -127,11 +109,8 @@ impl StoreClient {
         account: AccountId,
         shard: ShardId,
     ) -> Result<Option<AccountMoveProgress>, StoreError> {
-        let query = ShardQuery::AccountMoveProgress { account };
-        match self.inner.groups.shard_query(shard, &query).await? {
-            ShardAnswer::AccountMoveProgress(progress) => Ok(progress),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = shard_query::account_move_progress(account);
+        self.inner.groups.read_shard(shard, &call).await
     }
 }
 

@@ -10,13 +10,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_cluster::simulation;
 use mailrook_mailbox::{
     AppendBatch, BodyChunk, BodyChunkCodec, BodySource, MailboxRef, NewMessage, ReplacementMessage,
-    ShardCommand, ShardReply, SieveActions, UploadChunkCommand,
+    SieveActions, UploadChunkCommand, shard_command,
 };
 use mailrook_store_api::{PreparedActions, PreparedMessage, StoreError};
 use mailrook_types::{Flags, ShardId, Timestamp, UploadId};
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{StoreClient, client::unexpected_reply, feature_level::new_body};
+use crate::{StoreClient, feature_level::new_body, group_client::internal};
 
 /// Maximum stored size of a body that is sent inline in a command. Together with at most 256 KiB of
 /// derived data, it stays below the Raft log's limit of 512 KiB per entry.
@@ -200,19 +200,15 @@ impl StoreClient {
             let permit = permit.map_err(|_| congested())?;
             drop(waiting);
             let chunk = chunk.clone();
-            let command = ShardCommand::Upload(UploadChunkCommand {
+            let call = shard_command::upload(UploadChunkCommand {
                 upload,
                 index,
                 expires,
                 chunk,
             });
-            match groups.shard_command(shard, &command).await? {
-                ShardReply::Uploaded(Ok(())) => {
-                    permit.complete();
-                    Ok(())
-                }
-                other => Err(unexpected_reply(&other)),
-            }
+            groups.write_shard(shard, &call).await?.map_err(internal)?;
+            permit.complete();
+            Ok(())
         };
         let mut chunks = Vec::new();
         for (upload, pieces) in uploads {

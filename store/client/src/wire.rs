@@ -103,21 +103,26 @@ pub(crate) fn check_message_size(what: &str, bytes: &Bytes) -> Result<(), GroupF
 
 pub(crate) fn decode_request(
     mut bytes: Bytes,
-) -> Result<(ShardId, StoreRequestKind, Bytes), String> {
+) -> Result<(ShardId, StoreRequestKind, Bytes), GroupFailure> {
     if bytes.len() < HEAD_BYTES {
-        return Err("the store request is truncated".to_owned());
+        return Err(GroupFailure::Internal(
+            "the store request is truncated".into(),
+        ));
     }
     let version = bytes.get_u8();
     if version != VERSION {
-        return Err(format!(
+        return Err(GroupFailure::Internal(format!(
             "request format version {version} is not supported by this node"
-        ));
+        )));
     }
     let shard = ShardId(bytes.get_u32_le());
     let kind = bytes.get_u8();
     let request_kind = StoreRequestKind::ALL.get(usize::from(kind));
-    let request_kind = request_kind
-        .ok_or_else(|| format!("requests of kind {kind} are not supported by this node"))?;
+    let request_kind = request_kind.ok_or_else(|| {
+        GroupFailure::Internal(format!(
+            "requests of kind {kind} are not supported by this node"
+        ))
+    })?;
     Ok((shard, *request_kind, bytes))
 }
 
@@ -172,19 +177,8 @@ impl GroupFailure {
 
 impl std::fmt::Display for GroupFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match GroupError::try_from(self.clone()) {
-            Ok(error) => error.fmt(f),
-            Err(internal) => f.write_str(&internal),
-        }
-    }
-}
-
-impl TryFrom<GroupFailure> for GroupError {
-    type Error = String;
-
-    fn try_from(failure: GroupFailure) -> Result<GroupError, String> {
         let len = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        Ok(match failure {
+        let error = match self.clone() {
             GroupFailure::TooLarge {
                 len_bytes,
                 max_bytes,
@@ -205,8 +199,9 @@ impl TryFrom<GroupFailure> for GroupError {
             GroupFailure::Stopped { cause } => GroupError::Stopped { cause },
             GroupFailure::Refused { cause } => GroupError::Refused { cause },
             GroupFailure::Damaged { cause } => GroupError::Damaged { cause },
-            GroupFailure::Internal(cause) => return Err(cause),
-        })
+            GroupFailure::Internal(cause) => return f.write_str(&cause),
+        };
+        error.fmt(f)
     }
 }
 

@@ -28,8 +28,9 @@ use mailrook_mailbox::{
     AppendResult, BodyChunk, BodySource, CommandRefusal, DeliverCommand, DeliverCommandRecipient,
     DeliveryAckConfirmation, DeliveryOutcome, LEVEL_EMAILS, LEVEL_LATE_TRANSMISSIONS,
     MaildropLockCommand, MaildropLockReply, NewMessage, QuotaLimit, ReplacementMessage,
-    ShardAnswer, ShardCommand, ShardQuery, ShardReply, ShardStateMachine, SharedTableCommand,
-    SharedTableId, SharedTableOp, SharedTableReply, SieveActions, TablePage,
+    ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
+    ShardStateMachine, SharedTableCommand, SharedTableId, SharedTableOp, SharedTableReply,
+    SieveActions, TablePage, account_operation, shard_command, shard_query,
 };
 use mailrook_meta::{
     AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
@@ -39,7 +40,7 @@ use mailrook_store_api::{
     AccountDirectory, AccountWatch, AppendRequest, DeliveryRequest, MaildropLockOutcome, Mailstore,
     MessageLocation, OperationFingerprint, OperationTracker, ParsedMessageDetail, PreparedActions,
     PreparedMessage, RestoreRequest, RestoredMessage, SearchIndex, SharedTables, StoreError,
-    StoreFuture, TransmissionBegin, copy_body_range, unexpected_reply,
+    StoreFuture, TransmissionBegin, copy_body_range,
 };
 use mailrook_types::{
     AccountId, BlobHash, ModSeq, OperationId, ShardId, StoreClientId, Timestamp, millis,
@@ -211,14 +212,13 @@ impl MemoryCluster {
         change: AccountAdminOperation,
     ) -> Result<(), StoreError> {
         let op = self.new_sequence().begin_operation();
-        match self.shard_command(ShardCommand::Account(AccountCommand {
+        let command = AccountCommand {
             account,
             op,
             operation: AccountOperation::Account(change),
-        }))? {
-            ShardReply::Account(Ok(_)) => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
+        };
+        let outcome = self.write_shard(shard_command::account(command))?;
+        outcome.map(drop).map_err(internal)
     }
 
     fn new_sequence(&self) -> OperationTracker {
@@ -236,6 +236,14 @@ impl MemoryCluster {
                 "a test has made the store unreachable".to_owned(),
             ))
         }
+    }
+
+    fn write_shard<T>(&self, call: ShardCommandCall<T>) -> Result<T, StoreError> {
+        Ok(call.decoder.decode(self.shard_command(call.request)?)?)
+    }
+
+    fn read_shard<T>(&self, call: ShardQueryCall<T>) -> Result<T, StoreError> {
+        Ok(call.decoder.decode(self.shard_query(&call.request)?)?)
     }
 
     fn shard_command(&self, command: ShardCommand) -> Result<ShardReply, StoreError> {
@@ -339,27 +347,24 @@ impl MemoryCluster {
                 flags,
             };
         let messages = append.messages.into_iter().map(new_message).collect();
-        let append = AppendBatch {
+        let messages = ReplacementMessage::Carried(AppendBatch {
             mailbox: append.mailbox,
             messages,
-        };
-        let change = match replaced {
-            Some(MessageLocation { mailbox, uid }) => AccountOperation::Replace {
-                mailbox,
-                uid,
-                by: ReplacementMessage::Carried(append),
-            },
-            None => AccountOperation::Append(append),
+        });
+        let call = match replaced {
+            Some(MessageLocation { mailbox, uid }) => {
+                account_operation::replace(mailbox, uid, messages)
+            }
+            None => account_operation::append(messages),
         };
         loop {
             let started = sequence.begin_or_resume(fingerprint);
-            let outcome = self.change_as(sequence, started.op, account, change.clone())?;
+            let outcome = self.change_as(sequence, started.op, account, call.request.clone())?;
             if started.should_retry_as_new(&outcome) {
                 continue;
             }
             return match outcome {
-                Ok(AccountOperationReply::Appended(appended)) => Ok(Ok(appended)),
-                Ok(other) => Err(unexpected_reply(&other)),
+                Ok(reply) => Ok(Ok(call.decoder.decode(reply)?)),
                 Err(refusal) => Ok(Err(refusal)),
             };
         }
@@ -383,10 +388,9 @@ impl MemoryCluster {
             messages: restore.messages.into_iter().map(new_message).collect(),
         });
         let op = sequence.begin_operation();
-        let change = AccountOperation::RestoreMessages { messages, uids };
-        match self.change_as(sequence, op, account, change)? {
-            Ok(AccountOperationReply::Appended(appended)) => Ok(Ok(appended)),
-            Ok(other) => Err(unexpected_reply(&other)),
+        let call = account_operation::restore_messages(messages, uids);
+        match self.change_as(sequence, op, account, call.request)? {
+            Ok(reply) => Ok(Ok(call.decoder.decode(reply)?)),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
@@ -417,17 +421,14 @@ impl MemoryCluster {
         account: AccountId,
         change: AccountOperation,
     ) -> Result<Result<AccountOperationReply, CommandRefusal>, StoreError> {
-        match self.shard_command(ShardCommand::Account(AccountCommand {
+        let command = AccountCommand {
             account,
             op,
             operation: change,
-        }))? {
-            ShardReply::Account(result) => {
-                sequence.mark_answered(op);
-                Ok(result)
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        };
+        let outcome = self.write_shard(shard_command::account(command))?;
+        sequence.mark_answered(op);
+        Ok(outcome)
     }
 
     fn deliver_now(
@@ -468,17 +469,13 @@ impl MemoryCluster {
         begun: Option<TransmissionBegin>,
         actions: &[Option<SieveActions>],
     ) -> Result<Vec<DeliveryOutcome>, StoreError> {
-        let deliver = |command| match self.shard_command(command)? {
-            ShardReply::Deliver(outcomes) => Ok(outcomes),
-            other => Err(unexpected_reply(&other)),
-        };
         let Some(begun) = begun.filter(|_| self.recognises_late_transmissions()) else {
-            return deliver(ShardCommand::Deliver(delivery));
+            return self.write_shard(shard_command::deliver(delivery));
         };
         let needed = DeliveryOutcome::Refused(CommandRefusal::TransmissionTimeNeeded);
         let transmit = |begun| {
             let (delivery, actions) = (delivery.clone(), actions.to_vec());
-            deliver(ShardCommand::transmission(delivery, begun, actions))
+            self.write_shard(shard_command::transmission(delivery, begun, actions))
         };
         match transmit(None)? {
             outcomes if outcomes.contains(&needed) => transmit(Some(self.log_time_of(begun))),
@@ -503,13 +500,11 @@ impl MemoryCluster {
                 .check_reachable()
                 .map(|()| Ok(MaildropLockOutcome::NotSupportedYet));
         }
-        match self.shard_command(ShardCommand::MaildropLock(command))? {
-            ShardReply::Maildrop(reply) => Ok(reply.map(|reply| match reply {
-                MaildropLockReply::Done => MaildropLockOutcome::Done,
-                MaildropLockReply::InUse => MaildropLockOutcome::InUse,
-            })),
-            other => Err(unexpected_reply(&other)),
-        }
+        let outcome = self.write_shard(shard_command::maildrop_lock(command))?;
+        Ok(outcome.map(|reply| match reply {
+            MaildropLockReply::Done => MaildropLockOutcome::Done,
+            MaildropLockReply::InUse => MaildropLockOutcome::InUse,
+        }))
     }
 
     fn body_now(&self, hash: BlobHash, start: u32, end: u32) -> Result<Bytes, StoreError> {
@@ -517,15 +512,9 @@ impl MemoryCluster {
         let count = end
             .div_ceil(BodyChunk::RAW_LEN as u32)
             .saturating_sub(first);
-        match self.shard_query(&ShardQuery::Chunks { hash, first, count })? {
-            ShardAnswer::Chunks(chunks) => {
-                copy_body_range(chunks, first, start, end).map(Bytes::from)
-            }
-            ShardAnswer::NoSuchBody => {
-                Err(StoreError::Internal(format!("body {hash} does not exist")))
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let chunks = self.read_shard(shard_query::chunks(hash, first, count))?;
+        let chunks = chunks.ok_or_else(|| internal(format_args!("body {hash} does not exist")))?;
+        copy_body_range(chunks, first, start, end).map(Bytes::from)
     }
 
     fn watch_now(&self, account: AccountId) -> Result<AccountWatch, StoreError> {
@@ -633,8 +622,8 @@ impl Mailstore for MemoryCluster {
         confirmations: Vec<DeliveryAckConfirmation>,
     ) -> StoreFuture<'_, ()> {
         async move {
-            self.shard_command(ShardCommand::Confirm(confirmations))
-                .map(|_done| ())
+            self.write_shard(shard_command::confirm(confirmations))
+                .map(drop)
         }
         .boxed()
     }
@@ -725,20 +714,16 @@ impl SharedTables for MemoryCluster {
     ) -> StoreFuture<'_, Vec<SharedTableReply>> {
         async move {
             let op = self.new_sequence().begin_operation();
-            match self.shard_command(ShardCommand::Table(SharedTableCommand { op, ops }))? {
-                ShardReply::Table(Ok(replies)) => Ok(replies),
-                other => Err(unexpected_reply(&other)),
-            }
+            self.write_shard(shard_command::table(SharedTableCommand { op, ops }))?
+                .map_err(internal)
         }
         .boxed()
     }
 
     fn get(&self, table: SharedTableId, key: Vec<u8>) -> StoreFuture<'_, Option<Vec<u8>>> {
         async move {
-            match self.shard_query(&ShardQuery::TableGet { table, key })? {
-                ShardAnswer::TableValue(value) => Ok(value),
-                other => Err(unexpected_reply(&other)),
-            }
+            let value = self.read_shard(shard_query::table_get(table, key))?;
+            Ok(value.expect("the only shard has all slots"))
         }
         .boxed()
     }
@@ -750,18 +735,9 @@ impl SharedTables for MemoryCluster {
         limit: u32,
     ) -> StoreFuture<'_, Vec<(Vec<u8>, Vec<u8>)>> {
         async move {
-            match self.shard_query(&ShardQuery::TableScan {
-                table,
-                prefix,
-                after: None,
-                limit,
-            })? {
-                ShardAnswer::TableEntries(entries) => Ok(entries
-                    .into_iter()
-                    .map(|(_, key, value)| (key, value))
-                    .collect()),
-                other => Err(unexpected_reply(&other)),
-            }
+            let entries = self.read_shard(shard_query::table_scan(table, prefix, None, limit))?;
+            let entries = entries.expect("the only shard has all slots").into_iter();
+            Ok(entries.map(|(_, key, value)| (key, value)).collect())
         }
         .boxed()
     }
@@ -773,15 +749,9 @@ impl SharedTables for MemoryCluster {
         limit: u32,
     ) -> StoreFuture<'_, TablePage> {
         async move {
-            match self.shard_query(&ShardQuery::TableRange {
-                table,
-                keys,
-                slots: (0..mailrook_mailbox::limits::TABLE_SLOTS).collect(),
-                limit,
-            })? {
-                ShardAnswer::TableRange { page, .. } => Ok(page),
-                other => Err(unexpected_reply(&other)),
-            }
+            let slots = (0..mailrook_mailbox::limits::TABLE_SLOTS).collect();
+            let (page, _) = self.read_shard(shard_query::table_range(table, keys, slots, limit))?;
+            Ok(page)
         }
         .boxed()
     }

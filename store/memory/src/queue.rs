@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use mailrook_mailbox::{
     BodyChunk, BodySource, CommandRefusal, DeduplicationKey, EnqueueAckConfirmation,
-    EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueQuery,
-    QueueReply, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    EnqueueCommand, JobClaimRequest, JobReportOutcome, QueueAnswer, QueueCommand, QueueCommandCall,
+    QueueQuery, QueueReply, queue_command, shard_command, shard_query,
 };
 use mailrook_store_api::{
     EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, PreparedMessage, StoreError,
-    StoreFuture, Transmission, TransmissionBegin, unexpected_reply,
+    StoreFuture, Transmission, TransmissionBegin,
 };
 use mailrook_types::{BlobHash, ShardId};
 
@@ -22,17 +22,18 @@ fn inline(message: &PreparedMessage) -> BodySource {
     BodySource::Inline(message.chunks().to_vec())
 }
 
-fn queue_reply(reply: ShardReply) -> Result<QueueReply, StoreError> {
-    match reply {
-        ShardReply::Queue(Ok(reply)) => Ok(reply),
-        ShardReply::Queue(Err(refusal)) => Err(StoreError::Unacceptable(refusal.to_string())),
-        other => Err(unexpected_reply(&other)),
-    }
+fn refused(refusal: CommandRefusal) -> StoreError {
+    StoreError::Unacceptable(refusal.to_string())
 }
 
 impl MemoryCluster {
     fn queue_command_now(&self, command: QueueCommand) -> Result<QueueReply, StoreError> {
-        queue_reply(self.shard_command(ShardCommand::Queue(command))?)
+        self.write_shard(shard_command::queue(command))?
+            .map_err(refused)
+    }
+
+    fn write_queue_now<T>(&self, call: QueueCommandCall<T>) -> Result<T, StoreError> {
+        Ok(call.decoder.decode(self.queue_command_now(call.request)?)?)
     }
 
     fn enqueue_now(
@@ -50,25 +51,21 @@ impl MemoryCluster {
             transmission_id: transmission_id.into(),
             claim,
         });
-        let receipt = |reply| match reply {
-            QueueReply::Enqueued(enqueued) => Ok(EnqueueReceipt::new(SHARD, key, enqueued)),
-            other => Err(unexpected_reply(&other)),
-        };
+        let receipt = |enqueued| EnqueueReceipt::new(SHARD, key, enqueued);
         let Some(begun) = begun.filter(|_| self.recognises_late_transmissions()) else {
-            return receipt(self.queue_command_now(QueueCommand::Enqueue(enqueue))?);
+            return self
+                .write_queue_now(queue_command::enqueue(enqueue))
+                .map(receipt);
         };
-        let transmit = |begun| {
-            let enqueue = enqueue.clone();
-            let command = QueueCommand::EnqueueTransmission { enqueue, begun };
-            self.shard_command(ShardCommand::Queue(command))
-        };
-        let reply = match transmit(None)? {
-            ShardReply::Queue(Err(CommandRefusal::TransmissionTimeNeeded)) => {
-                transmit(Some(self.log_time_of(begun)))?
+        let call = queue_command::enqueue_transmission(enqueue.clone(), None);
+        let enqueued = match self.write_shard(shard_command::queue(call.request))? {
+            Err(CommandRefusal::TransmissionTimeNeeded) => {
+                let begun = Some(self.log_time_of(begun));
+                self.write_queue_now(queue_command::enqueue_transmission(enqueue, begun))?
             }
-            reply => reply,
+            outcome => call.decoder.decode(outcome.map_err(refused)?)?,
         };
-        receipt(queue_reply(reply)?)
+        Ok(receipt(enqueued))
     }
 
     fn report_now(
@@ -90,13 +87,11 @@ impl MemoryCluster {
                 }
                 _ => None,
             };
-            let command = joint.unwrap_or_else(|| QueueCommand::Report(separate.collect()));
-            match self.queue_command_now(command)? {
-                QueueReply::Reported(outcomes) if chunk.len() == 1 => {
-                    all_outcomes.push(JobReportWithDsn::combined_outcome(&outcomes));
-                }
-                QueueReply::Reported(outcomes) => all_outcomes.extend(outcomes),
-                other => return Err(unexpected_reply(&other)),
+            let call = joint.unwrap_or_else(|| queue_command::report(separate.collect()));
+            let outcomes = self.write_queue_now(call)?;
+            match chunk {
+                [_] => all_outcomes.push(JobReportWithDsn::combined_outcome(&outcomes)),
+                _ => all_outcomes.extend(outcomes),
             }
         }
         Ok(all_outcomes)
@@ -129,10 +124,8 @@ impl MailQueue for MemoryCluster {
 
     fn confirm_enqueue_acks(&self, confirmed: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()> {
         async move {
-            match self.queue_command_now(QueueCommand::Confirm(confirmed))? {
-                QueueReply::Done => Ok(()),
-                other => Err(unexpected_reply(&other)),
-            }
+            self.write_queue_now(queue_command::confirm(confirmed))
+                .map(drop)
         }
         .boxed()
     }
@@ -156,14 +149,7 @@ impl MailQueue for MemoryCluster {
         first: u32,
         count: u32,
     ) -> StoreFuture<'_, Option<Vec<BodyChunk>>> {
-        async move {
-            match self.shard_query(&ShardQuery::Chunks { hash, first, count })? {
-                ShardAnswer::Chunks(chunks) => Ok(Some(chunks)),
-                ShardAnswer::NoSuchBody => Ok(None),
-                other => Err(unexpected_reply(&other)),
-            }
-        }
-        .boxed()
+        async move { self.read_shard(shard_query::chunks(hash, first, count)) }.boxed()
     }
 
     fn queue_command(&self, _shard: ShardId, command: QueueCommand) -> StoreFuture<'_, QueueReply> {
@@ -171,12 +157,6 @@ impl MailQueue for MemoryCluster {
     }
 
     fn queue_query(&self, _shard: ShardId, query: QueueQuery) -> StoreFuture<'_, QueueAnswer> {
-        async move {
-            match self.shard_query(&ShardQuery::Queue(query))? {
-                ShardAnswer::Queue(answer) => Ok(answer),
-                other => Err(unexpected_reply(&other)),
-            }
-        }
-        .boxed()
+        async move { self.read_shard(shard_query::queue(query)) }.boxed()
     }
 }

@@ -30,7 +30,7 @@ async fn upload(
     size: Option<u64>,
 ) -> Result<UploadedFile, UploadError> {
     let pieces = content.chunks(100_000).map(Bytes::copy_from_slice);
-    let pieces: Vec<Result<Bytes, String>> = pieces.map(Ok).collect();
+    let pieces: Vec<Result<Bytes, std::convert::Infallible>> = pieces.map(Ok).collect();
     files.store(ACCOUNT, size, stream::iter(pieces)).await
 }
 

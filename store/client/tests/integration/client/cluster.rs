@@ -27,7 +27,9 @@ use mailrook_store_client::{
     KnownPeers, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
-use mailrook_transport::{ITEM_BYTES_MAX, NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_transport::{
+    ITEM_BYTES_MAX, NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers,
+};
 use mailrook_types::{
     AccountId, Flags, MailboxName, NodeId, ShardId, StalledCallCause, Timestamp, Uid, UidSet,
 };
@@ -43,8 +45,8 @@ impl NodeRequestHandler for Nobody {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
-        async { Err("nobody answers this".to_owned()) }.boxed()
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        async { Err(NodeRequestError::unavailable("nobody answers this")) }.boxed()
     }
 
     fn handle_stream(

@@ -21,7 +21,7 @@ use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
-use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{AccountId, NodeId, ShardId, Uid, UidSet};
 use parking_lot::Mutex;
 use tokio::{
@@ -99,7 +99,7 @@ impl NodeRequestHandler for Distant {
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let cluster = Arc::clone(&self.cluster);
         *cluster.state.lock().requests.entry(self.node).or_default() += 1;
         let sent = cluster.reserve_link(request.len());
@@ -133,8 +133,8 @@ impl NodeRequestHandler for Nobody {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
-        async { Err("nobody answers this".to_owned()) }.boxed()
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        async { Err(NodeRequestError::unavailable("nobody answers this")) }.boxed()
     }
 
     fn handle_stream(
