@@ -14,6 +14,7 @@ mod certificates;
 mod clock;
 mod garbage;
 mod history;
+mod jobs;
 mod leaderless;
 mod observed_directory;
 mod overview;
@@ -32,6 +33,7 @@ pub use certificates::{add_certificate_metrics, certificate_infos, log_expiring_
 pub use clock::clock_problems;
 pub use garbage::{add_garbage_metrics, garbage_problems};
 pub use history::{HistoryHealth, MailCounters, read_history, record_history};
+pub use jobs::{add_job_metrics, job_problem};
 pub use leaderless::LeaderlessGroups;
 pub use observed_directory::ObservedDirectory;
 pub use overview::{LocalTopology, OverviewCache, StatusSource};

@@ -56,7 +56,8 @@ impl<S: Subscriber> Layer<S> for RecentErrors {
         let target = metadata.target();
         // Libraries log errors that their callers handle, so ignore those.
         let is_ours = target.starts_with("mailrook") || target.starts_with("murder_proxy");
-        if *metadata.level() != Level::ERROR || !is_ours || target == CHECKED_ELSEWHERE {
+        let has_own_check = [CHECKED_ELSEWHERE, mailrook_supervisor::LOG_TARGET].contains(&target);
+        if *metadata.level() != Level::ERROR || !is_ours || has_own_check {
             return;
         }
         let (mut message, mut shard) = (String::new(), String::new());
@@ -126,6 +127,7 @@ mod tests {
                 tracing::warn!("a client went away");
                 tracing::error!(target: "openraft::core", "an internal state");
                 tracing::error!(target: CHECKED_ELSEWHERE, "the certificate has expired");
+                tracing::error!(target: mailrook_supervisor::LOG_TARGET, "a job crashed");
             },
         );
         let listed = errors
