@@ -8,10 +8,7 @@ use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_admin_cluster::{LocalNode, group_name};
 use mailrook_cluster::GroupStatus;
 use mailrook_net::ShutdownSignal;
-use mailrook_store_api::{
-    AccountDirectory,
-    meta::{MetaAnswer, MetaQuery},
-};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls as _, meta::meta_query};
 use mailrook_store_client::ShardClient;
 use mailrook_transport::{ClusterNetwork, LinkRoute, LinkState};
 use mailrook_types::{NodeId, ShardId};
@@ -89,9 +86,7 @@ async fn unreached_shard(
     if out_of_range.unwrap_or(0) == 0 {
         return None;
     }
-    let Ok(MetaAnswer::Shards(shards)) = directory.query(MetaQuery::Shards).await else {
-        return None;
-    };
+    let shards = directory.read(meta_query::shards()).await.ok()?;
     let shards: Vec<ShardId> = shards.into_iter().map(|(shard, _)| shard).collect();
     let probe = |shard: ShardId| async move {
         let answer = client.log_time(shard).await;

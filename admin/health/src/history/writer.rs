@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Edit, Table},
     table_ids::METRIC_HISTORY,
 };
 use mailrook_types::{NodeId, Timestamp};
@@ -17,8 +17,7 @@ use super::{
 /// Maximum number of writes kept while the store is unavailable: a day, in both resolutions.
 pub(super) const PENDING_MAX: usize = 2 * Resolution::DAY.steps as usize;
 
-/// Maximum attempts to update a block that other nodes are updating concurrently.
-const ATTEMPTS_MAX: usize = 8;
+const BLOCKS: Table<Vec<u8>> = Table::new(METRIC_HISTORY, Codec::BYTES);
 
 /// One node's samples that are not known to be stored.
 pub(super) struct HistoryWriter {
@@ -85,23 +84,12 @@ impl HistoryWriter {
 impl PendingWrite {
     async fn apply(&self, tables: &dyn SharedTables, node: NodeId) -> Result<(), StoreError> {
         let key = self.resolution.key(self.step);
-        let mut expected = tables.get(METRIC_HISTORY, key.clone()).await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let mut block = Block::decode(expected.as_deref())?;
+        let expires = Some(self.resolution.expiry(self.step));
+        let add = |stored: Option<Vec<u8>>| {
+            let mut block = Block::decode(stored.as_deref())?;
             block.add(node, self.id, self.step, self.sample);
-            let put = SharedTableOp::CompareAndPut {
-                expected,
-                value: block.encode(),
-                expires: Some(self.resolution.expiry(self.step)),
-            };
-            let replies = tables.update(vec![(METRIC_HISTORY, key.clone(), put)]);
-            match replies.await?.pop() {
-                Some(SharedTableReply::Mismatch(current)) => expected = current,
-                _ => return Ok(()),
-            }
-        }
-        Err(StoreError::Unavailable(
-            "too many concurrent updates".to_owned(),
-        ))
+            Ok((Edit::Put(block.encode(), expires), ()))
+        };
+        BLOCKS.try_update(tables, &key, add).await
     }
 }
