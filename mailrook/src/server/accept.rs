@@ -11,18 +11,19 @@ use mailrook_imap_server::MailAccessContext;
 use mailrook_managesieve::ManageSieveContext;
 use mailrook_net::{
     ConnectionLimiter, ConnectionLimits, ConnectionRefusal, IpNetwork, Listener, ListenerSettings,
-    ShutdownSignal, TlsAcceptor,
+    TlsAcceptor,
 };
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, SmtpServiceKind};
-use mailrook_store_api::{AccountDirectory, SharedTables};
+use mailrook_store_api::SharedTables;
+use mailrook_supervisor::Supervisor;
 use mailrook_web::{HealthSource, serve_probes};
 use murder_proxy::{
     ExternalBackends, InProcessSessionHandler, MailAccessEndpoint, MailAccessProtocol,
     MailAccessServer,
 };
 use parking_lot::RwLock;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 use tracing::{error, info};
 
 use super::{
@@ -54,7 +55,7 @@ pub struct SessionAcceptors {
     /// old and new share metrics and limits.
     front: RwLock<SmtpServer>,
     /// Server for IMAP, POP3 and ManageSieve. Its registry also lists the SMTP sessions.
-    pub door: MailAccessServer,
+    pub mail_access_server: MailAccessServer,
     /// Context of the IMAP and POP3 sessions.
     pub mail_access: Arc<MailAccessContext>,
     /// Proxy for users who are hosted on external back ends.
@@ -81,7 +82,7 @@ impl SessionAcceptors {
         let listed = Arc::clone(&services.sessions);
         SessionAcceptors {
             front: RwLock::new(SmtpServer::new(settings::smtp_server(config), services)),
-            door: MailAccessServer::new(sessions, listed),
+            mail_access_server: MailAccessServer::new(sessions, listed),
             mail_access,
             backends,
             tls,
@@ -210,9 +211,9 @@ pub fn count_all(
 }
 
 /// Returns a temporary error to mail clients while the store is slow to open.
-pub async fn turn_away(ports: &[MailPort]) -> Infallible {
+pub async fn refuse_until_ready(ports: &[MailPort]) -> Infallible {
     sleep(OPENS_WITHIN).await;
-    let turned_away = ports.iter().map(|port| {
+    let refusals = ports.iter().map(|port| {
         let refusal: Option<fn(ConnectionRefusal) -> &'static str> = match port.service {
             "submissions" => None,
             "smtp" | "submission" | "lmtp" => Some(mailrook_smtp_server::connection_refusal_reply),
@@ -222,7 +223,7 @@ pub async fn turn_away(ports: &[MailPort]) -> Infallible {
         };
         mailrook_net::refuse_until_ready(&port.listener, port.service, refusal)
     });
-    join_all(turned_away).await;
+    join_all(refusals).await;
     // Nothing to refuse: never returns.
     std::future::pending().await
 }
@@ -232,8 +233,7 @@ pub fn serve_http(
     config: &Config,
     health: &Arc<dyn HealthSource>,
     ports: Vec<MailPort>,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) {
     for port in ports {
         let settings = ListenerSettings {
@@ -245,12 +245,13 @@ pub fn serve_http(
             drain_timeout: config.connections.drain_timeout.0,
         };
         let health = Arc::clone(health);
-        tasks.spawn(mailrook_net::serve(
+        let serving = mailrook_net::serve(
             port.listener,
             settings,
-            shutdown.clone(),
+            jobs.shutdown(),
             move |connection| serve_probes(connection, Arc::clone(&health)),
-        ));
+        );
+        jobs.spawn_once(port.service, Box::pin(serving));
     }
 }
 
@@ -260,8 +261,7 @@ pub fn serve_console(
     tls: &TlsAcceptor,
     router: &Router,
     ports: Vec<MailPort>,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) {
     for port in ports {
         let settings = ListenerSettings {
@@ -273,12 +273,13 @@ pub fn serve_console(
             drain_timeout: config.connections.drain_timeout.0,
         };
         let router = router.clone();
-        tasks.spawn(mailrook_net::serve(
+        let serving = mailrook_net::serve(
             port.listener,
             settings,
-            shutdown.clone(),
+            jobs.shutdown(),
             move |connection| serve_admin_connection(connection, router.clone()),
-        ));
+        );
+        jobs.spawn_once(port.service, Box::pin(serving));
     }
 }
 
@@ -295,27 +296,19 @@ pub fn serve_mail(
     running: &Arc<RunningServer>,
     routers: &HttpRouters,
     ports: Vec<MailPort>,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) {
     for port in ports {
         match port.service {
-            "smtp" | "submission" | "submissions" | "lmtp" => {
-                serve_smtp(running, port, shutdown, tasks)
-            }
-            HTTPS => serve_site(running, &routers.https, port, shutdown, tasks),
-            ACME => serve_site(running, &routers.acme, port, shutdown, tasks),
-            _ => serve_clients(running, port, shutdown, tasks),
+            "smtp" | "submission" | "submissions" | "lmtp" => serve_smtp(running, port, jobs),
+            HTTPS => serve_site(running, &routers.https, port, jobs),
+            ACME => serve_site(running, &routers.acme, port, jobs),
+            _ => serve_clients(running, port, jobs),
         }
     }
 }
 
-fn serve_smtp(
-    running: &Arc<RunningServer>,
-    port: MailPort,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
-) {
+fn serve_smtp(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Supervisor) {
     let MailPort {
         service,
         listener,
@@ -346,26 +339,16 @@ fn serve_smtp(
         drain_timeout: acceptors.drain_timeout,
     };
     let running = Arc::clone(running);
-    tasks.spawn(mailrook_net::serve(
-        listener,
-        settings,
-        shutdown.clone(),
-        move |connection| {
-            running
-                .acceptors
-                .front()
-                .run_session(Arc::clone(&endpoint), connection)
-        },
-    ));
+    let serving = mailrook_net::serve(listener, settings, jobs.shutdown(), move |connection| {
+        running
+            .acceptors
+            .front()
+            .run_session(Arc::clone(&endpoint), connection)
+    });
+    jobs.spawn_once(service, Box::pin(serving));
 }
 
-fn serve_site(
-    running: &Arc<RunningServer>,
-    site: &Router,
-    port: MailPort,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
-) {
+fn serve_site(running: &Arc<RunningServer>, site: &Router, port: MailPort, jobs: &mut Supervisor) {
     let acceptors = &running.acceptors;
     let settings = ListenerSettings {
         name: port.service,
@@ -375,16 +358,20 @@ fn serve_site(
         refusal_text: mailrook_web::connection_refusal_reply,
         drain_timeout: acceptors.drain_timeout,
     };
-    let (site, sessions) = (site.clone(), Arc::clone(acceptors.door.registry()));
-    tasks.spawn(mailrook_net::serve(
+    let (site, sessions) = (
+        site.clone(),
+        Arc::clone(acceptors.mail_access_server.registry()),
+    );
+    let serving = mailrook_net::serve(
         port.listener,
         settings,
-        shutdown.clone(),
+        jobs.shutdown(),
         move |connection| {
             let (site, sessions) = (site.clone(), Arc::clone(&sessions));
             async move { mailrook_web::serve_connection(connection, site, &sessions).await }
         },
-    ));
+    );
+    jobs.spawn_once(port.service, Box::pin(serving));
 }
 
 /// Handler for IMAP, POP3 and ManageSieve sessions, backed by this process's store client.
@@ -430,12 +417,7 @@ fn mail_sessions(
     (handler, context)
 }
 
-fn serve_clients(
-    running: &Arc<RunningServer>,
-    port: MailPort,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
-) {
+fn serve_clients(running: &Arc<RunningServer>, port: MailPort, jobs: &mut Supervisor) {
     let service = port.service;
     let acceptors = &running.acceptors;
     let Some(protocol) = protocol(service) else {
@@ -449,26 +431,14 @@ fn serve_clients(
         limiter: port.limiter,
         drain_timeout: acceptors.drain_timeout,
     };
-    let (door, shutdown) = (acceptors.door.clone(), shutdown.clone());
-    tasks.spawn(async move {
-        if let Err(error) = door.serve(port.listener, endpoint, shutdown).await {
+    let (server, shutdown) = (acceptors.mail_access_server.clone(), jobs.shutdown());
+    let serving = async move {
+        if let Err(error) = server.serve(port.listener, endpoint, shutdown).await {
             // Configuration validation prevents this.
             error!(service, %error, "cannot serve this port");
         }
-    });
-}
-
-/// Probes the external back ends until shutdown.
-pub async fn watch_backends(
-    running: Arc<RunningServer>,
-    directory: Arc<dyn AccountDirectory>,
-    mut shutdown: ShutdownSignal,
-) {
-    let hostname = running.config.read().hostname.clone();
-    tokio::select! {
-        () = running.acceptors.backends.watch(&*directory, &hostname) => {}
-        () = shutdown.wait_for_request() => {}
-    }
+    };
+    jobs.spawn_once(service, Box::pin(serving));
 }
 
 fn protocol(service: &str) -> Option<MailAccessProtocol> {

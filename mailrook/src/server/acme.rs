@@ -20,13 +20,12 @@ use mailrook_dns::{
     resolve::{QueryType, open_resolver},
 };
 use mailrook_doctor::OrderedName;
-use mailrook_net::{Certificates, ShutdownSignal, TlsAcceptor};
+use mailrook_net::{Certificates, TlsAcceptor};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{MetaAnswer, MetaQuery},
-    shard::{SharedTableOp, SharedTableReply},
+    AccountDirectory, DirectoryCalls as _, SharedTables, StoreError,
+    meta::meta_list,
+    shared_state::{Codec, Table},
     table_ids::CERTIFICATES,
-    unexpected_reply,
 };
 use mailrook_types::{Domain, Timestamp};
 use mailrook_web::{ChallengeAnswers, SiteUnavailable};
@@ -39,8 +38,6 @@ use super::{RunningServer, web};
 const CERTIFICATES_MAX: u32 = 20_000;
 /// Time for which the list of domains is cached.
 const DOMAINS_KEPT: Duration = Duration::from_secs(60);
-/// Number of domains read per page.
-const DOMAINS_PAGE: u32 = 1_000;
 /// Time to wait for previously ordered certificates to load before serving clients.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -165,20 +162,8 @@ impl OwnCertificates {
     }
 
     async fn read_domains(&self) -> Result<Vec<Domain>, StoreError> {
-        let mut all: Vec<Domain> = Vec::new();
-        loop {
-            let query = MetaQuery::Domains {
-                after: all.last().cloned(),
-                limit: DOMAINS_PAGE,
-            };
-            match self.directory.query(query).await? {
-                MetaAnswer::Domains(page) if page.is_empty() => return Ok(all),
-                MetaAnswer::Domains(page) => {
-                    all.extend(page.into_iter().map(|record| record.domain));
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-        }
+        let records = self.directory.list(meta_list::domains()).all().await?;
+        Ok(records.into_iter().map(|record| record.domain).collect())
     }
 
     async fn addresses(&self, name: &Domain) -> Vec<IpAddr> {
@@ -258,20 +243,7 @@ impl CertificateHost for OwnCertificates {
 /// ACME certificate state, stored in the cluster-wide table.
 struct CertificateEntries(Arc<dyn SharedTables>);
 
-impl CertificateEntries {
-    async fn change(&self, key: &str, change: SharedTableOp) -> Result<bool, StateError> {
-        let changes = vec![(CERTIFICATES, key.as_bytes().to_vec(), change)];
-        let replies = self.0.update(changes).await.map_err(unavailable)?;
-        match replies.as_slice() {
-            [SharedTableReply::Done(_)] => Ok(true),
-            [SharedTableReply::Mismatch(_)] => Ok(false),
-            // Do not include the responses in the error: they may contain private keys.
-            _ => Err(StateError(
-                "unexpected response from the cluster-wide table".to_owned(),
-            )),
-        }
-    }
-}
+const ENTRIES: Table<Vec<u8>> = Table::new(CERTIFICATES, Codec::BYTES);
 
 fn unavailable(error: StoreError) -> StateError {
     StateError(error.to_string())
@@ -305,13 +277,10 @@ impl SharedState for CertificateEntries {
         lifetime: Option<Duration>,
     ) -> StateFuture<'a, ()> {
         let change = match value {
-            Some(value) => SharedTableOp::Put {
-                value,
-                expires: lifetime.map(expiry),
-            },
-            None => SharedTableOp::Delete,
+            Some(value) => ENTRIES.put(key.as_bytes(), &value, lifetime.map(expiry)),
+            None => ENTRIES.delete(key.as_bytes()),
         };
-        async move { self.change(key, change).await.map(drop) }.boxed()
+        async move { change.apply(&*self.0).await.map_err(unavailable) }.boxed()
     }
 
     fn replace<'a>(
@@ -321,20 +290,13 @@ impl SharedState for CertificateEntries {
         value: Vec<u8>,
         lifetime: Duration,
     ) -> StateFuture<'a, bool> {
-        let change = SharedTableOp::CompareAndPut {
-            expected,
-            value,
-            expires: Some(expiry(lifetime)),
-        };
-        async move { self.change(key, change).await }.boxed()
-    }
-}
-
-/// Manages the certificates until the server stops.
-pub(super) async fn run(manager: Arc<CertificateManager>, mut shutdown: ShutdownSignal) {
-    tokio::select! {
-        () = manager.run() => {}
-        () = shutdown.wait_for_request() => {}
+        let change =
+            ENTRIES.compare_and_put(key.as_bytes(), expected, &value, Some(expiry(lifetime)));
+        async move {
+            let swap = change.apply(&*self.0).await.map_err(unavailable)?;
+            Ok(swap.is_written())
+        }
+        .boxed()
     }
 }
 

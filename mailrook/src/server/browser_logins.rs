@@ -1,44 +1,32 @@
-//! Browser logins, revocation of open sessions, and last-use tracking of app passwords.
+//! Browser logins, and revocation of open sessions.
 
 use std::sync::Arc;
 
-use mailrook_auth::{AppPasswordUses, BrowserLogins, LoginServices, RevocationWatcher};
-use mailrook_net::{SessionRegistry, ShutdownSignal};
-use mailrook_store_api::{AccountDirectory, SharedTables};
-use tokio::task::JoinSet;
+use mailrook_auth::{BrowserLogins, RevocationWatcher};
+use mailrook_supervisor::Supervisor;
 
-/// Sets up browser logins on this node, and starts the task that closes revoked sessions of all
-/// protocols and keeps the offered SASL mechanisms up to date.
+use super::{RunningServer, services::Services};
+
+/// Sets up browser logins on this node, and starts the jobs that close revoked sessions of all
+/// protocols and keep the offered SASL mechanisms up to date.
 pub(super) fn start(
-    logins: LoginServices,
-    directory: Arc<dyn AccountDirectory>,
-    tables: Arc<dyn SharedTables>,
-    registry: &Arc<SessionRegistry>,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    running: &RunningServer,
+    services: &Services,
+    jobs: &mut Supervisor,
 ) -> Arc<BrowserLogins> {
     let watcher = Arc::<RevocationWatcher>::default();
-    let foreign_passwords = Arc::clone(&logins.foreign_passwords);
-    let users = BrowserLogins::new(logins, Arc::clone(&directory), tables, Arc::clone(&watcher));
-    let (registry, mut shutdown) = (Arc::clone(registry), shutdown.clone());
-    tasks.spawn(async move {
-        tokio::select! {
-            () = watcher.run(&*directory, &registry) => {}
-            () = foreign_passwords.watch(&*directory) => {}
-            () = shutdown.wait_for_request() => {}
-        }
+    let directory = || Arc::clone(&services.directory);
+    let registry = Arc::clone(running.acceptors.mail_access_server.registry());
+    let context = (Arc::clone(&watcher), directory(), registry);
+    jobs.spawn(
+        "session-revocation",
+        context,
+        |(watcher, directory, registry)| Box::pin(watcher.run(&**directory, registry)),
+    );
+    let context = (Arc::clone(&services.logins.foreign_passwords), directory());
+    jobs.spawn("sasl-mechanisms", context, |(passwords, directory)| {
+        Box::pin(passwords.watch(&**directory))
     });
-    users
-}
-
-/// Writes the last use of app passwords until the server stops.
-pub(super) async fn record_uses(
-    uses: Arc<AppPasswordUses>,
-    tables: Arc<dyn SharedTables>,
-    mut shutdown: ShutdownSignal,
-) {
-    tokio::select! {
-        () = uses.run(tables) => {}
-        () = shutdown.wait_for_request() => {}
-    }
+    let tables = Arc::clone(&services.tables);
+    BrowserLogins::new(services.logins.clone(), directory(), tables, watcher)
 }

@@ -1,15 +1,15 @@
 //! Time keeping: the process's notion of the current time, clock problems, and recovery from a
 //! clock that ran ahead.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::Finding;
 use mailrook_admin_server::AdminError;
 use mailrook_cluster::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, NodeStatus, RaftRole};
 use mailrook_health::clock_problems;
-use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{StoreError, shard::ShardCommand};
 use mailrook_store_client::ShardClient;
+use mailrook_supervisor::Supervisor;
 use mailrook_types::{Domain, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -30,14 +30,17 @@ const REWIND_AFTER: Duration = Duration::from_secs(300);
 /// against a recent timestamp.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// Maintains the process time and rewinds Raft logs that are ahead, until the server stops.
-pub(super) async fn run(running: Arc<RunningServer>, mut shutdown: ShutdownSignal) {
-    tokio::select! {
-        () = shutdown.wait_for_request() => {}
-        _ = keep_time(&running) => {}
-        _ = rewind_when_ahead(&running) => {}
-        _ = record_time_when_idle(&running) => {}
-    }
+/// Starts the jobs that maintain the process time and rewind Raft logs that are ahead.
+pub(super) fn start(jobs: &mut Supervisor, running: &Arc<RunningServer>) {
+    jobs.spawn("clock", Arc::clone(running), |running| {
+        Box::pin(keep_time(running))
+    });
+    jobs.spawn("clock-rewind", Arc::clone(running), |running| {
+        Box::pin(rewind_when_ahead(running))
+    });
+    jobs.spawn("idle-timestamp", Arc::clone(running), |running| {
+        Box::pin(record_time_when_idle(running))
+    });
 }
 
 /// Passes the node's clock state to [`Timestamp`], which provides the process's current time.
@@ -81,8 +84,8 @@ pub(super) async fn rewind(running: &RunningServer) -> Result<u32, AdminError> {
 pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus) -> Vec<Finding> {
     let clock = open_store(running).map(|store| {
         let mut clock = store.node.clock_status();
-        let others = store.others.as_ref();
-        if others.is_some_and(|others| others.introductions.is_time_confirmed(CLOCK_JUMP_MIN)) {
+        let cluster = store.cluster.as_ref();
+        if cluster.is_some_and(|cluster| cluster.admission.is_time_confirmed(CLOCK_JUMP_MIN)) {
             clock.unconfirmed_jump = Duration::ZERO;
         }
         clock
@@ -92,7 +95,7 @@ pub(super) fn problems(running: &RunningServer, host: &Domain, node: &NodeStatus
     clock_problems(host, &clock.unwrap_or_default(), lead)
 }
 
-async fn keep_time(running: &RunningServer) -> Infallible {
+async fn keep_time(running: &RunningServer) {
     let mut before = ClockStatus::default();
     loop {
         if let Some(clock) = open_store(running).map(|store| publish(&store)) {
@@ -116,7 +119,7 @@ async fn keep_time(running: &RunningServer) -> Infallible {
     }
 }
 
-async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
+async fn rewind_when_ahead(running: &RunningServer) {
     let mut ahead_since = None;
     loop {
         sleep(COMPARE_INTERVAL).await;
@@ -131,7 +134,7 @@ async fn rewind_when_ahead(running: &RunningServer) -> Infallible {
     }
 }
 
-async fn record_time_when_idle(running: &RunningServer) -> Infallible {
+async fn record_time_when_idle(running: &RunningServer) {
     loop {
         sleep(IDLE_MAX).await;
         let Some(store) = open_store(running) else {
@@ -175,9 +178,9 @@ fn leads_a_log_that_is_ahead(store: &StoreServices) -> bool {
 /// Returns whether a majority of clocks agree; `None` if no other node has reported its time.
 fn most_clocks_agree(store: &StoreServices) -> Option<bool> {
     store
-        .others
+        .cluster
         .as_ref()?
-        .introductions
+        .admission
         .most_clocks_agree(CLOCK_JUMP_MIN)
 }
 

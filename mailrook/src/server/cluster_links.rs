@@ -26,17 +26,17 @@ pub struct ClusterLinks {
     /// Cluster listeners, bound but not yet served.
     pub listeners: Vec<TcpListener>,
     /// List of the cluster's known member nodes.
-    pub book: Arc<MemberList>,
+    pub member_list: Arc<MemberList>,
     /// The other known nodes, with the state of the connection to each.
-    pub neighbours: Arc<ClusterPeers>,
+    pub peers: Arc<ClusterPeers>,
     /// Discovery of nodes whose address has changed; not started yet.
     pub discovery: AddressDiscovery,
     /// Credentials of this node.
-    pub keeper: Arc<NodeCredentialStore>,
+    pub credentials: Arc<NodeCredentialStore>,
     /// Decides whether to admit a connecting node, based on the identity that it presents.
-    pub introductions: Arc<PeerAdmission>,
+    pub admission: Arc<PeerAdmission>,
     /// Handles control requests from other nodes.
-    pub desk: Arc<ControlService>,
+    pub control_service: Arc<ControlService>,
     /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     recovered: Arc<QuorumRecoveredGroups>,
@@ -63,41 +63,49 @@ impl ClusterLinks {
             ));
         };
         let folder = config.cluster_dir();
-        let papers = NodeCredentialFiles::in_folder(&folder);
+        let credential_files = NodeCredentialFiles::in_folder(&folder);
         let text = |error: mailrook_control::FileError| error.to_string();
-        if !papers.exists_for_node(cluster, node).map_err(text)? {
+        if !credential_files
+            .exists_for_node(cluster, node)
+            .map_err(text)?
+        {
             // The node was standalone until now.
             info!("creating the cluster's certificates");
-            papers.create_with_new_ca(cluster, node).map_err(text)?;
+            credential_files
+                .create_with_new_ca(cluster, node)
+                .map_err(text)?;
         }
-        let book = MemberList::open(folder.join("nodes"), node).map_err(text)?;
-        let book = Arc::new(book.with_name_observer(set_node_names));
-        book.check_level(levels.highest)?;
+        let member_list = MemberList::open(folder.join("nodes"), node).map_err(text)?;
+        let member_list = Arc::new(member_list.with_name_observer(set_node_names));
+        member_list
+            .check_level(levels.highest)
+            .map_err(|error| error.to_string())?;
         let recovered = Arc::new(QuorumRecoveredGroups::open(&folder).map_err(text)?);
-        let introductions =
-            PeerAdmission::new(Arc::clone(&book)).with_time_observer(Timestamp::set_cluster_time);
-        let introductions = Arc::new(introductions);
-        let desk = Arc::new(ControlService::default());
+        let admission = PeerAdmission::new(Arc::clone(&member_list))
+            .with_time_observer(Timestamp::set_cluster_time);
+        let admission = Arc::new(admission);
+        let control_service = Arc::new(ControlService::default());
         let options = TlsNetworkOptions {
             cluster,
             node,
-            credentials: papers.load().map_err(text)?,
+            credentials: credential_files.load().map_err(text)?,
             advertise: config.cluster.advertise.clone(),
             wire_versions: WIRE_VERSIONS,
             feature_level: levels.highest,
-            handshake_policy: Arc::clone(&introductions) as _,
-            join_handler: Some(desk.join_handler()),
+            handshake_policy: Arc::clone(&admission) as _,
+            join_handler: Some(control_service.join_handler()),
         };
         let tls = Arc::new(TlsNetwork::new(options).map_err(|error| error.to_string())?);
         if levels.highest >= LEVEL_RELAYING {
             tls.enable_relaying();
         }
-        let keeper = NodeCredentialStore::new(papers, Arc::clone(&tls) as _).map_err(text)?;
+        let credentials =
+            NodeCredentialStore::new(credential_files, Arc::clone(&tls) as _).map_err(text)?;
         let name = &config.cluster.name;
-        let neighbours = ClusterPeers::new(node, name, Arc::clone(&book), Arc::clone(&tls));
+        let peers = ClusterPeers::new(node, name, Arc::clone(&member_list), Arc::clone(&tls));
         let discovery = AddressDiscovery {
             network: Arc::clone(&tls),
-            member_list: Arc::clone(&book),
+            member_list: Arc::clone(&member_list),
             own_address: config.cluster.advertise.clone(),
             seeds: config.cluster.seeds.clone(),
         };
@@ -105,12 +113,12 @@ impl ClusterLinks {
             discovery,
             tls,
             listeners: listeners(&config.cluster.listen).await?,
-            book,
-            neighbours: Arc::new(neighbours),
-            keeper: Arc::new(keeper),
-            introductions,
+            member_list,
+            peers: Arc::new(peers),
+            credentials: Arc::new(credentials),
+            admission,
             recovered,
-            desk,
+            control_service,
             moves: Arc::default(),
         })
     }
@@ -123,19 +131,19 @@ impl ClusterLinks {
         directory: Arc<dyn AccountDirectory>,
         member: NodeConfig,
     ) -> JoinHandle<()> {
-        self.introductions.set_open_node(node);
-        self.desk.start(ControlServiceContext {
+        self.admission.set_open_node(node);
+        self.control_service.start(ControlServiceContext {
             node: Arc::downgrade(node),
             directory: Arc::new(client.clone()),
-            credentials: Arc::clone(&self.keeper),
-            member_list: Arc::clone(&self.book),
+            credentials: Arc::clone(&self.credentials),
+            member_list: Arc::clone(&self.member_list),
             recovered_groups: Arc::clone(&self.recovered),
             has_store: member.front.is_none(),
         });
         let handlers = RequestHandlers {
             consensus: node.consensus_handler(),
             store: client.handler(),
-            control: self.desk.handler(),
+            control: self.control_service.handler(),
             bulk: node.bulk_handler(),
         };
         for listener in self.listeners {
@@ -149,9 +157,9 @@ impl ClusterLinks {
             node: Arc::downgrade(node),
             directory: Arc::new(client.cached_directory()),
             network: Arc::clone(&self.tls) as _,
-            member_list: Arc::clone(&self.book),
-            control_service: Arc::clone(&self.desk),
-            credentials: Arc::clone(&self.keeper),
+            member_list: Arc::clone(&self.member_list),
+            control_service: Arc::clone(&self.control_service),
+            credentials: Arc::clone(&self.credentials),
         };
         // The renewal task stops with the node.
         drop(renewal.start());
@@ -162,10 +170,10 @@ impl ClusterLinks {
             shards: Arc::new(client.clone()),
             network: Arc::clone(&self.tls) as _,
             addresses: Arc::clone(&self.tls) as _,
-            member_list: self.book,
-            credentials: self.keeper,
+            member_list: self.member_list,
+            credentials: self.credentials,
             recovered_groups: self.recovered,
-            control_service: self.desk,
+            control_service: self.control_service,
             node_config: member,
             move_metrics: self.moves,
         };

@@ -37,13 +37,13 @@ impl EarlyListeners {
         listeners: Vec<EarlyListener>,
     ) -> (Arc<EarlyListeners>, ShutdownSignal) {
         let (stop, asked) = ShutdownTrigger::new();
-        let shell = EarlyListeners {
+        let state = EarlyListeners {
             hostname,
             started: Instant::now(),
             listeners,
             stop,
         };
-        (Arc::new(shell), asked)
+        (Arc::new(state), asked)
     }
 
     /// Asks the process to stop.

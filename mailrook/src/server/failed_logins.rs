@@ -1,24 +1,7 @@
-//! Failed logins: shared by all front ends, and reported as metrics.
+//! Metrics of failed logins.
 
-use std::sync::Arc;
-
-use mailrook_auth::LoginThrottleSync;
 use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_net::{LoginThrottle, ShutdownSignal};
-use mailrook_store_api::SharedTables;
-
-/// Shares failed logins with all front ends until the server stops.
-pub async fn exchange(
-    throttle: Arc<LoginThrottle>,
-    shared: Arc<dyn SharedTables>,
-    mut shutdown: ShutdownSignal,
-) {
-    let exchange = LoginThrottleSync::new(throttle, shared);
-    tokio::select! {
-        () = exchange.run() => {}
-        () = shutdown.wait_for_request() => {}
-    }
-}
+use mailrook_net::LoginThrottle;
 
 /// Adds metrics for the number of failed logins and of the delays that they cause.
 pub fn add_figures(page: &mut MetricsPage, throttle: &LoginThrottle) {

@@ -11,9 +11,8 @@ use mailrook_config::{Config, LdapConfig};
 use mailrook_ldap::LdapClient;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_migrate_service::MigrationService;
-use mailrook_net::ShutdownSignal;
 use mailrook_store_client::StoreClient;
-use tokio::task::JoinSet;
+use mailrook_supervisor::Supervisor;
 
 /// Environment variable that makes each sync of a throwaway server hang after its first write, so
 /// that a test can kill the node there.
@@ -54,8 +53,7 @@ impl Ldap {
         is_throwaway: bool,
         store: &StoreClient,
         migrations: Arc<MigrationService>,
-        shutdown: &ShutdownSignal,
-        tasks: &mut JoinSet<()>,
+        jobs: &mut Supervisor,
     ) -> Arc<SyncService> {
         let renames = RenameServices::new(Arc::new(store.clone()), move || {
             let migrations = Arc::clone(&migrations);
@@ -71,8 +69,13 @@ impl Ldap {
             Arc::new(store.clone()),
             renames,
         ));
-        tasks.spawn(Arc::clone(&service).run(shutdown.clone()));
-        tasks.spawn(Arc::clone(&service).probe(Arc::clone(&self.client), shutdown.clone()));
+        jobs.spawn_graceful("ldap-sync", Arc::clone(&service), |service, shutdown| {
+            Box::pin(Arc::clone(service).run(shutdown))
+        });
+        let context = (Arc::clone(&service), Arc::clone(&self.client));
+        jobs.spawn_graceful("ldap-probe", context, |(service, client), shutdown| {
+            Box::pin(Arc::clone(service).probe(Arc::clone(client), shutdown))
+        });
         service
     }
 }

@@ -6,14 +6,13 @@ use axum::Router;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_auth::{BrowserLogins, SingleSignOn};
 use mailrook_config::{Config, OauthConfig, WebmailSignOnConfig};
-use mailrook_net::ShutdownSignal;
 use mailrook_oauth::{
     JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClient, OidcClientSettings, ProviderDiscovery,
     TokenVerificationMethod,
 };
+use mailrook_supervisor::Supervisor;
 use mailrook_types::Domain;
 use mailrook_web::{BearerTokenMetadata, SIGN_ON_CALLBACK_PATH, WebmailSignOn, with_oauth};
-use tokio::task::JoinSet;
 
 use super::{running_server::RunningServer, settings, web::mail_host};
 
@@ -33,8 +32,7 @@ pub(super) fn extend_site(
     site: Router,
     running: &RunningServer,
     browsers: Arc<BrowserLogins>,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) -> Result<Router, String> {
     let config = running.config.read();
     let Some(oauth) = (config.oauth.as_ref()).filter(|_| !config.listen.https.is_empty()) else {
@@ -44,7 +42,9 @@ pub(super) fn extend_site(
     if let (Some(webmail), Some(client)) = (&oauth.webmail, sign_on_client(&config)?) {
         let client = Arc::new(client);
         let _ = running.sign_on_client.set(Arc::clone(&client));
-        tasks.spawn(probe(Arc::clone(&client), shutdown.clone()));
+        jobs.spawn("oauth-probe", Arc::clone(&client), |client| {
+            Box::pin(probe(client))
+        });
         let name = webmail.name.as_deref().unwrap_or(oauth.issuer.host());
         sign_on = Some(WebmailSignOn {
             service: SingleSignOn::new(browsers, client, webmail.session_lifetime.0),
@@ -146,15 +146,9 @@ fn token_metadata(oauth: &OauthConfig) -> Result<BearerTokenMetadata, String> {
     })
 }
 
-async fn probe(client: Arc<OidcClient>, mut shutdown: ShutdownSignal) {
-    let probing = async {
-        loop {
-            client.probe().await;
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        () = probing => {}
-        () = shutdown.wait_for_request() => {}
+async fn probe(client: &OidcClient) {
+    loop {
+        client.probe().await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
 }

@@ -58,10 +58,9 @@ impl RunningServer {
     /// because no other node could then serve clients better.
     fn is_cut_off(&self) -> bool {
         let store = self.store.read().clone();
-        let others = store.as_ref().and_then(|store| store.others.as_ref());
-        others.is_some_and(|others| {
-            others.reached.silent_for() > CUT_OFF_AFTER
-                && others.neighbours.may_go_on_without_this()
+        let cluster = store.as_ref().and_then(|store| store.cluster.as_ref());
+        cluster.is_some_and(|cluster| {
+            cluster.reached.silent_for() > CUT_OFF_AFTER && cluster.peers.may_go_on_without_this()
         })
     }
 
@@ -89,8 +88,8 @@ impl RunningServer {
         let status = store.node.status();
         let own = status.groups.iter().filter_map(waits);
         // A node with few or no replicas also depends on the other nodes.
-        let others = store.others.as_ref();
-        own.chain(others.and_then(|others| others.reached.trouble()))
+        let cluster = store.cluster.as_ref();
+        own.chain(cluster.and_then(|cluster| cluster.reached.trouble()))
             .chain(self.unreached_shard.read().clone())
             .collect()
     }
@@ -129,7 +128,7 @@ impl HealthSource for RunningServer {
     }
 
     fn listens(&self, service: &str) -> bool {
-        self.shell.listens(service)
+        self.listeners.listens(service)
     }
 
     fn metrics(&self) -> BoxFuture<'_, String> {

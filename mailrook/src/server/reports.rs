@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use mailrook_config::Config;
 use mailrook_dns::Resolve;
-use mailrook_net::ShutdownSignal;
 use mailrook_reports::{AggregateReportSender, DmarcResultCollector};
 use mailrook_smtp_server::DomainSigners;
 use mailrook_store_client::StoreClient;
-use tokio::task::JoinSet;
+use mailrook_supervisor::Supervisor;
 
 use super::settings;
 
@@ -22,8 +21,7 @@ pub fn start(
     config: &Config,
     dns: Option<&Arc<dyn Resolve>>,
     client: &StoreClient,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) -> Result<Option<DmarcResultCollector>, String> {
     let outgoing = &config.outgoing;
     let settings = settings::reports(config);
@@ -43,17 +41,18 @@ pub fn start(
         roots,
     );
     let reporter = reporter.map_err(|error| error.to_string())?;
-    let mut stopped = shutdown.clone();
-    tasks.spawn(async move {
-        tokio::select! {
-            () = reporter.run() => {}
-            () = stopped.wait_for_request() => {}
-        }
+    jobs.spawn("aggregate-reports", reporter, |reporter| {
+        Box::pin(reporter.run())
     });
     if !wants_counts {
         return Ok(None);
     }
-    let (counting, mut stopped) = (collector.clone(), shutdown.clone());
-    tasks.spawn(async move { counting.run(stopped.wait_for_request()).await });
+    jobs.spawn_graceful(
+        "dmarc-counters",
+        collector.clone(),
+        |collector, mut shutdown| {
+            Box::pin(async move { collector.run(shutdown.wait_for_request()).await })
+        },
+    );
     Ok(Some(collector))
 }

@@ -65,7 +65,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(120);
 pub struct RunningServer {
     pub(super) config: RwLock<Config>,
     pub(super) config_path: PathBuf,
-    pub(super) shell: Arc<EarlyListeners>,
+    pub(super) listeners: Arc<EarlyListeners>,
     pub(super) log: LogHandle,
     pub(super) tls: Option<TlsAcceptor>,
     /// ACME certificate manager; unset if `[acme]` is not configured.
@@ -89,7 +89,7 @@ pub struct RunningServer {
     /// Sessions of all nodes.
     pub(super) sessions: Arc<ClusterSessions>,
     /// Logs sessions that stalled waiting for the store.
-    pub(super) stories: Arc<StallLog>,
+    pub(super) stall_log: Arc<StallLog>,
     /// Backup service, which also handles backup requests from other nodes.
     pub(super) backups: Arc<BackupService>,
     /// Migrations from external back ends.
@@ -122,7 +122,7 @@ pub struct RunningServer {
 
 impl RunningServer {
     /// Announces that the server is about to stop.
-    pub(super) fn say_stopping(&self) {
+    pub(super) fn announce_stopping(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
@@ -160,7 +160,7 @@ impl RunningServer {
     /// Adds all metrics that are known without a request to another node.
     pub(super) fn add_figures(&self, page: &mut MetricsPage) {
         let ready = self.not_ready_because().is_empty();
-        self.shell.add_figures(page, ready);
+        self.listeners.add_figures(page, ready);
         page.one(
             MetricKind::Gauge,
             "draining",
@@ -169,11 +169,11 @@ impl RunningServer {
         );
         add_certificate_metrics(page, &self.expiries());
         add_order_metrics(page, self.certificate_orders.get());
-        let door = &self.acceptors.door;
+        let server = &self.acceptors.mail_access_server;
         let begun = MailAccessProtocol::ALL.map(|protocol| {
             (
                 vec![("service", protocol.name().to_owned())],
-                door.sessions_started(protocol),
+                server.sessions_started(protocol),
             )
         });
         page.add(
@@ -203,11 +203,12 @@ impl RunningServer {
             page.one(MetricKind::Counter, &name, &help, total);
         }
         failed_logins::add_figures(page, &self.throttle);
+        mailrook_health::add_job_metrics(page, &mailrook_supervisor::job_statuses());
         mailrook_health::add_trace_metrics(page, &self.tracer, &self.audit_log);
         if let Some(filter) = &self.filter {
             filter::add_figures(page, filter);
         }
-        self.stories.add_figures(page, door.registry());
+        self.stall_log.add_figures(page, server.registry());
         self.backups.add_metrics(page);
         self.migrations.add_metrics(page);
         if let Some(sync) = &self.account_sync {
@@ -232,9 +233,9 @@ impl RunningServer {
                  over all nodes for the shard's total load.",
                 shard_loads(&store.client),
             );
-            if let Some(others) = &store.others {
+            if let Some(cluster) = &store.cluster {
                 let own = store.node.node_id();
-                let ahead_ms = others.introductions.clock_offset_ms(own);
+                let ahead_ms = cluster.admission.clock_offset_ms(own);
                 page.add(
                     MetricKind::Gauge,
                     "clock_offset_seconds",
@@ -243,7 +244,7 @@ impl RunningServer {
                     // The conversion is exact for any realistic clock offset.
                     ahead_ms.map(|ms| (Vec::new(), ms as f64 / 1_000.0)),
                 );
-                RunningServer::add_moves(page, &others.moves);
+                RunningServer::add_moves(page, &cluster.moves);
             }
         }
     }
@@ -447,11 +448,11 @@ impl ServerHost for RunningServer {
             let mut site = SiteFacts::new(&config, chain.unwrap_or_default(), &nodes).await?;
             site.ordered_names = acme::examined_names(&config, self.tls.as_ref());
             let skipped = (config.listen.services().into_iter()).filter(|(service, addresses)| {
-                !addresses.is_empty() && !self.shell.listens(service)
+                !addresses.is_empty() && !self.listeners.listens(service)
             });
             Ok(ExaminationInput {
                 site,
-                listeners: self.shell.addresses(),
+                listeners: self.listeners.addresses(),
                 skipped_services: skipped.map(|(service, _)| service).collect(),
                 local_mail_to: config.local.mail_to.clone(),
             })
@@ -500,7 +501,7 @@ impl ServerHost for RunningServer {
     }
 
     fn stop(&self) {
-        self.shell.stop();
+        self.listeners.stop();
     }
 
     fn migrations(&self) -> Option<Arc<dyn MigrationHost>> {
@@ -557,18 +558,18 @@ impl ServerHost for RunningServer {
 
     fn cluster(&self) -> Option<Arc<dyn ClusterHost>> {
         let store = self.store.read().clone()?;
-        let others = store.others.as_ref()?;
-        let door = ClusterAdministration {
+        let cluster = store.cluster.as_ref()?;
+        let administration = ClusterAdministration {
             node: Arc::clone(&store.node),
             network: Arc::clone(&store.network),
             directory: Arc::new(store.client.clone()),
             looking: Arc::new(store.looking.clone()),
             settings: Arc::new(store.looking.cached_directory()),
-            keeper: Arc::clone(&others.keeper),
-            neighbours: Arc::clone(&others.neighbours),
-            introductions: Arc::clone(&others.introductions),
+            keeper: Arc::clone(&cluster.credentials),
+            neighbours: Arc::clone(&cluster.peers),
+            introductions: Arc::clone(&cluster.admission),
             scrub: Arc::clone(&self.scrub),
         };
-        Some(Arc::new(door) as Arc<dyn ClusterHost>)
+        Some(Arc::new(administration) as Arc<dyn ClusterHost>)
     }
 }

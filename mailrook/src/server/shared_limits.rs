@@ -1,14 +1,15 @@
 //! Per-client and per-user limits that apply across all nodes.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use mailrook_net::{ShutdownSignal, UserSessionLimiter};
+use mailrook_net::UserSessionLimiter;
 use mailrook_smtp_server::SmtpServer;
 use mailrook_store_client::StoreClient;
+use mailrook_supervisor::Supervisor;
 use mailrook_transport::LinkState;
 use mailrook_types::NodeId;
 use murder_proxy::ConnectionCountExchange;
-use tokio::{task::JoinSet, time::sleep};
+use tokio::time::sleep;
 use tracing::debug;
 
 use super::{accept::MailPort, running_server::RunningServer, settings};
@@ -22,8 +23,7 @@ pub fn share(
     running: &Arc<RunningServer>,
     ports: &[MailPort],
     client: &StoreClient,
-    shutdown: &ShutdownSignal,
-    tasks: &mut JoinSet<()>,
+    jobs: &mut Supervisor,
 ) {
     let (users, has_rates) = {
         let config = running.config.read();
@@ -34,27 +34,36 @@ pub fn share(
             smtp.client_messages_per_minute > 0 || smtp.client_recipients_per_minute > 0;
         (UserSessionLimiter::new(users_max, exempt), has_rates)
     };
-    let registry = running.acceptors.door.registry();
+    let registry = running.acceptors.mail_access_server.registry();
     registry.set_user_limiter(Arc::clone(&users));
     let store = running.store.read().clone();
-    let Some(store) = store.filter(|store| store.others.is_some()) else {
+    let Some(store) = store.filter(|store| store.cluster.is_some()) else {
         return;
     };
-    let limiters = ports
-        .iter()
-        .map(|port| (port.service, Arc::clone(&port.limiter)));
-    let network = Arc::clone(&store.network);
-    let counts = ConnectionCountExchange::new(
-        store.node.node_id(),
-        limiters.collect(),
-        users,
-        Arc::new(move |node| network.link_state(NodeId(node)) == LinkState::Up),
-        Arc::new(client.clone()),
+    let limiters: BTreeMap<_, _> = (ports.iter())
+        .map(|port| (port.service, Arc::clone(&port.limiter)))
+        .collect();
+    let context = (store, limiters, users);
+    jobs.spawn_graceful(
+        "connection-counts",
+        context,
+        |(store, limiters, users), shutdown| {
+            let network = Arc::clone(&store.network);
+            let counts = ConnectionCountExchange::new(
+                store.node.node_id(),
+                limiters.clone(),
+                Arc::clone(users),
+                Arc::new(move |node| network.link_state(NodeId(node)) == LinkState::Up),
+                Arc::new(store.client.clone()),
+            );
+            Box::pin(counts.run(shutdown))
+        },
     );
-    tasks.spawn(counts.run(shutdown.clone()));
     if has_rates && ports.iter().any(|port| port.service == "smtp") {
-        let rates = share_client_rates(running.acceptors.front(), client.clone());
-        spawn_until_shutdown(tasks, shutdown, rates);
+        let context = (running.acceptors.front(), client.clone());
+        jobs.spawn("client-rate-sync", context, |(front, client)| {
+            Box::pin(share_client_rates(front.clone(), client.clone()))
+        });
     }
 }
 
@@ -73,18 +82,4 @@ async fn share_client_rates(front: SmtpServer, client: StoreClient) {
         .client_usage_sync(process, Arc::new(client))
         .run()
         .await;
-}
-
-fn spawn_until_shutdown(
-    tasks: &mut JoinSet<()>,
-    shutdown: &ShutdownSignal,
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    let mut shutdown = shutdown.clone();
-    tasks.spawn(async move {
-        tokio::select! {
-            () = task => {}
-            () = shutdown.wait_for_request() => {}
-        }
-    });
 }

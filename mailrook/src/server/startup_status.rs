@@ -17,27 +17,27 @@ pub const OPENING: &str = "opening the store";
 
 /// Status of a starting server.
 pub struct StartupStatus {
-    shell: Arc<EarlyListeners>,
+    listeners: Arc<EarlyListeners>,
     known: Mutex<StartupProgress>,
 }
 
 /// Components of a starting server that are already available.
 struct StartupProgress {
     waits_for: String,
-    neighbours: Option<Arc<ClusterPeers>>,
+    peers: Option<Arc<ClusterPeers>>,
     node: Weak<Node>,
 }
 
 impl StartupStatus {
     /// Creates the status of a server that has bound its ports.
-    pub fn new(shell: Arc<EarlyListeners>) -> Arc<StartupStatus> {
+    pub fn new(listeners: Arc<EarlyListeners>) -> Arc<StartupStatus> {
         let known = StartupProgress {
             waits_for: OPENING.to_owned(),
-            neighbours: None,
+            peers: None,
             node: Weak::new(),
         };
         Arc::new(StartupStatus {
-            shell,
+            listeners,
             known: Mutex::new(known),
         })
     }
@@ -48,8 +48,8 @@ impl StartupStatus {
     }
 
     /// Includes the other nodes' state in the status, once connections to them are possible.
-    pub fn wired(&self, neighbours: Arc<ClusterPeers>) {
-        self.known.lock().neighbours = Some(neighbours);
+    pub fn set_peers(&self, peers: Arc<ClusterPeers>) {
+        self.known.lock().peers = Some(peers);
     }
 
     /// Adds this node's storage back end to the status once its replicas are open.
@@ -62,24 +62,24 @@ impl mailrook_admin_server::StartupHost for StartupStatus {
     fn status(&self) -> ServerStatus {
         let known = self.known.lock();
         let node = known.node.upgrade().map(|node| node.status());
-        let mut status = (self.shell).status(vec![known.waits_for.clone()], node.as_ref());
-        status.cluster_unreached = (known.neighbours.as_ref())
-            .map(|neighbours| neighbours.look(known.waits_for.clone(), node.as_ref()));
+        let mut status = (self.listeners).status(vec![known.waits_for.clone()], node.as_ref());
+        status.cluster_unreached =
+            (known.peers.as_ref()).map(|peers| peers.look(known.waits_for.clone(), node.as_ref()));
         status
     }
 
     fn health(&self) -> ServerHealth {
         let known = self.known.lock();
-        let others = known.neighbours.as_ref();
+        let peers = known.peers.as_ref();
         ServerHealth {
             ready: false,
-            usable: !others.is_some_and(|others| others.may_go_on_without_this()),
+            usable: !peers.is_some_and(|peers| peers.may_go_on_without_this()),
             not_ready_because: vec![known.waits_for.clone()],
         }
     }
 
     fn stop(&self) {
-        self.shell.stop();
+        self.listeners.stop();
     }
 }
 
@@ -99,7 +99,7 @@ impl ProbeTarget {
     }
 
     /// Directs health probes to the running server from now on.
-    pub fn runs(&self, running: &Arc<RunningServer>) {
+    pub fn set_running(&self, running: &Arc<RunningServer>) {
         // Called once, so it cannot fail.
         let _ = self.running.set(Arc::clone(running));
     }
@@ -114,7 +114,7 @@ impl HealthSource for ProbeTarget {
     }
 
     fn listens(&self, service: &str) -> bool {
-        self.starting.shell.listens(service)
+        self.starting.listeners.listens(service)
     }
 
     fn refuses(&self) -> Vec<String> {
@@ -127,7 +127,7 @@ impl HealthSource for ProbeTarget {
             return running.metrics();
         }
         let mut page = MetricsPage::default();
-        self.starting.shell.add_figures(&mut page, false);
+        self.starting.listeners.add_figures(&mut page, false);
         std::future::ready(page.into_text()).boxed()
     }
 }

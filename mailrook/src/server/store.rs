@@ -25,8 +25,8 @@ use mailrook_control::{
 use mailrook_health::ObservedDirectory;
 use mailrook_privileges::make_data_dir;
 use mailrook_store_api::{
-    AccountDirectory as _, StoreError,
-    meta::{FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply, StorelessNodeRoles},
+    AccountDirectory as _, DirectoryCalls as _, StoreError,
+    meta::{FeatureLevels, MetaQuery, StorelessNodeRoles, meta_command, meta_query},
 };
 use mailrook_store_client::{
     KnownPeers as _, StoreClient, StoreClientDependencies, StoreClientOptions,
@@ -74,22 +74,22 @@ pub struct StoreServices {
     /// Network to the other nodes.
     pub network: Arc<dyn ClusterNetwork>,
     /// Services for other nodes; `None` on a standalone server.
-    pub others: Option<ClusterServices>,
+    pub cluster: Option<ClusterServices>,
 }
 
 /// Services of a node in a multi-node cluster.
 pub struct ClusterServices {
     tls: Arc<TlsNetwork>,
     /// Credentials of this node.
-    pub keeper: Arc<NodeCredentialStore>,
+    pub credentials: Arc<NodeCredentialStore>,
     /// State of the other nodes.
-    pub neighbours: Arc<ClusterPeers>,
+    pub peers: Arc<ClusterPeers>,
     /// Directory wrapper that tracks reachability.
     pub reached: Arc<ObservedDirectory>,
     /// Decides whether to admit a connecting node, based on the identity that it presents.
-    pub introductions: Arc<PeerAdmission>,
+    pub admission: Arc<PeerAdmission>,
     /// Handles requests from other nodes.
-    pub desk: Arc<ControlService>,
+    pub control_service: Arc<ControlService>,
     /// Metrics of the account moves that this node performs.
     pub moves: Arc<AccountMoveMetrics>,
     controller: JoinHandle<()>,
@@ -118,7 +118,7 @@ impl StoreServices {
             node: Arc::clone(&self.node),
             directory: self.looking.clone(),
             network: Arc::clone(&self.network),
-            is_alone: self.others.is_none(),
+            is_alone: self.cluster.is_none(),
         }
     }
 
@@ -153,21 +153,21 @@ impl StoreServices {
             levels,
             starting,
         };
-        let (wires, node) = place.open().await?;
+        let (links, node) = place.open().await?;
         if let Err(why) = check_copies(config, &node) {
             node.shutdown().await;
             return Err(why);
         }
         starting.opened(&node);
-        let network: Arc<dyn ClusterNetwork> = match &wires {
-            Some(wires) => Arc::clone(&wires.tls) as _,
+        let network: Arc<dyn ClusterNetwork> = match &links {
+            Some(links) => Arc::clone(&links.tls) as _,
             None => Arc::new(SingleNodeNetwork(node.node_id())),
         };
         let reach = StoreClientDependencies {
             replicas: Arc::clone(&node) as _,
             network: Arc::clone(&network),
-            peers: match &wires {
-                Some(wires) => Arc::clone(&wires.book) as _,
+            peers: match &links {
+                Some(links) => Arc::clone(&links.member_list) as _,
                 None => Arc::new(Vec::new()),
             },
         };
@@ -176,7 +176,7 @@ impl StoreServices {
         let looking = client.sibling(reach, random()?, StoreClientOptions { deadline });
         let member = member(config, levels);
         let store = StoreServices {
-            others: wires.map(|wires| ClusterServices::join(wires, &node, &client, member)),
+            cluster: links.map(|links| ClusterServices::join(links, &node, &client, member)),
             node,
             client,
             looking,
@@ -184,9 +184,9 @@ impl StoreServices {
         };
         store.wait_for_directory(starting).await?;
         super::clock::publish(&store);
-        if store.others.is_none() {
+        if store.cluster.is_none() {
             store.raise_level(levels).await?;
-            store.say_shards(config.store.shards);
+            store.warn_if_shard_count_differs(config.store.shards);
         }
         store.announce_first_shards().await?;
         Ok(store)
@@ -194,20 +194,20 @@ impl StoreServices {
 
     /// Handles for the services that use the open store.
     pub fn local(&self) -> LocalNode {
-        let others = self.others.as_ref();
+        let cluster = self.cluster.as_ref();
         LocalNode {
             node: Arc::clone(&self.node),
             client: self.client.clone(),
             looking: self.looking.clone(),
             network: Arc::clone(&self.network),
-            peers: others.map(|others| Arc::clone(&others.neighbours)),
+            peers: cluster.map(|cluster| Arc::clone(&cluster.peers)),
         }
     }
 
     /// Waits for the directory, which may need other nodes.
     async fn wait_for_directory(&self, starting: &StartupStatus) -> Result<(), String> {
         const WAITING: &str = "waiting for the cluster's directory";
-        let Some(others) = &self.others else {
+        let Some(cluster) = &self.cluster else {
             let answer = self.client.query(MetaQuery::Shards).await;
             return answer.map(drop).map_err(|error| error.to_string());
         };
@@ -217,7 +217,7 @@ impl StoreServices {
             match self.looking.query(MetaQuery::Shards).await {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Unavailable(why)) => {
-                    let troubles = others.neighbours.troubles();
+                    let troubles = cluster.peers.troubles();
                     if told.elapsed() >= WAIT_TOLD_EVERY {
                         told = Instant::now();
                         warn!(
@@ -225,7 +225,7 @@ impl StoreServices {
                             others = troubles,
                             "waiting for the cluster's directory: too few nodes are reachable"
                         );
-                        if others.neighbours.reaches_nobody() {
+                        if cluster.peers.reaches_nobody() {
                             warn!("{}", mailrook_doctor::SEEDS_ADVICE);
                         }
                     }
@@ -243,11 +243,8 @@ impl StoreServices {
 
     /// Raises the feature level of a standalone node; in a cluster, the controller raises it.
     async fn raise_level(&self, levels: FeatureLevels) -> Result<(), String> {
-        let settings = self.client.query(MetaQuery::ClusterSettings).await;
-        let level = match settings.map_err(|error| error.to_string())? {
-            MetaAnswer::ClusterSettings(settings) => settings.feature_level,
-            other => return Err(format!("unexpected response from the directory: {other:?}")),
-        };
+        let settings = self.client.read(meta_query::cluster_settings()).await;
+        let level = settings.map_err(|error| error.to_string())?.feature_level;
         if level > levels.highest {
             return Err(format!(
                 "the data directory is at feature level {level}, but this version supports at \
@@ -261,13 +258,11 @@ impl StoreServices {
         let to = levels.highest;
         match self
             .client
-            .command(MetaCommand::RaiseFeatureLevel { to })
+            .write(meta_command::raise_feature_level(to))
             .await
         {
-            Ok(MetaReply::Refused(refusal)) => {
-                Err(format!("cannot raise the feature level to {to}: {refusal}"))
-            }
-            Ok(_) => Ok(()),
+            Ok(Err(refusal)) => Err(format!("cannot raise the feature level to {to}: {refusal}")),
+            Ok(Ok(())) => Ok(()),
             // Features of the new level stay off until the next start; existing data is still
             // served.
             Err(error @ StoreError::Full(_)) => {
@@ -280,7 +275,7 @@ impl StoreServices {
 
     /// Warns if the configured number of shards differs from the store's, because the setting has
     /// no effect on an existing store.
-    fn say_shards(&self, configured: u64) {
+    fn warn_if_shard_count_differs(&self, configured: u64) {
         let groups = self.node.groups();
         let present = groups
             .filter(|group| group.shard() != ShardId::META)
@@ -301,8 +296,8 @@ impl StoreServices {
             }
             error => error.to_string(),
         };
-        let query = self.client.query(MetaQuery::Shards).await;
-        if !matches!(query.map_err(text)?, MetaAnswer::Shards(shards) if shards.is_empty()) {
+        let registered = self.client.read(meta_query::shards()).await;
+        if !registered.map_err(text)?.is_empty() {
             return Ok(());
         }
         let shards = self.node.groups().map(|group| group.shard());
@@ -312,10 +307,10 @@ impl StoreServices {
 
     /// Transfers leadership of this node's groups, so that no client has to wait for an election.
     pub async fn leave(&self) {
-        let Some(others) = &self.others else {
+        let Some(cluster) = &self.cluster else {
             return;
         };
-        others.controller.abort();
+        cluster.controller.abort();
         match timeout(LEAVE_MAX, self.node.relinquish_leaderships()).await {
             Ok(left) if left.is_empty() => {}
             Ok(left) => info!(
@@ -328,9 +323,9 @@ impl StoreServices {
 
     /// Closes the store.
     pub async fn close(&self) {
-        if let Some(others) = &self.others {
-            others.tls.shutdown().await;
-            others.neighbours.remember();
+        if let Some(cluster) = &self.cluster {
+            cluster.tls.shutdown().await;
+            cluster.peers.remember();
         }
         let stopped = self.node.shutdown_and_purge_log();
         if timeout(STORE_STOP_MAX, stopped).await.is_err() {
@@ -342,20 +337,20 @@ impl StoreServices {
 impl ClusterServices {
     /// Starts serving and connecting to the other nodes.
     fn join(
-        wires: ClusterLinks,
+        links: ClusterLinks,
         node: &Arc<Node>,
         client: &StoreClient,
         member: NodeConfig,
     ) -> ClusterServices {
         let reached = ObservedDirectory::new(Arc::new(client.clone()));
         ClusterServices {
-            tls: Arc::clone(&wires.tls),
-            keeper: Arc::clone(&wires.keeper),
-            neighbours: Arc::clone(&wires.neighbours),
-            introductions: Arc::clone(&wires.introductions),
-            desk: Arc::clone(&wires.desk),
-            moves: Arc::clone(&wires.moves),
-            controller: wires.connect(node, client, Arc::clone(&reached) as _, member),
+            tls: Arc::clone(&links.tls),
+            credentials: Arc::clone(&links.credentials),
+            peers: Arc::clone(&links.peers),
+            admission: Arc::clone(&links.admission),
+            control_service: Arc::clone(&links.control_service),
+            moves: Arc::clone(&links.moves),
+            controller: links.connect(node, client, Arc::clone(&reached) as _, member),
             reached,
         }
     }
@@ -409,12 +404,12 @@ impl NodeOpenOptions<'_> {
         if self.config.cluster.listen.is_empty() {
             return Ok((None, self.open_node(None).await.map_err(text)?));
         }
-        let wires = self.open_wires().await?;
-        let error = match self.open_node(Some(&wires)).await {
-            Ok(node) => return Ok((Some(wires), node)),
+        let links = self.open_links().await?;
+        let error = match self.open_node(Some(&links)).await {
+            Ok(node) => return Ok((Some(links), node)),
             Err(error) => error,
         };
-        if wires.book.peer_ids().is_empty() {
+        if links.member_list.peer_ids().is_empty() {
             return Err(error.to_string());
         }
         let Some(damaged) = DamagedNode::open(self.dir, &error).map_err(text)? else {
@@ -424,20 +419,20 @@ impl NodeOpenOptions<'_> {
             "{}; waiting for the other nodes to drop this node's replicas, which are then rebuilt",
             damaged.cause()
         ));
-        stand_by(wires, damaged).await?;
+        stand_by(links, damaged).await?;
         self.starting.waits_for(OPENING);
-        let wires = self.open_wires().await?;
-        let node = self.open_node(Some(&wires)).await.map_err(text)?;
-        Ok((Some(wires), node))
+        let links = self.open_links().await?;
+        let node = self.open_node(Some(&links)).await.map_err(text)?;
+        Ok((Some(links), node))
     }
 
-    async fn open_wires(&self) -> Result<ClusterLinks, String> {
-        let wires = ClusterLinks::open(self.config, self.dir, self.levels).await?;
-        self.starting.wired(Arc::clone(&wires.neighbours));
-        Ok(wires)
+    async fn open_links(&self) -> Result<ClusterLinks, String> {
+        let links = ClusterLinks::open(self.config, self.dir, self.levels).await?;
+        self.starting.set_peers(Arc::clone(&links.peers));
+        Ok(links)
     }
 
-    async fn open_node(&self, wires: Option<&ClusterLinks>) -> Result<Arc<Node>, NodeOpenError> {
+    async fn open_node(&self, links: Option<&ClusterLinks>) -> Result<Arc<Node>, NodeOpenError> {
         let store = &self.config.store;
         let memory = |size: ByteSize| match self.config.has_role(NodeRole::Store) {
             true => size.as_usize(),
@@ -456,8 +451,8 @@ impl NodeOpenOptions<'_> {
             fault_injection: self.plant,
             is_witness: self.config.cluster.witness,
             runtime: Some(tokio::runtime::Handle::current()),
-            network: wires.map(|wires| Arc::clone(&wires.tls) as _),
-            known_nodes: wires.map_or_else(Vec::new, |wires| wires.book.other_members()),
+            network: links.map(|links| Arc::clone(&links.tls) as _),
+            known_nodes: links.map_or_else(Vec::new, |links| links.member_list.other_members()),
             ..NodeOptions::new(self.dir)
         };
         Node::open(options, state_machine_factory())
@@ -468,32 +463,32 @@ impl NodeOpenOptions<'_> {
 
 /// Waits until the other nodes have replaced this node's replicas, whose Raft log is damaged, then
 /// quarantines the damaged replicas.
-async fn stand_by(wires: ClusterLinks, damaged: DamagedNode) -> Result<(), String> {
+async fn stand_by(links: ClusterLinks, damaged: DamagedNode) -> Result<(), String> {
     let damaged = Arc::new(damaged);
-    wires.introductions.set_damaged_node(&damaged);
+    links.admission.set_damaged_node(&damaged);
     let no_copies: BTreeMap<ShardId, Arc<dyn ConsensusGroup>> = BTreeMap::new();
     let reach = StoreClientDependencies {
         replicas: Arc::new(no_copies),
-        network: Arc::clone(&wires.tls) as _,
-        peers: Arc::clone(&wires.book) as _,
+        network: Arc::clone(&links.tls) as _,
+        peers: Arc::clone(&links.member_list) as _,
     };
     let client = StoreClient::new(reach, random()?, StoreClientOptions::default());
-    let desk = RepairService::new(Arc::clone(&damaged), Arc::new(client));
-    for listener in wires.listeners {
-        wires.tls.listen(listener, desk.handlers());
+    let repair = RepairService::new(Arc::clone(&damaged), Arc::new(client));
+    for listener in links.listeners {
+        links.tls.listen(listener, repair.handlers());
     }
-    for (id, known) in wires.book.others() {
+    for (id, known) in links.member_list.others() {
         if !known.removed {
-            wires.tls.set(id, &known.address);
+            links.tls.set(id, &known.address);
         }
     }
-    wires.discovery.start();
-    let released = desk.wait_until_released();
+    links.discovery.start();
+    let released = repair.wait_until_released();
     tokio::pin!(released);
     while timeout(STAND_BY_TOLD_EVERY, &mut released).await.is_err() {
         process::notify_systemd("EXTEND_TIMEOUT_USEC=60000000");
     }
-    wires.tls.shutdown().await;
+    links.tls.shutdown().await;
     let text = |error: NodeOpenError| error.to_string();
     damaged.quarantine_data().map_err(text)
 }

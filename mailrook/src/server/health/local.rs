@@ -5,12 +5,13 @@ use std::path::Path;
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
     catch_ups, certificate_infos, failed_orders, failing_catch_up, forgotten_quarantine,
-    garbage_problems, link_problems, logged_error_problem,
+    garbage_problems, job_problem, link_problems, logged_error_problem,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
+use mailrook_supervisor::job_statuses;
 use mailrook_types::{Domain, Timestamp};
 
 use crate::server::{clock, running_server::RunningServer};
@@ -28,7 +29,9 @@ impl RunningServer {
     /// Status without the parts that other nodes provide.
     pub(in crate::server) fn local_status(&self) -> ServerStatus {
         let node = self.node_status();
-        let mut status = self.shell.status(self.not_ready_because(), node.as_ref());
+        let mut status = self
+            .listeners
+            .status(self.not_ready_because(), node.as_ref());
         status.draining = self.client_drain.read().is_some();
         let expiries = self.expiries();
         status.certificates = certificate_infos(&expiries);
@@ -72,6 +75,8 @@ impl RunningServer {
             &self.audit_log,
         ));
         problems.extend(self.health_metrics.history.problem(host));
+        let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
+        problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));
         status.reported_problems = problems;

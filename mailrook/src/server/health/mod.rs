@@ -23,7 +23,7 @@ use mailrook_web::HealthSource;
 use super::running_server::RunningServer;
 
 pub use metrics::HealthMetrics;
-pub use monitoring::monitor;
+pub use monitoring::start_monitoring;
 
 /// Age at which deferred mail counts as a problem if delay notifications are disabled: the default
 /// of `outgoing.delay_notice_after`.

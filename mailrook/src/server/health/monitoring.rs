@@ -10,17 +10,23 @@ use mailrook_admin_api::ServerStatus;
 use mailrook_admin_cluster::LocalNode;
 use mailrook_admin_server::ServerHost;
 use mailrook_health::{LocalTopology, MailCounters, StatusSource, record_history};
-use mailrook_net::ShutdownSignal;
+use mailrook_supervisor::Supervisor;
 
 use crate::server::running_server::RunningServer;
 
-/// Serves the overview and records the metric history until shutdown.
-pub async fn monitor(running: Arc<RunningServer>, store: LocalNode, shutdown: ShutdownSignal) {
-    let health = &running.health_metrics.history;
-    tokio::join!(
-        running.overview.run(&*running, shutdown.clone()),
-        record_history(store, || mail_counters(&running), health, shutdown),
-    );
+/// Starts the jobs that serve the overview and record the metric history.
+pub fn start_monitoring(jobs: &mut Supervisor, running: &Arc<RunningServer>, store: LocalNode) {
+    jobs.spawn_graceful("overview", Arc::clone(running), |running, shutdown| {
+        Box::pin(running.overview.run(&**running, shutdown))
+    });
+    let context = (Arc::clone(running), store);
+    jobs.spawn_graceful("metric-history", context, |(running, store), shutdown| {
+        let (counters, health) = (
+            move || mail_counters(running),
+            &running.health_metrics.history,
+        );
+        Box::pin(record_history(store.clone(), counters, health, shutdown))
+    });
 }
 
 fn mail_counters(running: &RunningServer) -> MailCounters {

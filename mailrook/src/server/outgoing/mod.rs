@@ -16,6 +16,7 @@ use mailrook_sieve_delivery::{SieveDelivery, SieveDependencies};
 use mailrook_sieve_store::SieveStore;
 use mailrook_smtp_server::{DomainSigners, SieveOutbound};
 use mailrook_store_client::StoreClient;
+use mailrook_supervisor::supervise;
 use mailrook_types::StoreClientId;
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::info;
@@ -73,11 +74,11 @@ impl OutgoingMail {
         let hostname = config.hostname.clone();
         let backends = BackendTransport::new(Arc::clone(&directory) as _, hostname, remote.clone());
         let local = local.with_backends(backends.clone());
-        let courier = RoutingTransport {
+        let transport = RoutingTransport {
             local: local.with_forwarding(Arc::clone(&store) as _, Arc::new(returns)),
             remote,
         };
-        if courier.remote.is_none() {
+        if transport.remote.is_none() {
             info!("mail for remote recipients stays in the queue: outgoing.send = false");
         }
         let mut settings = settings::sender(config)?;
@@ -90,7 +91,7 @@ impl OutgoingMail {
         let signers = DomainSigners::new(directory, config.hostname.clone());
         settings.dsn_signer = Some(Arc::new(signers));
         Ok(OutgoingMail {
-            runner: QueueRunner::start(store, Arc::new(courier), id, settings),
+            runner: QueueRunner::start(store, Arc::new(transport), id, settings),
             reports,
             sieve,
             backends,
@@ -98,7 +99,7 @@ impl OutgoingMail {
     }
 
     /// Handle through which sessions enqueue mail.
-    pub fn entrance(
+    pub fn session_dependencies(
         &self,
         config: &Config,
         client: &StoreClient,
@@ -188,7 +189,7 @@ impl TlsReportCounter {
         let counted = Arc::new(TlsReportCollector::new(Arc::clone(resolver), id));
         let writing = tokio::spawn({
             let (counted, table) = (Arc::clone(&counted), client.clone());
-            async move { counted.run(&table).await }
+            async move { supervise("tls-report-counters", || counted.run(&table)).await }
         });
         TlsReportCounter {
             counted,

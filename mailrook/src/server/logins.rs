@@ -1,0 +1,86 @@
+//! Sets up the login services that all protocols share.
+
+use std::sync::Arc;
+
+use mailrook_auth::{ForeignPasswords, LoginServices};
+use mailrook_config::Config;
+use mailrook_net::{LoginThrottle, LoginThrottleSettings};
+use mailrook_oauth::TokenVerifier;
+use mailrook_sasl::{FakeSaltKey, PasswordCache};
+use mailrook_store_api::{
+    AccountDirectory, StoreError,
+    shared_state::{Codec, Setting},
+};
+use mailrook_store_client::StoreClient;
+use murder_proxy::ExternalBackends;
+
+use super::{ldap::Ldap, random, services::cpu_pool, settings};
+
+/// Name of the directory setting that holds the [`FakeSaltKey`]. All nodes share the key, and it
+/// never changes.
+const SETTING_SCRAM_KEY: &str = "scram-fake-salt-key";
+
+/// Creates the login services.
+pub(super) async fn open(
+    config: &Config,
+    directory: &StoreClient,
+    backends: &Arc<ExternalBackends>,
+    ldap: Option<&Ldap>,
+) -> Result<LoginServices, String> {
+    let entries = usize::try_from(config.login.cache_entries).unwrap_or(usize::MAX);
+    let cache = PasswordCache::new(entries, config.login.cache_lifetime.0)
+        .map_err(|error| error.to_string())?;
+    let throttle = LoginThrottleSettings {
+        trusted: settings::networks(&config.login.trusted),
+        ..LoginThrottleSettings::default()
+    };
+    let foreign_passwords = ForeignPasswords::new(Arc::clone(backends) as _);
+    let foreign_passwords = Arc::new(match ldap {
+        Some(ldap) => foreign_passwords.with_ldap(ldap.logins(directory)),
+        None => foreign_passwords,
+    });
+    foreign_passwords.refresh(directory).await;
+    Ok(LoginServices {
+        cache: Arc::new(cache),
+        fake_salts: FakeSaltKey::new(fake_salt_key(directory).await?),
+        throttle: Arc::new(LoginThrottle::new(throttle)),
+        hashing: cpu_pool(),
+        tokens: tokens(config)?,
+        default_domain: config.login.default_domain.clone(),
+        app_password_uses: Arc::default(),
+        history: Arc::default(),
+        foreign_passwords,
+        masters: config.login.masters.clone(),
+    })
+}
+
+/// Verifier of OAuth tokens, if an issuer is configured.
+fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
+    let Some(oauth) = config.oauth.as_ref().filter(|oauth| oauth.accepts_tokens()) else {
+        return Ok(None);
+    };
+    let verifier =
+        TokenVerifier::new(settings::token_verifier(oauth)).map_err(|error| error.to_string())?;
+    let verifier = Arc::new(verifier);
+    // An unreachable issuer does not delay the start; the log reports it.
+    let first = Arc::clone(&verifier);
+    tokio::spawn(async move { first.prefetch_keys().await });
+    Ok(Some(verifier))
+}
+
+/// Reads the cluster's key for fake SCRAM salts, or generates it at the first start.
+async fn fake_salt_key(directory: &dyn AccountDirectory) -> Result<[u8; 32], String> {
+    let setting = Setting::new(SETTING_SCRAM_KEY, Codec::BYTES);
+    match setting
+        .get_or_insert(directory, random::<32>()?.to_vec())
+        .await
+    {
+        Ok(key) => key
+            .try_into()
+            .map_err(|_| format!("the setting {SETTING_SCRAM_KEY} is damaged")),
+        Err(error @ StoreError::Full(_)) => Err(format!(
+            "{error}: free disk space, or lower store.disk_reserve"
+        )),
+        Err(error) => Err(error.to_string()),
+    }
+}
