@@ -11,8 +11,8 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{
-    ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel, RequestHandlers,
-    STREAM_ITEMS_MAX, TrafficClass,
+    ClusterNetwork, ITEM_BYTES_MAX, LinkState, NodeCallError, NodeChannel, NodeRequestError,
+    RequestHandlers, STREAM_ITEMS_MAX, TrafficClass,
 };
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
@@ -234,7 +234,7 @@ impl ClusterNetwork for MemoryNetwork {
             let handler_task = tokio::spawn(async move {
                 tokio::select! {
                     answer = handling => answer,
-                    () = stopped.wait_until_stopped(to, start) => Err("the node was stopped".to_owned()),
+                    () = stopped.wait_until_stopped(to, start) => Err(NodeRequestError::unavailable("the node was stopped")),
                 }
             });
             drop(handlers);
@@ -251,7 +251,7 @@ impl ClusterNetwork for MemoryNetwork {
                         Err(refused(too_long_message("reply", &reply)))
                     }
                     Ok(Ok(reply)) => Ok(reply),
-                    Ok(Err(cause)) => Err(refused(cause)),
+                    Ok(Err(error)) => Err(refused(error.to_string())),
                     Err(_) => Err(lost("the request handler panicked")),
                 }
             };

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{
     ClusterCa, ClusterNetwork, FEATURE_LEVEL_UNKNOWN, HandshakePolicy, LinkState, NODE_VALIDITY,
-    NodeChannel, NodePrivateKey, NodeRequestHandler, PeerRejection, RequestHandlers,
-    TlsCredentials, TlsNetwork, TlsNetworkOptions, TrafficClass, WIRE_VERSIONS,
+    NodeChannel, NodePrivateKey, NodeRequestError, NodeRequestHandler, PeerRejection,
+    RequestHandlers, TlsCredentials, TlsNetwork, TlsNetworkOptions, TrafficClass, WIRE_VERSIONS,
 };
 use mailrook_types::NodeId;
 use rustix::time::{ClockId, clock_gettime};
@@ -38,7 +38,7 @@ impl NodeRequestHandler for Echo {
         &self,
         _from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         async { Ok(request) }.boxed()
     }
 

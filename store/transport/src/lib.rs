@@ -27,13 +27,13 @@ pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_n
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
 pub use network::{
     ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
-    NodeRequestHandler, PeerCallError, RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork,
-    TrafficClass,
+    NodeRequestError, NodeRequestHandler, PeerCallError, RequestHandlers, STREAM_ITEMS_MAX,
+    SingleNodeNetwork, TrafficClass,
 };
 pub use node_names::{NodeName, set_node_names};
 pub use rejection::{PeerRejection, PeerRejectionCode};
 pub use tls::{
-    FEATURE_LEVEL_UNKNOWN, HandshakePolicy, INTRODUCTION_BYTES_MAX, JOIN_BYTES_MAX,
+    ConnectError, FEATURE_LEVEL_UNKNOWN, HandshakePolicy, INTRODUCTION_BYTES_MAX, JOIN_BYTES_MAX,
     JoinRequestError, JoinRequestHandler, PeerStatus, TlsCredentials, TlsNetwork,
     TlsNetworkOptions, WIRE_VERSIONS, WireVersionRange, request_join,
 };

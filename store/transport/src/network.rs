@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, UnexpectedReply};
 use thiserror::Error;
 use tokio::{
     sync::{broadcast, mpsc},
@@ -90,6 +90,38 @@ pub enum NodeCallError {
     },
 }
 
+/// Error from a handler of another node's request. Only its text is sent to that node.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum NodeRequestError {
+    /// The request is malformed, misrouted, or unknown to this version. Retrying does not help.
+    #[error("{0}")]
+    Invalid(String),
+    /// The request is well-formed, but the sender may not make it, or it conflicts with the
+    /// cluster's state.
+    #[error("{0}")]
+    Refused(String),
+    /// This node cannot serve the request. A later attempt, or another node, may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl NodeRequestError {
+    /// Creates an [`Invalid`](Self::Invalid) error.
+    pub fn invalid(cause: impl ToString) -> NodeRequestError {
+        NodeRequestError::Invalid(cause.to_string())
+    }
+
+    /// Creates a [`Refused`](Self::Refused) error.
+    pub fn refused(cause: impl ToString) -> NodeRequestError {
+        NodeRequestError::Refused(cause.to_string())
+    }
+
+    /// Creates an [`Unavailable`](Self::Unavailable) error.
+    pub fn unavailable(cause: impl ToString) -> NodeRequestError {
+        NodeRequestError::Unavailable(cause.to_string())
+    }
+}
+
 /// Error from a call to a service on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PeerCallError {
@@ -102,6 +134,12 @@ pub enum PeerCallError {
     /// The node was unreachable, or timed out.
     #[error("{0}")]
     Unreachable(String),
+}
+
+impl From<UnexpectedReply> for PeerCallError {
+    fn from(error: UnexpectedReply) -> PeerCallError {
+        PeerCallError::Refused(error.to_string())
+    }
 }
 
 /// State of the link to a node.
@@ -192,12 +230,12 @@ pub trait ClusterNetwork: Send + Sync + 'static {
 
 /// Handler for the requests of one class.
 pub trait NodeRequestHandler: Send + Sync + 'static {
-    /// Handles a request. An error message is returned to the caller.
+    /// Handles a request. The caller receives an error as [`NodeCallError::Refused`].
     fn handle_request(
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>>;
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>>;
 
     /// Serves a stream for as long as this call runs.
     fn handle_stream(

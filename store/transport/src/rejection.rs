@@ -80,6 +80,8 @@ impl From<&str> for PeerRejection {
     }
 }
 
+impl std::error::Error for PeerRejection {}
+
 impl fmt::Display for PeerRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)

@@ -6,6 +6,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use mailrook_supervisor::supervise;
 use mailrook_types::NodeId;
 use rustls::pki_types::CertificateDer;
 use tokio::{
@@ -16,6 +17,7 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 
 use super::{
+    ConnectError,
     connection::NodeConnection,
     credentials::peer_certificate,
     dial::write_frame,
@@ -49,6 +51,17 @@ pub(crate) async fn accept_connections(
     listener: TcpListener,
     handlers: RequestHandlers,
 ) {
+    supervise("cluster-listener", || {
+        accept_loop(&shared, &listener, &handlers)
+    })
+    .await;
+}
+
+async fn accept_loop(
+    shared: &Arc<NetworkState>,
+    listener: &TcpListener,
+    handlers: &RequestHandlers,
+) {
     let slots = Arc::new(HandshakeSlots::default());
     loop {
         let accepted = tokio::select! {
@@ -68,7 +81,7 @@ pub(crate) async fn accept_connections(
             tracing::debug!(%from, "too many unauthenticated connections");
             continue;
         };
-        let (shared, handlers) = (Arc::clone(&shared), handlers.clone());
+        let (shared, handlers) = (Arc::clone(shared), handlers.clone());
         tokio::spawn(async move {
             let result = tokio::select! {
                 result = handle_connection(&shared, &handlers, tcp, from, slot) => result,
@@ -88,8 +101,8 @@ async fn handle_connection(
     tcp: TcpStream,
     from: SocketAddr,
     slot: HandshakeSlot,
-) -> Result<(), String> {
-    let too_slow = |_| "handshake timed out".to_owned();
+) -> Result<(), ConnectError> {
+    let too_slow = |_| ConnectError::other("handshake timed out");
     let first_frame = timeout(HANDSHAKE_TIMEOUT, read_first_frame(shared, tcp))
         .await
         .map_err(too_slow)?;
@@ -119,10 +132,7 @@ async fn handle_connection(
     };
     let peer_hello = match checked {
         Ok(peer_hello) => peer_hello,
-        Err(rejection) => {
-            reject(&mut tls, &rejection).await;
-            return Err(rejection.message);
-        }
+        Err(rejection) => return Err(reject(&mut tls, rejection).await),
     };
     drop(slot);
     shared.add_observed_address(peer_hello.node, from.ip());
@@ -133,21 +143,14 @@ async fn handle_connection(
 async fn read_first_frame(
     shared: &NetworkState,
     tcp: TcpStream,
-) -> Result<(TlsStream<TcpStream>, FrameDecoder, Frame), String> {
-    tcp::set_socket_options(&tcp).map_err(|error| error.to_string())?;
+) -> Result<(TlsStream<TcpStream>, FrameDecoder, Frame), ConnectError> {
+    tcp::set_socket_options(&tcp).map_err(ConnectError::other)?;
     let acceptor = shared.tls().acceptor.clone();
-    let mut tls = acceptor
-        .accept(tcp)
-        .await
-        .map_err(|error| format!("TLS: {error}"))?;
+    let mut tls = acceptor.accept(tcp).await.map_err(ConnectError::Tls)?;
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX.max(join_request::JOIN_BYTES_MAX));
     match decoder.read(&mut tls).await {
         Ok(frame) => Ok((tls, decoder, frame)),
-        Err(error) => {
-            let cause = error.to_string();
-            reject(&mut tls, &cause.as_str().into()).await;
-            Err(cause)
-        }
+        Err(error) => Err(reject(&mut tls, error.to_string().into()).await),
     }
 }
 
@@ -197,17 +200,15 @@ async fn start_connection(
     mut tls: TlsStream<TcpStream>,
     mut decoder: FrameDecoder,
     peer_hello: NodeHello,
-) -> Result<(), String> {
+) -> Result<(), ConnectError> {
     let (node, class) = (peer_hello.node, peer_hello.class);
     if shared.incoming.lock().len() >= CONNECTIONS_MAX {
-        let cause = "too many nodes are connected";
-        reject(&mut tls, &cause.into()).await;
-        return Err(cause.into());
+        return Err(reject(&mut tls, "too many nodes are connected".into()).await);
     }
     let hello = Frame::new(FrameKind::Hello, 0, shared.hello(class).encode());
     let result = timeout(HANDSHAKE_TIMEOUT, write_frame(&mut tls, &hello)).await;
-    let result = result.map_err(|_| "timed out sending the hello".to_owned())?;
-    result.map_err(|error| error.to_string())?;
+    let result = result.map_err(|_| ConnectError::other("timed out sending the hello"))?;
+    result.map_err(ConnectError::other)?;
     decoder.set_body_max(ITEM_BYTES_MAX);
     let request_server = RequestServer::new(
         Arc::clone(handlers.for_class(class)),
@@ -230,10 +231,13 @@ async fn start_connection(
 }
 
 /// Sends the rejection and waits for the peer to read it, because closing a socket with unread data
-/// resets the connection.
-pub(crate) async fn reject(tls: &mut TlsStream<TcpStream>, rejection: &PeerRejection) {
+/// resets the connection. Returns the error that ends the connection setup.
+pub(crate) async fn reject(
+    tls: &mut TlsStream<TcpStream>,
+    rejection: PeerRejection,
+) -> ConnectError {
     let closing = async {
-        write_frame(tls, &Frame::reject(rejection)).await?;
+        write_frame(tls, &Frame::reject(&rejection)).await?;
         tls.shutdown().await?;
         let mut rest = [0; 4096];
         while tls.read(&mut rest).await? > 0 {}
@@ -241,4 +245,5 @@ pub(crate) async fn reject(tls: &mut TlsStream<TcpStream>, rejection: &PeerRejec
     };
     // The connection closes in any case.
     let _ = timeout(CLOSE_TIMEOUT, closing).await;
+    ConnectError::Rejected(rejection)
 }

@@ -15,16 +15,18 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::Either;
+use mailrook_pacing::Backoff;
+use mailrook_supervisor::supervise;
 use mailrook_types::NodeId;
 use rand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
+    ConnectError,
     connection::NodeConnection,
     dial::{SecureStream, connect_directly, start_connection},
     peer::{ClusterPeer, ConnectionState},
     relay,
-    tcp::ConnectError,
     tls_network::NetworkState,
 };
 use crate::{LinkState, NodeName, TrafficClass};
@@ -65,21 +67,25 @@ const STABLE_CONNECTION_MIN: Duration = Duration::from_secs(1);
 
 /// Reconnect backoff: no delay at first, then increasing.
 #[derive(Default)]
-struct Backoff {
-    delay: Duration,
+struct ReconnectDelay {
+    /// `None` until the first attempt has ended.
+    backoff: Option<Backoff>,
 }
 
-impl Backoff {
+impl ReconnectDelay {
     fn next(&mut self) -> Duration {
-        let delay = self.delay;
-        self.delay = (delay * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        let Some(backoff) = &mut self.backoff else {
+            self.backoff = Some(Backoff::new(BACKOFF_MIN, BACKOFF_MAX));
+            return Duration::ZERO;
+        };
+        let delay = backoff.next_delay();
         // Add jitter, so that peers do not all reconnect to a restarted node at once.
         delay.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 
     fn record_end(&mut self, connected_at: Instant) {
         if connected_at.elapsed() >= STABLE_CONNECTION_MIN {
-            *self = Backoff::default();
+            *self = ReconnectDelay::default();
         }
     }
 }
@@ -117,14 +123,14 @@ pub(crate) async fn maintain_connection(
         peer: &peer,
         class,
     };
-    let connecting = async {
+    let connecting = supervise("cluster-connection", || async {
         match class {
             TrafficClass::Consensus => manager.stay_connected().await,
             TrafficClass::Store | TrafficClass::Control | TrafficClass::Bulk => {
                 manager.connect_on_demand().await
             }
         }
-    };
+    });
     tokio::select! {
         () = connecting => {}
         () = peer.wait_removed() => {}
@@ -150,7 +156,7 @@ enum SilenceOutcome {
 impl ConnectionManager<'_> {
     async fn connect_on_demand(&self) {
         let slot = self.peer.slot(self.class);
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelay::default();
         loop {
             slot.wanted.notified().await;
             let relay = self.peer.relay();
@@ -175,9 +181,9 @@ impl ConnectionManager<'_> {
                     connected_at
                 }
                 Err(error) => {
-                    self.peer.log_connect_error(self.class, &error.cause);
+                    self.peer.log_connect_error(self.class, &error.to_string());
                     slot.state
-                        .send_replace(ConnectionState::Failed(error.cause.into()));
+                        .send_replace(ConnectionState::Failed(error.to_string().into()));
                     Instant::now()
                 }
             };
@@ -194,7 +200,7 @@ impl ConnectionManager<'_> {
     }
 
     async fn stay_connected(&self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelay::default();
         // The first attempt is direct only: a refused connection triggers failover, which must not
         // wait for relays.
         let mut tries_relays = false;
@@ -214,13 +220,13 @@ impl ConnectionManager<'_> {
                     }
                 }
                 Err(error) => {
-                    self.peer.log_connect_error(self.class, &error.cause);
-                    let link = if error.refused {
+                    self.peer.log_connect_error(self.class, &error.to_string());
+                    let link = if matches!(error, ConnectError::Refused(_)) {
                         LinkState::Refused
                     } else {
                         LinkState::Down
                     };
-                    self.set_failed(&error.cause, link);
+                    self.set_failed(&error.to_string(), link);
                     self.wait_to_retry(backoff.next().max(BACKOFF_MIN)).await;
                 }
             }
@@ -356,7 +362,7 @@ impl ConnectionManager<'_> {
                 Ok(_) => successes += 1,
                 Err(error) => {
                     successes = 0;
-                    self.peer.log_connect_error(self.class, &error.cause);
+                    self.peer.log_connect_error(self.class, &error.to_string());
                 }
             }
         }
@@ -407,11 +413,11 @@ impl ConnectionManager<'_> {
             loop {
                 match self.dial_any_route().await {
                     Ok(new) => return SilenceOutcome::Replaced(new),
-                    Err(error) if error.refused => {
+                    Err(ConnectError::Refused(_)) => {
                         old.close("the peer is no longer listening");
                         return SilenceOutcome::Broken;
                     }
-                    Err(error) => self.peer.log_connect_error(self.class, &error.cause),
+                    Err(error) => self.peer.log_connect_error(self.class, &error.to_string()),
                 }
                 self.wait_to_retry(SILENT_RETRY_DELAY).await;
             }
@@ -459,7 +465,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn attempts_become_rarer_until_a_success() {
-        let mut backoff = Backoff::default();
+        let mut backoff = ReconnectDelay::default();
         assert_eq!(backoff.next(), Duration::ZERO);
         let first = backoff.next();
         assert!(

@@ -11,12 +11,13 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 
 use super::{
+    ConnectError,
     connection::NodeConnection,
     credentials::peer_certificate,
     frame::{Frame, FrameDecoder, FrameKind},
     hello::{HELLO_BYTES_MAX, NodeHello},
     peer::ClusterPeer,
-    tcp::{self, ConnectError},
+    tcp,
     tls_network::NetworkState,
 };
 use crate::{ITEM_BYTES_MAX, PeerRejection, TrafficClass, certificate_node_name};
@@ -62,7 +63,7 @@ pub(crate) async fn secure(
     let connector = shared.tls().connector.clone();
     let tls = timeout(HANDSHAKE_TIMEOUT, connector.connect(name, io)).await;
     let tls = tls.map_err(|_| no_answer())?;
-    let tls = tls.map_err(|error| ConnectError::other(format!("TLS: {error}")))?;
+    let tls = tls.map_err(ConnectError::Tls)?;
     Ok(SecureStream { tls, relay })
 }
 
@@ -76,7 +77,7 @@ pub(crate) async fn start_connection(
     let SecureStream { tls, relay } = stream;
     let result = timeout(HANDSHAKE_TIMEOUT, exchange_hellos(shared, to, class, tls)).await;
     let result = result.map_err(|_| no_answer())?;
-    let (tls, decoder, hello) = result.map_err(ConnectError::other)?;
+    let (tls, decoder, hello) = result?;
     let certificate = peer_certificate(tls.get_ref().1);
     let (connection, queue) = NodeConnection::new(hello, certificate, None, relay);
     tokio::spawn(Arc::clone(&connection).run(tls, decoder, queue));
@@ -93,25 +94,26 @@ async fn exchange_hellos(
     to: NodeId,
     class: TrafficClass,
     mut tls: TlsStream<Box<dyn PeerIo>>,
-) -> Result<(TlsStream<Box<dyn PeerIo>>, FrameDecoder, NodeHello), String> {
+) -> Result<(TlsStream<Box<dyn PeerIo>>, FrameDecoder, NodeHello), ConnectError> {
     let own_hello = shared.hello(class);
     let hello = Frame::new(FrameKind::Hello, 0, own_hello.encode());
     write_frame(&mut tls, &hello)
         .await
-        .map_err(|error| error.to_string())?;
+        .map_err(ConnectError::other)?;
     let mut decoder = FrameDecoder::new(HELLO_BYTES_MAX);
-    let frame = decoder
-        .read(&mut tls)
-        .await
-        .map_err(|error| error.to_string())?;
+    let frame = decoder.read(&mut tls).await.map_err(ConnectError::other)?;
     let peer_hello = match frame.kind {
-        FrameKind::Hello => NodeHello::decode(frame.body).map_err(|error| error.to_string())?,
+        FrameKind::Hello => NodeHello::decode(frame.body).map_err(ConnectError::other)?,
         FrameKind::Reject => {
             let rejection = frame.rejection();
             shared.handshake_policy.on_rejected(to, &rejection);
-            return Err(format!("rejected by the peer: {rejection}"));
+            return Err(ConnectError::RejectedByPeer(rejection));
         }
-        _ => return Err("protocol error: expected a hello frame".into()),
+        _ => {
+            return Err(ConnectError::other(
+                "protocol error: expected a hello frame",
+            ));
+        }
     };
     let checked = peer_hello.negotiate_version(&own_hello, to);
     let checked = checked.map_err(|error| PeerRejection::from(error.to_string()));
@@ -128,15 +130,12 @@ async fn exchange_hellos(
         }
         Err(rejection) => Err(rejection),
     };
-    let checked = checked.and_then(|()| {
-        let admitted = policy.check_feature_level(to, peer_hello.feature_level);
-        admitted.map_err(PeerRejection::from)
-    });
+    let checked = checked.and_then(|()| policy.check_feature_level(to, peer_hello.feature_level));
     if let Err(rejection) = checked {
         // The connection closes in any case.
         let _ = write_frame(&mut tls, &Frame::reject(&rejection)).await;
         let _ = tls.shutdown().await;
-        return Err(rejection.message);
+        return Err(ConnectError::Rejected(rejection));
     }
     shared.report_address(&peer_hello);
     decoder.set_body_max(ITEM_BYTES_MAX);

@@ -27,6 +27,7 @@ use tokio_rustls::{TlsConnector, server::TlsStream};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use super::{
+    ConnectError,
     accept::reject,
     credentials::{ALPN, crypto_provider},
     dial::write_frame,
@@ -34,7 +35,10 @@ use super::{
     tcp,
     tls_network::NetworkState,
 };
-use crate::certificate::{certified_node, time_within_validity};
+use crate::{
+    NodeRequestError,
+    certificate::{certified_node, time_within_validity},
+};
 
 /// Maximum size of a join request or response.
 pub const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -56,13 +60,13 @@ const ANY_MEMBER: &str = "member.mailrook.internal";
 
 /// Handler for join requests.
 pub trait JoinRequestHandler: Send + Sync + 'static {
-    /// Handles a join request. An error message is returned to the joining node. `peer` is
+    /// Handles a join request. The text of an error is sent to the joining node. `peer` is
     /// unauthenticated.
     fn handle_join(
         &self,
         peer: SocketAddr,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>>;
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>>;
 }
 
 /// Reason why a join request failed.
@@ -132,7 +136,7 @@ async fn send_join_request(
     let io_error = |error: std::io::Error| unreachable(address, error);
     let tcp = tcp::connect(address, |_| {})
         .await
-        .map_err(|error| unreachable(address, error.cause))?;
+        .map_err(|error| unreachable(address, error))?;
     let connector = connector(ca_fingerprint).map_err(|error| unreachable(address, error))?;
     let name = ServerName::try_from(ANY_MEMBER).map_err(|error| unreachable(address, error))?;
     let mut tls = connector
@@ -287,13 +291,12 @@ pub(crate) async fn answer_join_request(
     mut tls: TlsStream<TcpStream>,
     from: SocketAddr,
     request: Bytes,
-) -> Result<(), String> {
+) -> Result<(), ConnectError> {
     let answer = match call_join_handler(shared, from, request).await {
         Ok(answer) => answer,
         Err(cause) => {
             tracing::warn!(%from, %cause, "a join request was refused");
-            reject(&mut tls, &cause.as_str().into()).await;
-            return Err(cause);
+            return Err(reject(&mut tls, cause.to_string().into()).await);
         }
     };
     let frame = Frame::new(FrameKind::Joined, 0, answer);
@@ -302,8 +305,8 @@ pub(crate) async fn answer_join_request(
         tokio::io::AsyncWriteExt::shutdown(&mut tls).await
     };
     match timeout(MEMBER_TIMEOUT, written).await {
-        Ok(written) => written.map_err(|error| error.to_string()),
-        Err(_) => Err("timed out sending the response".into()),
+        Ok(written) => written.map_err(ConnectError::other),
+        Err(_) => Err(ConnectError::other("timed out sending the response")),
     }
 }
 
@@ -311,21 +314,24 @@ async fn call_join_handler(
     shared: &NetworkState,
     from: SocketAddr,
     request: Bytes,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, NodeRequestError> {
     let handler = shared
         .join_handler
         .as_ref()
-        .ok_or("this node does not accept join requests")?;
-    let busy = |_| "too many nodes are joining; try again in a moment";
+        .ok_or_else(|| NodeRequestError::refused("this node does not accept join requests"))?;
+    let busy =
+        |_| NodeRequestError::unavailable("too many nodes are joining; try again in a moment");
     let _one = shared.join_permits.try_acquire().map_err(busy)?;
     if request.len() > JOIN_BYTES_MAX {
-        return Err(format!("the request is longer than {JOIN_BYTES_MAX} bytes"));
+        let cause = format!("the request is longer than {JOIN_BYTES_MAX} bytes");
+        return Err(NodeRequestError::Invalid(cause));
     }
     let answered = timeout(MEMBER_TIMEOUT, handler.handle_join(from, request)).await;
-    let answer =
-        answered.map_err(|_| "the cluster did not respond in time; try again in a moment")??;
+    let answer = answered.map_err(|_| {
+        NodeRequestError::unavailable("the cluster did not respond in time; try again in a moment")
+    })??;
     match answer.len() <= JOIN_BYTES_MAX {
         true => Ok(answer),
-        false => Err("the response is too long".into()),
+        false => Err(NodeRequestError::unavailable("the response is too long")),
     }
 }

@@ -13,6 +13,7 @@
 
 mod accept;
 mod client_requests;
+mod connect_error;
 mod connection;
 mod connection_manager;
 mod credentials;
@@ -33,6 +34,7 @@ mod tcp;
 mod tls_network;
 mod topology;
 
+pub use connect_error::ConnectError;
 pub use credentials::TlsCredentials;
 pub use join_request::{JOIN_BYTES_MAX, JoinRequestError, JoinRequestHandler, request_join};
 pub use peer::PeerStatus;

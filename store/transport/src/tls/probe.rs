@@ -18,6 +18,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 
 use super::{
+    ConnectError,
     credentials::{ALPN, crypto_provider},
     dial::{HANDSHAKE_TIMEOUT, no_answer, secure, start_connection},
     tcp,
@@ -30,37 +31,33 @@ pub(crate) async fn probe(
     shared: &NetworkState,
     address: &str,
     is_wanted: impl FnOnce(NodeId) -> bool,
-) -> Result<(), String> {
-    let tcp = connect(address).await?;
+) -> Result<(), ConnectError> {
+    let tcp = tcp::connect(address, |_| {}).await?;
     let claimed = timeout(HANDSHAKE_TIMEOUT, claimed_identity(shared, tcp)).await;
-    let (cluster, node) = claimed.map_err(|_| no_answer().cause)??;
+    let (cluster, node) = claimed.map_err(|_| no_answer())??;
     if cluster != shared.cluster {
-        return Err(format!("the node is in cluster {cluster:032x}"));
+        let rejection = format!("the node is in cluster {cluster:032x}");
+        return Err(ConnectError::Rejected(rejection.into()));
     }
     if !is_wanted(node) {
         return Ok(());
     }
-    let tcp = connect(address).await?;
-    let greeting = async {
-        let stream = secure(shared, node, Box::new(tcp), None).await?;
-        start_connection(shared, node, TrafficClass::Control, stream).await
-    };
-    let connection = greeting.await.map_err(|error| error.cause)?;
+    let tcp = tcp::connect(address, |_| {}).await?;
+    let stream = secure(shared, node, Box::new(tcp), None).await?;
+    let connection = start_connection(shared, node, TrafficClass::Control, stream).await?;
     connection.close("probe finished");
     Ok(())
 }
 
-async fn connect(address: &str) -> Result<TcpStream, String> {
-    let connected = tcp::connect(address, |_| {}).await;
-    connected.map_err(|error| error.cause)
-}
-
 /// Reads the cluster ID and node ID from the server's certificate, without verifying it.
-async fn claimed_identity(shared: &NetworkState, tcp: TcpStream) -> Result<(u128, NodeId), String> {
+async fn claimed_identity(
+    shared: &NetworkState,
+    tcp: TcpStream,
+) -> Result<(u128, NodeId), ConnectError> {
     let reader = Arc::new(NameReader::default());
     let mut config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| error.to_string())?
+        .map_err(ConnectError::other)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::clone(&reader) as _)
         .with_no_client_auth();
@@ -68,13 +65,13 @@ async fn claimed_identity(shared: &NetworkState, tcp: TcpStream) -> Result<(u128
     // The API requires a server name, but it is neither sent nor checked.
     config.enable_sni = false;
     let name = ServerName::try_from(certificate_node_name(shared.cluster, shared.node))
-        .map_err(|error| error.to_string())?;
+        .map_err(ConnectError::other)?;
     // The handshake always fails, because `NameReader` trusts no certificate.
     let _ = TlsConnector::from(Arc::new(config))
         .connect(name, tcp)
         .await;
     let claimed = reader.0.get().copied();
-    claimed.ok_or_else(|| "the server did not present a node certificate".to_owned())
+    claimed.ok_or_else(|| ConnectError::other("the server did not present a node certificate"))
 }
 
 /// Certificate verifier that records the name in the certificate, and then rejects it.

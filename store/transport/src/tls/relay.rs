@@ -20,11 +20,12 @@ use tokio::{io::copy_bidirectional, net::TcpStream, sync::SemaphorePermit, time:
 use tokio_rustls::server::TlsStream;
 
 use super::{
+    ConnectError,
     accept::reject,
     dial::{SecureStream, connect_directly, secure, write_frame},
     frame::{Frame, FrameDecoder, FrameKind, TEXT_BYTES_MAX},
     peer::ClusterPeer,
-    tcp::{self, ConnectError},
+    tcp,
     tls_network::NetworkState,
 };
 use crate::{LinkState, NodeName, TrafficClass};
@@ -87,7 +88,7 @@ async fn connect_through_any(shared: &NetworkState, to: NodeId) -> Option<Secure
     match select_ok(attempts).await {
         Ok((stream, _slower)) => Some(stream),
         Err(error) => {
-            tracing::debug!(peer = %NodeName(to), cause = error.cause, "cannot connect through any relay");
+            tracing::debug!(peer = %NodeName(to), cause = error.to_string(), "cannot connect through any relay");
             None
         }
     }
@@ -100,30 +101,31 @@ pub(crate) async fn connect_through(
     to: NodeId,
 ) -> Result<SecureStream, ConnectError> {
     let connecting = async {
-        let peer = shared.known_peer(relay).ok_or("the peer was removed")?;
-        let outer = connect_directly(shared, &peer).await;
-        let mut outer = outer.map_err(|error| error.cause)?;
+        let peer = shared.known_peer(relay);
+        let peer = peer.ok_or_else(|| ConnectError::other("the peer was removed"))?;
+        let mut outer = connect_directly(shared, &peer).await?;
         let hello = shared.hello(TrafficClass::Consensus).encode();
         let request = Frame::new(FrameKind::Relay, to.0, hello);
         let exchange = async {
             let written = write_frame(&mut outer.tls, &request).await;
-            written.map_err(|error| error.to_string())?;
+            written.map_err(ConnectError::other)?;
             // The relay sends nothing after its response until this node starts the inner
             // handshake, so no bytes are left in the decoder.
             let mut decoder = FrameDecoder::new(TEXT_BYTES_MAX);
             let answer = decoder.read(&mut outer.tls).await;
-            answer.map_err(|error| error.to_string())
+            answer.map_err(ConnectError::other)
         };
         let answer = timeout(RELAY_TIMEOUT, exchange).await;
-        let answer = answer.map_err(|_| "the relay timed out".to_owned())??;
+        let answer = answer.map_err(|_| ConnectError::other("the relay timed out"))??;
         if answer.kind != FrameKind::Relayed {
-            return Err(format!("the relay refused: {}", answer.rejection()));
+            let cause = format!("the relay refused: {}", answer.rejection());
+            return Err(ConnectError::Other(cause));
         }
-        let inner = secure(shared, to, Box::new(outer.tls), Some(relay)).await;
-        inner.map_err(|error| error.cause)
+        secure(shared, to, Box::new(outer.tls), Some(relay)).await
     };
-    // Never report `refused`, because only a direct attempt can show that a process has exited.
-    let failed = |cause: String| ConnectError::other(format!("via {}: {cause}", NodeName(relay)));
+    // Never report `Refused`, because only a direct attempt can show that a process has exited.
+    let failed =
+        |error: ConnectError| ConnectError::other(format!("via {}: {error}", NodeName(relay)));
     connecting.await.map_err(failed)
 }
 
@@ -132,13 +134,10 @@ pub(crate) async fn serve(
     shared: &NetworkState,
     mut origin: TlsStream<TcpStream>,
     to: NodeId,
-) -> Result<(), String> {
+) -> Result<(), ConnectError> {
     let (mut target, _permit) = match connect_to_target(shared, to).await {
         Ok(connected) => connected,
-        Err(cause) => {
-            reject(&mut origin, &cause.as_str().into()).await;
-            return Err(cause);
-        }
+        Err(error) => return Err(reject(&mut origin, error.to_string().into()).await),
     };
     let relaying = async {
         let accepted = Frame::new(FrameKind::Relayed, 0, Bytes::new());
@@ -154,7 +153,7 @@ pub(crate) async fn serve(
 async fn connect_to_target(
     shared: &NetworkState,
     to: NodeId,
-) -> Result<(TcpStream, SemaphorePermit<'_>), String> {
+) -> Result<(TcpStream, SemaphorePermit<'_>), ConnectError> {
     let peer = shared.known_peer(to).filter(|peer| {
         let connection = peer.live_connection();
         peer.watch_link() == LinkState::Up && connection.is_some_and(|live| live.relay().is_none())
@@ -162,9 +161,10 @@ async fn connect_to_target(
     // Do not use the advertised address, which a member could point at any service that the relay
     // can reach.
     let address = peer.and_then(|peer| peer.verified_address());
-    let address = address.ok_or_else(|| format!("no direct connection to {}", NodeName(to)))?;
+    let address = address
+        .ok_or_else(|| ConnectError::Other(format!("no direct connection to {}", NodeName(to))))?;
     let permit = shared.relay_permits.try_acquire();
-    let permit = permit.map_err(|_| "too many relayed connections".to_owned())?;
-    let target = tcp::connect(&address.to_string(), |_| {}).await;
-    Ok((target.map_err(|error| error.cause)?, permit))
+    let permit = permit.map_err(|_| ConnectError::other("too many relayed connections"))?;
+    let target = tcp::connect(&address.to_string(), |_| {}).await?;
+    Ok((target, permit))
 }

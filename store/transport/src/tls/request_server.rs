@@ -20,7 +20,7 @@ use super::{
     stream,
     tls_network::{HandshakePolicy, NetworkState},
 };
-use crate::{ITEM_BYTES_MAX, NodeRequestHandler, network::too_long_message};
+use crate::{ITEM_BYTES_MAX, NodeRequestError, NodeRequestHandler, network::too_long_message};
 
 /// Tracks a client's requests in flight, and holds their handler.
 pub(crate) struct RequestServer {
@@ -128,19 +128,28 @@ impl NodeConnection {
             let from = connection.peer();
             let response = async { server.handler.handle_request(from, request).await };
             let response = AssertUnwindSafe(response).catch_unwind().await;
-            let response = response.unwrap_or_else(|_| Err("the request handler panicked".into()));
+            let response = response.unwrap_or_else(|_| {
+                Err(NodeRequestError::unavailable(
+                    "the request handler panicked",
+                ))
+            });
             connection.send_reply(&server, id, response).await;
         });
         Ok(())
     }
 
-    async fn send_reply(&self, server: &RequestServer, id: u64, response: Result<Bytes, String>) {
+    async fn send_reply(
+        &self,
+        server: &RequestServer,
+        id: u64,
+        response: Result<Bytes, NodeRequestError>,
+    ) {
         let frame = match response {
             Ok(reply) if reply.len() > ITEM_BYTES_MAX => {
                 Frame::text(FrameKind::Failure, id, &too_long_message("reply", &reply))
             }
             Ok(reply) => Frame::new(FrameKind::Reply, id, reply),
-            Err(cause) => Frame::text(FrameKind::Failure, id, &cause),
+            Err(error) => Frame::text(FrameKind::Failure, id, &error.to_string()),
         };
         let permit = self.outbox.acquire_permit(frame.body.len()).await;
         // Finish the request before sending its reply, because the client's limits depend on that

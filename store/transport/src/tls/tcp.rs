@@ -8,6 +8,8 @@ use tokio::{
     time::timeout,
 };
 
+use super::ConnectError;
+
 /// Connect timeout per address. During a network outage, attempts are retried about this often,
 /// because the kernel's own retransmissions (after 1, 3, 7 … seconds) would detect the recovery too
 /// late.
@@ -28,23 +30,6 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(15))
     .with_interval(Duration::from_secs(5))
     .with_retries(3);
-
-/// Error from a connection attempt.
-#[derive(Debug)]
-pub(crate) struct ConnectError {
-    /// True if all addresses refused the connection.
-    pub(crate) refused: bool,
-    pub(crate) cause: String,
-}
-
-impl ConnectError {
-    pub(crate) fn other(cause: impl ToString) -> ConnectError {
-        ConnectError {
-            refused: false,
-            cause: cause.to_string(),
-        }
-    }
-}
 
 /// Looks up `host:port`, passes the result to `on_resolved`, and connects to the first address that accepts.
 pub(crate) async fn connect(
@@ -75,7 +60,8 @@ pub(crate) async fn connect(
         }
     }
     match last_error {
-        Some(cause) => Err(ConnectError { refused, cause }),
+        Some(cause) if refused => Err(ConnectError::Refused(cause)),
+        Some(cause) => Err(ConnectError::Other(cause)),
         None => Err(ConnectError::other(format!(
             "{address} does not resolve to any IP address"
         ))),

@@ -25,6 +25,7 @@ use tokio::{
 };
 
 use super::{
+    ConnectError,
     accept::accept_connections,
     connection::NodeConnection,
     connection_manager::maintain_connection,
@@ -119,7 +120,7 @@ pub trait HandshakePolicy: Send + Sync + 'static {
     fn on_rejected(&self, _by: NodeId, _rejection: &PeerRejection) {}
 
     /// Validates a peer's feature level during the handshake. An error rejects the peer.
-    fn check_feature_level(&self, _from: NodeId, _level: u32) -> Result<(), String> {
+    fn check_feature_level(&self, _from: NodeId, _level: u32) -> Result<(), PeerRejection> {
         Ok(())
     }
 
@@ -398,9 +399,8 @@ impl TlsNetwork {
     /// dialed at that address.
     ///
     /// # Errors
-    /// Fails with a message for the operator if no cluster node responds at the address, or if
-    /// either side rejects the other.
-    pub async fn probe(&self, address: &str) -> Result<(), String> {
+    /// Fails if no cluster node responds at the address, or if either side rejects the other.
+    pub async fn probe(&self, address: &str) -> Result<(), ConnectError> {
         let is_wanted = |node: NodeId| {
             let peer = self.shared.known_peer(node);
             let is_lost = |peer: Arc<ClusterPeer>| {

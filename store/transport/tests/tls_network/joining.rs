@@ -16,7 +16,8 @@ use futures::{
 };
 use mailrook_transport::{
     ClusterCa, ClusterCertificate, JOIN_BYTES_MAX, JoinRequestError, JoinRequestHandler, JoinToken,
-    LinkState, NODE_VALIDITY, NodePrivateKey, TlsCredentials, TrafficClass, request_join,
+    LinkState, NODE_VALIDITY, NodePrivateKey, NodeRequestError, TlsCredentials, TrafficClass,
+    request_join,
 };
 use mailrook_types::NodeId;
 use rustls::{
@@ -43,7 +44,7 @@ impl JoinRequestHandler for Signer {
         &self,
         _peer: SocketAddr,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         self.began.fetch_add(1, Ordering::SeqCst);
         let (secret, key) = request.split_at(request.len().min(16));
         let right = JoinToken::hash_secret(secret) == self.secret_hash;
@@ -54,9 +55,11 @@ impl JoinRequestHandler for Signer {
                 hold.notified().await;
             }
             if !right {
-                return Err("the token was used, or is not ours".into());
+                return Err(NodeRequestError::refused(
+                    "the token was used, or is not ours",
+                ));
             }
-            Ok(signed.map_err(|error| error.to_string())?.pem().into())
+            Ok(signed.map_err(NodeRequestError::invalid)?.pem().into())
         }
         .boxed()
     }

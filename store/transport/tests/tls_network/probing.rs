@@ -36,12 +36,12 @@ async fn rejected_and_untrusted_nodes_tell_no_address() {
     let (stranger, _) = start(&ClusterCa::generate(CLUSTER).unwrap(), 3).await;
     let address = stranger.address.to_string();
     let error = one.network.probe(&address).await.unwrap_err();
-    assert!(error.starts_with("TLS"), "{error}");
+    assert!(error.to_string().starts_with("TLS"), "{error}");
     at_one.strict.store(true, Ordering::SeqCst);
     for (from, to) in [(&one, &two), (&two, &one)] {
         let address = to.address.to_string();
         let error = from.network.probe(&address).await.unwrap_err();
-        assert!(error.contains("old copy"), "{error}");
+        assert!(error.to_string().contains("old copy"), "{error}");
     }
     assert!(at_one.addresses.lock().is_empty());
 }

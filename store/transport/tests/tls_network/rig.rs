@@ -13,9 +13,9 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{
     ClusterCa, ClusterCertificate, ClusterNetwork, FEATURE_LEVEL_UNKNOWN, HandshakePolicy,
-    LinkState, NODE_VALIDITY, NodeCallError, NodeChannel, NodePrivateKey, NodeRequestHandler,
-    PeerRejection, PeerRejectionCode, RequestHandlers, TlsCredentials, TlsNetwork,
-    TlsNetworkOptions, TrafficClass, WIRE_VERSIONS,
+    LinkState, NODE_VALIDITY, NodeCallError, NodeChannel, NodePrivateKey, NodeRequestError,
+    NodeRequestHandler, PeerRejection, PeerRejectionCode, RequestHandlers, TlsCredentials,
+    TlsNetwork, TlsNetworkOptions, TrafficClass, WIRE_VERSIONS,
 };
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
@@ -67,7 +67,7 @@ impl NodeRequestHandler for Obeying {
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let this = Arc::clone(&self.0);
         async move {
             let (word, rest) = match request.iter().position(|b| *b == b' ') {
@@ -79,7 +79,7 @@ impl NodeRequestHandler for Obeying {
                 b"echo" => Ok(rest),
                 b"who" => Ok(from.to_string().into()),
                 b"len" => Ok(rest.len().to_string().into()),
-                b"fail" => Err(rest_text),
+                b"fail" => Err(NodeRequestError::Refused(rest_text)),
                 b"panic" => panic!("as asked"),
                 b"reply" => Ok(vec![7; rest_text.parse().unwrap()].into()),
                 b"wait" => {
@@ -89,7 +89,7 @@ impl NodeRequestHandler for Obeying {
                     this.waited.fetch_add(1, Ordering::SeqCst);
                     Ok(rest)
                 }
-                _ => Err("unknown request".into()),
+                _ => Err(NodeRequestError::invalid("unknown request")),
             }
         }
         .boxed()
