@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_pacing::Backoff;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -93,15 +94,13 @@ pub(crate) struct DiskReserve {
 pub(crate) struct DiskSpaceWait {
     reserve: Arc<DiskReserve>,
     blocked_write: String,
-    retry_delay: Duration,
+    backoff: Backoff,
 }
 
 impl DiskSpaceWait {
     /// Returns the next backoff delay.
     pub(crate) fn next_retry_delay(&mut self) -> Duration {
-        let delay = self.retry_delay;
-        self.retry_delay = (delay * 2).min(RETRY_DELAY_MAX);
-        delay
+        self.backoff.next_delay()
     }
 }
 
@@ -260,7 +259,7 @@ impl DiskReserve {
         DiskSpaceWait {
             reserve: Arc::clone(self),
             blocked_write: what,
-            retry_delay: RETRY_DELAY_MIN,
+            backoff: Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
         }
     }
 

@@ -17,7 +17,6 @@ mod node;
 pub mod simulation;
 mod startup_check;
 mod state;
-mod warning_rate_limit;
 
 pub use data_dir::{quarantine_path, replace_file};
 pub use disk_reserve::{FileSystemFreeSpace, FreeSpaceSource};
@@ -39,11 +38,14 @@ pub use node::{
     ScrubResponse, Scrubber,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
-pub use warning_rate_limit::WarningRateLimit;
 
 /// Log target for errors that a health check also reports. Unlike a logged error, that report
 /// clears as soon as the cause is fixed.
 pub const CHECKED_ELSEWHERE: &str = "mailrook::health";
+
+/// Minimum interval between identical warnings about a lasting condition, such as a full disk. It
+/// allows 144 lines per day.
+pub const REPEATED_WARNING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// Extracts the message from a panic payload.
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {

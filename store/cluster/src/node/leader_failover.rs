@@ -14,16 +14,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_supervisor::supervise;
 use mailrook_transport::{ClusterNetwork, LinkState, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
 use tokio::{
-    sync::broadcast::error::RecvError,
+    sync::{
+        Mutex,
+        broadcast::{Receiver, error::RecvError},
+    },
     task::JoinHandle,
     time::{Instant, MissedTickBehavior},
 };
@@ -114,52 +117,57 @@ fn send_report(
 
 /// Monitors the links to other nodes until the node is closed.
 pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
-    let mut links = inner.network.subscribe_links();
+    let links = Mutex::new(inner.network.subscribe_links());
     let weak = Arc::downgrade(inner);
     inner.runtime.spawn(async move {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let started = Instant::now();
-        let mut last_hand_over = started;
-        let mut hand_over: Option<JoinHandle<()>> = None;
-        let mut unreachable = UnreachableLeaders::default();
-        let mut stalled = StalledElections::default();
-        let mut reach = LeaderReach::default();
-        loop {
-            let event = tokio::select! {
-                biased;
-                event = links.recv() => Some(event),
-                _ = tick.tick() => None,
-            };
-            let Some(inner) = weak.upgrade() else { return };
-            inner.wait_for_peer_contact(started);
-            match event {
-                Some(Ok((node, link))) => inner.link_changed(node, link),
-                // Events were missed: the next tick checks all links.
-                Some(Err(RecvError::Lagged(_))) => {}
-                // The network has no other nodes.
-                Some(Err(RecvError::Closed)) => return,
-                None => {
-                    inner.report_unreachable_leaders(&mut unreachable);
-                    inner.disclaim_leaderships();
-                    reach.check(&inner);
-                    inner.retry_stalled_elections(&mut stalled);
-                    inner.finish_voter_changes();
-                    // Enable elections for replicas that have reached their leadership floor.
-                    for group in inner.groups() {
-                        group.may_lead();
-                    }
-                    // A transfer may outlast the interval, so do not start a second one.
-                    if (inner.is_witness || last_hand_over.elapsed() >= HAND_OVER_INTERVAL)
-                        && hand_over.as_ref().is_none_or(JoinHandle::is_finished)
-                    {
-                        last_hand_over = Instant::now();
-                        hand_over = inner.hand_over_if_unfit(&weak);
-                    }
+        let monitor = || async { monitor_links(&weak, &mut *links.lock().await).await };
+        supervise("leader-failover", monitor).await;
+    })
+}
+
+async fn monitor_links(weak: &Weak<NodeInner>, links: &mut Receiver<(NodeId, LinkState)>) {
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let started = Instant::now();
+    let mut last_hand_over = started;
+    let mut hand_over: Option<JoinHandle<()>> = None;
+    let mut unreachable = UnreachableLeaders::default();
+    let mut stalled = StalledElections::default();
+    let mut reach = LeaderReach::default();
+    loop {
+        let event = tokio::select! {
+            biased;
+            event = links.recv() => Some(event),
+            _ = tick.tick() => None,
+        };
+        let Some(inner) = weak.upgrade() else { return };
+        inner.wait_for_peer_contact(started);
+        match event {
+            Some(Ok((node, link))) => inner.link_changed(node, link),
+            // Events were missed: the next tick checks all links.
+            Some(Err(RecvError::Lagged(_))) => {}
+            // The network has no other nodes.
+            Some(Err(RecvError::Closed)) => return,
+            None => {
+                inner.report_unreachable_leaders(&mut unreachable);
+                inner.disclaim_leaderships();
+                reach.check(&inner);
+                inner.retry_stalled_elections(&mut stalled);
+                inner.finish_voter_changes();
+                // Enable elections for replicas that have reached their leadership floor.
+                for group in inner.groups() {
+                    group.may_lead();
+                }
+                // A transfer may outlast the interval, so do not start a second one.
+                if (inner.is_witness || last_hand_over.elapsed() >= HAND_OVER_INTERVAL)
+                    && hand_over.as_ref().is_none_or(JoinHandle::is_finished)
+                {
+                    last_hand_over = Instant::now();
+                    hand_over = inner.hand_over_if_unfit(weak);
                 }
             }
         }
-    })
+    }
 }
 
 impl NodeInner {
@@ -338,12 +346,8 @@ impl NodeInner {
     }
 
     /// Handles a leader failure report from a peer.
-    pub(super) async fn receive_leader_report(
-        self: &Arc<Self>,
-        from: NodeId,
-        request: &Bytes,
-    ) -> Result<Bytes, String> {
-        let LeaderReport::Gone { node, groups } = LeaderReport::decode(request)?;
+    pub(super) fn receive_leader_report(self: &Arc<Self>, from: NodeId, report: LeaderReport) {
+        let LeaderReport::Gone { node, groups } = report;
         let known = groups.into_iter().filter_map(|leaderless| {
             let group = self.group(leaderless.shard)?;
             // Accept reports only from voters and from the leader itself.
@@ -357,7 +361,7 @@ impl NodeInner {
                 group
             });
             self.report_groups(from, groups.collect());
-            return Ok(Bytes::new());
+            return;
         }
         for (group, leaderless) in known {
             self.leader_reports.add(from, &leaderless);
@@ -368,7 +372,6 @@ impl NodeInner {
                 self.take_over_if_agreed(&group, vote);
             }
         }
-        Ok(Bytes::new())
     }
 
     /// Starts an election if a majority, including this node, has reported the leader as failed,

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use mailrook_kv::{decode, encode};
+use mailrook_transport::NodeRequestError;
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -32,9 +33,9 @@ impl LeaderReport {
         wire::encode_body(NO_SHARD, &encode(self))
     }
 
-    pub(super) fn decode(request: &Bytes) -> Result<LeaderReport, String> {
-        let (_, body) = wire::split_shard(request.clone()).map_err(|error| error.to_string())?;
-        decode(&body).map_err(|error| error.to_string())
+    pub(super) fn decode(request: &Bytes) -> Result<LeaderReport, NodeRequestError> {
+        let (_, body) = wire::split_shard(request.clone())?;
+        decode(&body).map_err(NodeRequestError::invalid)
     }
 }
 
@@ -176,7 +177,7 @@ mod tests {
                 .iter()
                 .map(|shard| leaderless(ShardId(*shard), VOTE))
                 .collect();
-            LeaderReport::Gone { node, groups }.encode()
+            LeaderReport::decode(&LeaderReport::Gone { node, groups }.encode()).unwrap()
         };
         let known = || {
             let groups = node.inner.leader_reports.groups.lock();
@@ -184,24 +185,13 @@ mod tests {
         };
         let unknown_shards: Vec<u32> = (100..10_000).collect();
         for leader in [5, 9] {
-            let received = node
-                .inner
-                .receive_leader_report(NodeId(5), &report(leader, &unknown_shards))
-                .await;
-            received.unwrap();
+            node.inner
+                .receive_leader_report(NodeId(5), report(leader, &unknown_shards));
         }
         assert_eq!(known(), []);
-        let by_another = node
-            .inner
-            .receive_leader_report(NodeId(5), &report(9, &[1]))
-            .await;
-        by_another.unwrap();
+        node.inner.receive_leader_report(NodeId(5), report(9, &[1]));
         assert_eq!(known(), [], "it does not vote in the group");
-        let by_itself = node
-            .inner
-            .receive_leader_report(NodeId(9), &report(9, &[1]))
-            .await;
-        by_itself.unwrap();
+        node.inner.receive_leader_report(NodeId(9), report(9, &[1]));
         assert_eq!(known(), [ONE]);
         node.inner.leader_reports.forget(ONE);
         assert_eq!(known(), []);

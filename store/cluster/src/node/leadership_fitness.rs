@@ -7,13 +7,13 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_transport::TrafficClass;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Call, NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::NodeInner;
 use crate::{
     ConsensusGroup,
-    group::raft::{RaftGroup, wire},
+    group::raft::{RaftGroup, peer_calls, wire},
 };
 
 /// Write latency at which the disk is considered too slow for a leader. A typical busy disk takes 3
@@ -77,18 +77,15 @@ impl NodeInner {
         shard: ShardId,
         candidates: Vec<NodeId>,
     ) -> Vec<NodeId> {
-        let request = wire::encode_request(shard, &wire::RaftRequest::CanLead);
+        let Call { request, decoder } = peer_calls::can_lead(shard);
         let deadline = Instant::now() + CAN_LEAD_TIMEOUT;
         let calls = candidates.iter().map(|node| {
             let call = self
                 .network
                 .call(*node, TrafficClass::Consensus, request.clone(), deadline);
             async move {
-                let reply = call.await.ok()?;
-                match wire::decode_response(&reply) {
-                    Ok(wire::RaftResponse::CanLead(true)) => Some(*node),
-                    _ => None,
-                }
+                let response = wire::decode_response(&call.await.ok()?).ok()?;
+                decoder.decode(response).ok()?.then_some(*node)
             }
         });
         join_all(calls).await.into_iter().flatten().collect()

@@ -20,12 +20,14 @@ use std::{
 };
 
 use mailrook_kv::KvError;
+use mailrook_pacing::LogLimiter;
+use mailrook_supervisor::supervise_blocking;
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
 use super::{NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
 use crate::{
-    WarningRateLimit,
+    REPEATED_WARNING_INTERVAL,
     disk_reserve::DiskSpaceWait,
     group::raft::{RaftGroup, catch_up::pinned_log_bytes_max, log_position},
     simulation,
@@ -74,7 +76,7 @@ pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>
 }
 
 fn sample_disk_space(inner: &NodeInner) {
-    static UNKNOWN: WarningRateLimit = WarningRateLimit::new();
+    static UNKNOWN: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
     if let Err(error) = inner.reserve.sample_free_space()
         && UNKNOWN.is_due()
     {
@@ -105,15 +107,19 @@ async fn run_as_task(inner: Weak<NodeInner>) {
 }
 
 fn spawn(
-    name: &str,
+    name: &'static str,
     inner: &Arc<NodeInner>,
     run: fn(&NodeInner, &Receiver<()>),
 ) -> io::Result<MaintenanceThread> {
     let (stop, stopped) = mpsc::channel();
     let inner = Arc::clone(inner);
-    let thread = Builder::new()
-        .name(name.into())
-        .spawn(move || run(&inner, &stopped))?;
+    let thread = Builder::new().name(name.into()).spawn(move || {
+        supervise_blocking(
+            name,
+            || run(&inner, &stopped),
+            |delay| wait(&stopped, delay),
+        )
+    })?;
     Ok((stop, thread))
 }
 
@@ -157,7 +163,7 @@ fn advance_idle_generation(inner: &NodeInner) {
 
 /// Logs the error with a rate limit, because it recurs every second, for example on a full disk.
 fn warn_hard_state_error(error: &io::Error) {
-    static NOT_RAISED: WarningRateLimit = WarningRateLimit::new();
+    static NOT_RAISED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
     if NOT_RAISED.is_due() {
         tracing::warn!(%error, "cannot update the hard state file (witness)");
     }
@@ -267,7 +273,7 @@ impl Maintenance<'_> {
         let lagging = match self.inner.log.store().and_then(|log| log.purge_files()) {
             Ok(lagging) => lagging,
             Err(error) => {
-                static NOT_PURGED: WarningRateLimit = WarningRateLimit::new();
+                static NOT_PURGED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
                 if NOT_PURGED.is_due() {
                     tracing::warn!(%error, "cannot delete old Raft log files yet");
                 }

@@ -10,8 +10,14 @@
 //! The other replicas may have latent damage too, so the replica keeps serving its intact data, and
 //! the scrub decides whether to replace it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
+use mailrook_pacing::Backoff;
+use mailrook_supervisor::supervise;
 use mailrook_types::ShardId;
 use tokio::{task::JoinHandle, time::Instant};
 
@@ -37,44 +43,50 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 struct RestartAttempt {
     at: Instant,
     pause: Duration,
+    backoff: Backoff,
 }
 
 /// Restarts stopped replicas until the node is closed. Simulations restart their nodes themselves.
 pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
     let weak = Arc::downgrade(inner);
-    inner.runtime.spawn(async move {
-        let mut attempts: BTreeMap<ShardId, RestartAttempt> = BTreeMap::new();
-        while !simulation::is_active() {
-            tokio::time::sleep(TICK).await;
-            let Some(inner) = weak.upgrade() else { return };
-            // Reset the backoff for replicas that have run for long enough.
-            attempts.retain(|_, attempt| attempt.at.elapsed() < attempt.pause + PAUSE_MAX);
-            for group in inner.groups() {
-                let shard = group.shard();
-                let is_due = |attempt: &RestartAttempt| attempt.at.elapsed() >= attempt.pause;
-                if !group.needs_restart() || !attempts.get(&shard).is_none_or(is_due) {
-                    continue;
-                }
-                let restarted = Arc::clone(&inner);
-                // This runs to completion even if the node is closed meanwhile; the shutdown waits
-                // for it.
-                let restarted = inner
-                    .runtime
-                    .spawn(async move { restarted.restart(shard).await });
-                if let Ok(Err(error)) = restarted.await {
-                    tracing::warn!(%shard, %error, "cannot restart the group yet");
-                }
-                let pause = attempts
-                    .get(&shard)
-                    .map_or(TICK, |attempt| attempt.pause * 2);
-                let attempt = RestartAttempt {
-                    at: Instant::now(),
-                    pause: pause.min(PAUSE_MAX),
-                };
-                attempts.insert(shard, attempt);
+    inner
+        .runtime
+        .spawn(async move { supervise("replica-restart", || restart_stopped(&weak)).await })
+}
+
+async fn restart_stopped(weak: &Weak<NodeInner>) {
+    let mut attempts: BTreeMap<ShardId, RestartAttempt> = BTreeMap::new();
+    while !simulation::is_active() {
+        tokio::time::sleep(TICK).await;
+        let Some(inner) = weak.upgrade() else { return };
+        // Reset the backoff for replicas that have run for long enough.
+        attempts.retain(|_, attempt| attempt.at.elapsed() < attempt.pause + PAUSE_MAX);
+        for group in inner.groups() {
+            let shard = group.shard();
+            let is_due = |attempt: &RestartAttempt| attempt.at.elapsed() >= attempt.pause;
+            if !group.needs_restart() || !attempts.get(&shard).is_none_or(is_due) {
+                continue;
             }
+            let restarted = Arc::clone(&inner);
+            // This runs to completion even if the node is closed meanwhile; the shutdown waits
+            // for it.
+            let restarted = inner
+                .runtime
+                .spawn(async move { restarted.restart(shard).await });
+            if let Ok(Err(error)) = restarted.await {
+                tracing::warn!(%shard, %error, "cannot restart the group yet");
+            }
+            let mut backoff = attempts
+                .get(&shard)
+                .map_or(Backoff::new(TICK, PAUSE_MAX), |attempt| attempt.backoff);
+            let attempt = RestartAttempt {
+                at: Instant::now(),
+                pause: backoff.next_delay(),
+                backoff,
+            };
+            attempts.insert(shard, attempt);
         }
-    })
+    }
 }
 
 impl NodeInner {

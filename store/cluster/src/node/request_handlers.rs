@@ -4,10 +4,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_transport::{NodeChannel, NodeRequestHandler};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler};
 use mailrook_types::NodeId;
 
-use super::{Node, NodeInner, leader_reports};
+use super::{
+    Node, NodeInner,
+    leader_reports::{self, LeaderReport},
+};
 use crate::group::raft::{catch_up, wire};
 
 /// Handler for [`TrafficClass::Consensus`](mailrook_transport::TrafficClass::Consensus).
@@ -28,21 +31,22 @@ impl Node {
     }
 }
 
-const CLOSED: &str = "the node has shut down";
-
 impl NodeRequestHandler for ConsensusRequestHandler {
     fn handle_request(
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let inner = self.0.upgrade();
         async move {
-            let inner = inner.ok_or(CLOSED)?;
+            let inner =
+                inner.ok_or_else(|| NodeRequestError::unavailable("the node has shut down"))?;
             if leader_reports::is_leader_report(&request) {
-                return inner.receive_leader_report(from, &request).await;
+                let report = LeaderReport::decode(&request)?;
+                inner.receive_leader_report(from, report);
+                return Ok(Bytes::new());
             }
-            let (shard, body) = wire::split_shard(request).map_err(|error| error.to_string())?;
+            let (shard, body) = wire::split_shard(request)?;
             match inner.group(shard) {
                 Some(group)
                     if matches!(
@@ -55,7 +59,9 @@ impl NodeRequestHandler for ConsensusRequestHandler {
                     )))
                 }
                 Some(group) => group.handle_request(from, body).await,
-                None => Err(format!("this node has no replica of group {shard}")),
+                None => Err(NodeRequestError::Unavailable(format!(
+                    "this node has no replica of group {shard}"
+                ))),
             }
         }
         .boxed()
@@ -88,10 +94,10 @@ impl NodeRequestHandler for SnapshotRequestHandler {
         &self,
         _from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let reply = match request == catch_up::PROBE {
             true => Ok(Bytes::from_static(&[catch_up::VERSION])),
-            false => Err(catch_up::PROBE_REFUSAL.to_owned()),
+            false => Err(NodeRequestError::invalid(catch_up::PROBE_REFUSAL)),
         };
         async { reply }.boxed()
     }

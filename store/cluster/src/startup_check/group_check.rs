@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use mailrook_types::ShardId;
+use thiserror::Error;
 
 use crate::{
     NodeOpenError,
@@ -61,7 +62,7 @@ pub(crate) fn check_group(
     evidence: &GroupEvidence,
     reads_all: bool,
 ) -> Result<Option<LogCompaction>, NodeOpenError> {
-    let check = || -> Result<Option<LogCompaction>, String> {
+    let check = || -> Result<Option<LogCompaction>, LogDamage> {
         check_vote(log, evidence)?;
         let kept = KeptLog::read(log, evidence)?;
         if reads_all {
@@ -73,6 +74,50 @@ pub(crate) fn check_group(
         Ok(compaction)
     };
     check().map_err(|cause| damage_error(dir, format!("group {}: {cause}", evidence.shard)))
+}
+
+/// Reason why a group's log cannot be used.
+#[derive(Debug, Error)]
+enum LogDamage {
+    #[error(transparent)]
+    Unreadable(#[from] RaftLogError),
+    #[error("the Raft log starts at entry {first}, but was only purged up to {purged_index}")]
+    MissingStart { first: u64, purged_index: u64 },
+    #[error("Raft log entry {index} differs from the entry that the database applied")]
+    Diverged { index: u64 },
+    #[error(
+        "the Raft log ends at {}, but is known to have reached {}",
+        describe_position(*end),
+        describe_position(*durable)
+    )]
+    Truncated {
+        end: Option<LogPosition>,
+        durable: Option<LogPosition>,
+    },
+    #[error(
+        "the database ends at entry {applied_index}, but the Raft log was purged up to {purged_index}"
+    )]
+    StateBehindLog {
+        applied_index: u64,
+        purged_index: u64,
+    },
+    #[error(
+        "the Raft log ends at {}, but the database has applied entry {applied_index}",
+        describe_position(*end)
+    )]
+    LogBehindState {
+        end: Option<LogPosition>,
+        applied_index: u64,
+    },
+    #[error(
+        "the Raft log's vote is out of date: the log has {}, but the hard state file has {}",
+        describe_vote(*logged),
+        describe_vote(*saved)
+    )]
+    StaleVote {
+        logged: Option<SavedVote>,
+        saved: Option<SavedVote>,
+    },
 }
 
 /// Part of a group's log that was not compacted.
@@ -87,13 +132,12 @@ struct KeptLog {
 }
 
 impl KeptLog {
-    fn read(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<KeptLog, String> {
+    fn read(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<KeptLog, LogDamage> {
         let group = log_group_id(evidence.shard);
         let record = |key| {
             log.read_record(group, key)
                 .map(|bytes| decode_log_id(&bytes))
                 .transpose()
-                .map_err(|error| error.to_string())
         };
         let purged = record(RaftLogRecordKey::LastPurged)?;
         let installing = record(RaftLogRecordKey::InstallingSnapshot)?;
@@ -105,9 +149,10 @@ impl KeptLog {
         };
         let purged_index = kept.purged_index();
         match kept.entries {
-            Some((first, _)) if first > purged_index + 1 => Err(format!(
-                "the Raft log starts at entry {first}, but was only purged up to {purged_index}"
-            )),
+            Some((first, _)) if first > purged_index + 1 => Err(LogDamage::MissingStart {
+                first,
+                purged_index,
+            }),
             _ => Ok(kept),
         }
     }
@@ -120,13 +165,13 @@ impl KeptLog {
         &self,
         log: &dyn RaftLogStore,
         applied: Option<LogId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), LogDamage> {
         let Some((_, last)) = self.entries else {
             return Ok(());
         };
         let applied_index = applied.map_or(0, |id| id.index);
         let first = self.purged_index().max(applied_index) + 1;
-        visit_entries(log, self.group, first, last, drop).map_err(|error| error.to_string())
+        Ok(visit_entries(log, self.group, first, last, drop)?)
     }
 
     /// Determines the compaction needed to discard damaged or conflicting entries that the state
@@ -136,7 +181,7 @@ impl KeptLog {
         log: &dyn RaftLogStore,
         evidence: &GroupEvidence,
         reads_all: bool,
-    ) -> Result<Option<LogCompaction>, String> {
+    ) -> Result<Option<LogCompaction>, LogDamage> {
         let (Some(applied), Some((_, last))) = (evidence.applied, self.entries) else {
             return Ok(None);
         };
@@ -159,10 +204,9 @@ impl KeptLog {
             Ok(found) if found == applied => Ok(None),
             // Discard a deposed leader's uncommitted entries, and everything after them.
             Ok(_) if self.snapshot_installed => compaction(last + 1),
-            Ok(_) => Err(format!(
-                "Raft log entry {} differs from the entry that the database applied",
-                applied.index
-            )),
+            Ok(_) => Err(LogDamage::Diverged {
+                index: applied.index,
+            }),
             Err(error) => {
                 tracing::warn!(shard = %evidence.shard, %error, "discarding a damaged part of the Raft log that the database already contains");
                 compaction(applied.index + 1)
@@ -175,14 +219,13 @@ impl KeptLog {
         &self,
         log: &dyn RaftLogStore,
         compaction: Option<LogCompaction>,
-    ) -> Result<Option<LogId>, String> {
+    ) -> Result<Option<LogId>, LogDamage> {
         match (compaction, self.entries) {
             (Some(compaction), Some((_, last))) if last < compaction.first_kept => {
                 Ok(Some(compaction.upto))
             }
             (_, Some((_, last))) if last > self.purged_index() => {
-                let id = read_log_id(log, self.group, last);
-                id.map(Some).map_err(|error| error.to_string())
+                Ok(Some(read_log_id(log, self.group, last)?))
             }
             _ => Ok(self.purged),
         }
@@ -190,50 +233,41 @@ impl KeptLog {
 
     /// Checks that the last positions in the log, the hard state file and the state store are
     /// consistent.
-    fn check_end(&self, evidence: &GroupEvidence, last: Option<LogId>) -> Result<(), String> {
+    fn check_end(&self, evidence: &GroupEvidence, last: Option<LogId>) -> Result<(), LogDamage> {
         let position = last.map(|id| log_position(&id));
         if position < evidence.hard_state.last_durable {
-            return Err(format!(
-                "the Raft log ends at {}, but is known to have reached {}",
-                describe_position(position),
-                describe_position(evidence.hard_state.last_durable)
-            ));
+            return Err(LogDamage::Truncated {
+                end: position,
+                durable: evidence.hard_state.last_durable,
+            });
         }
         let applied_index = evidence.applied.map_or(0, |id| id.index);
         let purged_index = self.purged_index();
         if applied_index < purged_index {
-            return Err(format!(
-                "the database ends at entry {applied_index}, but the Raft log was purged up to {purged_index}"
-            ));
+            return Err(LogDamage::StateBehindLog {
+                applied_index,
+                purged_index,
+            });
         }
         if applied_index > last.map_or(0, |id| id.index) && !self.snapshot_installed {
-            return Err(format!(
-                "the Raft log ends at {}, but the database has applied entry {applied_index}",
-                describe_position(position)
-            ));
+            return Err(LogDamage::LogBehindState {
+                end: position,
+                applied_index,
+            });
         }
         Ok(())
     }
 }
 
-fn check_vote(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<(), String> {
+fn check_vote(log: &dyn RaftLogStore, evidence: &GroupEvidence) -> Result<(), LogDamage> {
     let bytes = log.read_record(log_group_id(evidence.shard), RaftLogRecordKey::Vote);
-    let vote = bytes
-        .map(|bytes| decode_vote(&bytes))
-        .transpose()
-        .map_err(|error| error.to_string())?;
+    let vote = bytes.map(|bytes| decode_vote(&bytes)).transpose()?;
     let vote = vote.map(|vote| to_saved_vote(&vote));
     if vote < evidence.hard_state.vote {
-        let term = |vote: Option<SavedVote>| {
-            vote.map_or("none".into(), |vote| {
-                format!("a vote in term {}", vote.term)
-            })
-        };
-        return Err(format!(
-            "the Raft log's vote is out of date: the log has {}, but the hard state file has {}",
-            term(vote),
-            term(evidence.hard_state.vote)
-        ));
+        return Err(LogDamage::StaleVote {
+            logged: vote,
+            saved: evidence.hard_state.vote,
+        });
     }
     Ok(())
 }
@@ -246,6 +280,12 @@ fn read_log_id(log: &dyn RaftLogStore, group: u64, index: u64) -> Result<LogId, 
         .pop()
         .ok_or_else(missing)?;
     Ok(decode_entry(encoded)?.log_id)
+}
+
+fn describe_vote(vote: Option<SavedVote>) -> String {
+    vote.map_or("none".into(), |vote| {
+        format!("a vote in term {}", vote.term)
+    })
 }
 
 fn describe_position(position: Option<LogPosition>) -> String {

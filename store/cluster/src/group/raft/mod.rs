@@ -12,6 +12,7 @@ mod leases;
 mod log_cache;
 mod log_clock;
 mod membership;
+pub(crate) mod peer_calls;
 mod peer_contact_gate;
 mod raft_group;
 mod read_barrier;

@@ -113,9 +113,8 @@ pub(crate) struct RaftGroup {
     pub(super) replica_state: Arc<ReplicaState>,
     pub(super) network: Arc<dyn ClusterNetwork>,
     /// Time of the last snapshot request sent to the leader because the disk was full, and the
-    /// backoff until the next one.
-    pub(super) snapshot_request:
-        parking_lot::Mutex<Option<(tokio::time::Instant, std::time::Duration)>>,
+    /// number of such requests before it.
+    pub(super) snapshot_request: parking_lot::Mutex<Option<(tokio::time::Instant, u32)>>,
     /// Held while a snapshot is being received. Contains the replica's position at startup or after
     /// the last transfer, until log replication has advanced past it.
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,

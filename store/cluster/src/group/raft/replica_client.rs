@@ -9,7 +9,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Call, NodeId, ShardId};
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -23,12 +23,13 @@ use openraft::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
+    peer_calls,
     replica_state::ReplicaState,
     sender_check::stop_stale_replica,
     snapshot::SnapshotSource,
     snapshot_sender::SnapshotSender,
     types::{LogId, RaftTypes, Snapshot, Vote},
-    wire::{self, RaftRequest, RaftResponse, WireAppendResult},
+    wire::{self, RaftResponse, WireAppendResult},
 };
 use crate::FaultInjection;
 
@@ -96,6 +97,15 @@ type AppendResponseStream<'s> =
     BoxStream<'s, Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>>>;
 
 impl ReplicaClient {
+    async fn call<T>(
+        &self,
+        call: Call<Bytes, RaftResponse, T>,
+        option: &RPCOption,
+    ) -> Result<T, RPCError<RaftTypes>> {
+        let response = self.send_request(call.request, option).await?;
+        call.decoder.decode(response).map_err(network_error)
+    }
+
     async fn send_request(
         &self,
         request: Bytes,
@@ -112,28 +122,6 @@ impl ReplicaClient {
                 Err(self.factory.stale_replica_error(self.to, recoveries))
             }
             response => Ok(response),
-        }
-    }
-
-    async fn request_vote(
-        &self,
-        request: &RaftRequest,
-        option: &RPCOption,
-    ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
-        match self
-            .send_request(wire::encode_request(self.factory.shard, request), option)
-            .await?
-        {
-            RaftResponse::Vote {
-                vote,
-                granted,
-                last,
-            } => Ok(VoteResponse::new(
-                Vote::from(vote),
-                last.map(LogId::from),
-                granted,
-            )),
-            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -169,10 +157,6 @@ impl ReplicaClient {
         };
         Ok(stream::unfold(responses, AppendResponses::next).boxed())
     }
-}
-
-fn unexpected_reply(response: &RaftResponse) -> RPCError<RaftTypes> {
-    network_error(format!("unexpected response: {response:?}"))
 }
 
 /// Forwards requests to the stream until either side closes. The stream's flow control limits the
@@ -279,24 +263,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>> {
-        match self
-            .send_request(wire::encode_append(self.factory.shard, &request), &option)
-            .await?
-        {
-            RaftResponse::Appended(WireAppendResult::WholeRequest) => {
-                Ok(AppendEntriesResponse::Success)
-            }
-            RaftResponse::Appended(WireAppendResult::UpTo(to)) => {
-                Ok(AppendEntriesResponse::PartialSuccess(to.map(LogId::from)))
-            }
-            RaftResponse::Appended(WireAppendResult::Conflict(_)) => {
-                Ok(AppendEntriesResponse::Conflict)
-            }
-            RaftResponse::Appended(WireAppendResult::HigherVote(vote)) => {
-                Ok(AppendEntriesResponse::HigherVote(vote.into()))
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = peer_calls::append_entries(self.factory.shard, &request);
+        self.call(call, &option).await
     }
 
     fn stream_append<'s, S>(
@@ -326,11 +294,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         request: VoteRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
-        self.request_vote(
-            &RaftRequest::Vote(wire::vote_request_to_wire(&request)),
-            &option,
-        )
-        .await
+        let call = peer_calls::vote(self.factory.shard, &request);
+        self.call(call, &option).await
     }
 
     async fn pre_vote(
@@ -338,11 +303,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         request: VoteRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
-        self.request_vote(
-            &RaftRequest::PreVote(wire::vote_request_to_wire(&request)),
-            &option,
-        )
-        .await
+        let call = peer_calls::pre_vote(self.factory.shard, &request);
+        self.call(call, &option).await
     }
 
     async fn full_snapshot(
@@ -368,11 +330,8 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         request: TransferLeaderRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes>, RPCError<RaftTypes>> {
-        let request = wire::encode_request(self.factory.shard, &wire::transfer_to_wire(&request));
-        match self.send_request(request, &option).await? {
-            RaftResponse::TransferAccepted => Ok(Ok(())),
-            other => Err(unexpected_reply(&other)),
-        }
+        let call = peer_calls::transfer_leader(self.factory.shard, &request);
+        self.call(call, &option).await.map(Ok)
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use mailrook_transport::{NodeChannel, NodeName, TrafficClass};
+use mailrook_pacing::Backoff;
+use mailrook_transport::{NodeChannel, NodeName, NodeRequestError, TrafficClass};
 use mailrook_types::NodeId;
 use openraft::{
     EntryPayload,
@@ -32,11 +33,15 @@ const SNAPSHOT_REQUEST_RETRY_MAX: Duration = Duration::from_secs(60);
 
 impl RaftGroup {
     /// Handles a request from another replica. Errors are returned to the sender.
-    pub(crate) async fn handle_request(&self, from: NodeId, body: Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn handle_request(
+        &self,
+        from: NodeId,
+        body: Bytes,
+    ) -> Result<Bytes, NodeRequestError> {
         self.replica_state
             .check_running()
-            .map_err(|error| error.to_string())?;
-        let (request, rest) = wire::decode_request(&body).map_err(|error| error.to_string())?;
+            .map_err(NodeRequestError::unavailable)?;
+        let (request, rest) = wire::decode_request(&body)?;
         let sender_check = match &request {
             RaftRequest::Append { vote, .. } | RaftRequest::TransferLeader { from: vote, .. } => {
                 self.check_sender(from, *vote, true)
@@ -51,7 +56,7 @@ impl RaftGroup {
             Err(SenderRejection::StaleSender { recoveries }) => {
                 RaftResponse::StaleSender { recoveries }
             }
-            Err(rejection) => return Err(rejection.to_string()),
+            Err(rejection) => return Err(NodeRequestError::refused(rejection)),
         };
         Ok(wire::encode_response(&response))
     }
@@ -60,21 +65,19 @@ impl RaftGroup {
         &self,
         request: RaftRequest,
         rest: Bytes,
-    ) -> Result<RaftResponse, String> {
-        let stopped = |error: &dyn std::fmt::Display| error.to_string();
+    ) -> Result<RaftResponse, NodeRequestError> {
         match request {
             append @ RaftRequest::Append { .. } => {
-                let request = self.accept_append(append, rest);
-                let request = request.map_err(|error| stopped(&error))?;
+                let request = self.accept_append(append, rest)?;
                 let response = self.raft.append_entries(request).await;
                 Ok(wire::append_response_to_wire(
-                    &response.map_err(|error| stopped(&error))?,
+                    &response.map_err(NodeRequestError::unavailable)?,
                 ))
             }
             RaftRequest::Vote(request) => {
                 let response = self.raft.vote(wire::vote_request_from_wire(request)).await;
                 Ok(wire::vote_response_to_wire(
-                    &response.map_err(|error| stopped(&error))?,
+                    &response.map_err(NodeRequestError::unavailable)?,
                 ))
             }
             RaftRequest::PreVote(request) => {
@@ -84,32 +87,34 @@ impl RaftGroup {
                     .pre_vote(wire::vote_request_from_wire(request))
                     .await;
                 Ok(wire::vote_response_to_wire(
-                    &response.map_err(|error| stopped(&error))?,
+                    &response.map_err(NodeRequestError::unavailable)?,
                 ))
             }
-            RaftRequest::CanLead => Err(
-                "misrouted request: it must be handled by the node, not by a replica".to_owned(),
-            ),
+            RaftRequest::CanLead => Err(NodeRequestError::invalid(
+                "misrouted request: it must be handled by the node, not by a replica",
+            )),
             RaftRequest::CompactLog => {
                 let state = Arc::clone(&self.state);
                 let flushed = run_blocking(move || state.flush()).await;
                 flushed
-                    .map_err(|error| stopped(&error))?
-                    .map_err(|error| stopped(&error))?;
+                    .map_err(NodeRequestError::unavailable)?
+                    .map_err(NodeRequestError::unavailable)?;
                 self.compact_log();
                 Ok(RaftResponse::CompactingLog)
             }
             RaftRequest::TransferLeader { to, .. }
                 if to == self.network.node_id().0 && !self.may_lead() =>
             {
-                Err("this replica has not caught up yet".to_owned())
+                Err(NodeRequestError::unavailable(
+                    "this replica has not caught up yet",
+                ))
             }
             RaftRequest::TransferLeader { from, to, last } => {
                 let request = TransferLeaderRequest::new(from.into(), to, last.map(LogId::from));
                 let response = self.raft.handle_transfer_leader(request).await;
-                match response.map_err(|error| stopped(&error))? {
+                match response.map_err(NodeRequestError::unavailable)? {
                     Ok(()) => Ok(RaftResponse::TransferAccepted),
-                    Err(refused) => Err(stopped(&refused)),
+                    Err(refused) => Err(NodeRequestError::refused(refused)),
                 }
             }
         }
@@ -138,15 +143,16 @@ impl RaftGroup {
     /// entire state may be smaller than this replica's.
     fn request_snapshot(&self, leader: NodeId) {
         let mut last_request = self.snapshot_request.lock();
-        let delay = match *last_request {
-            Some((at, delay)) if at.elapsed() < delay => return,
-            Some((at, delay)) if at.elapsed() < 2 * SNAPSHOT_REQUEST_RETRY_MAX => {
-                (delay * 2).min(SNAPSHOT_REQUEST_RETRY_MAX)
+        let backoff = Backoff::new(SNAPSHOT_REQUEST_RETRY_MIN, SNAPSHOT_REQUEST_RETRY_MAX);
+        let retries = match *last_request {
+            Some((at, retries)) if at.elapsed() < backoff.delay(retries) => return,
+            Some((at, retries)) if at.elapsed() < 2 * SNAPSHOT_REQUEST_RETRY_MAX => {
+                retries.saturating_add(1)
             }
             // Space was available in the meantime, so reset the backoff.
-            _ => SNAPSHOT_REQUEST_RETRY_MIN,
+            _ => 0,
         };
-        *last_request = Some((Instant::now(), delay));
+        *last_request = Some((Instant::now(), retries));
         let request = wire::encode_request(self.shard, &RaftRequest::CompactLog);
         let deadline = Instant::now() + SNAPSHOT_REQUEST_RETRY_MAX;
         let call = self
@@ -254,6 +260,16 @@ enum EntryStreamError {
     /// The disk is full. The leader resends the entries until there is space.
     #[error(transparent)]
     NoRoom(#[from] GroupError),
+}
+
+impl From<EntryStreamError> for NodeRequestError {
+    fn from(error: EntryStreamError) -> NodeRequestError {
+        match error {
+            EntryStreamError::Wire(error) => error.into(),
+            EntryStreamError::NotAdmitted(rejection) => NodeRequestError::refused(rejection),
+            EntryStreamError::NoRoom(error) => NodeRequestError::unavailable(error),
+        }
+    }
 }
 
 /// Incoming append requests of a stream.

@@ -13,6 +13,7 @@
 //! are stored by digest, so a later offer of the same file does not transfer it again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use mailrook_types::ReplyDecoder;
 use serde::{Deserialize, Serialize};
 
 use super::wire::{WireLogId, WireVote};
@@ -57,6 +58,13 @@ pub(super) enum SnapshotReply {
     /// The snapshot was not installed. Carries the reason.
     Failed(String),
 }
+
+/// Decoder for the receiver's last reply.
+pub(super) const INSTALLED: ReplyDecoder<SnapshotReply, WireVote> =
+    ReplyDecoder::new("snapshot_files", |reply| match reply {
+        SnapshotReply::Installed(vote) => Some(vote),
+        _ => None,
+    });
 
 /// Encodes a chunk of a file, given by its index in the offer.
 pub(super) fn encode_chunk(file: u32, bytes: &[u8]) -> Bytes {

@@ -15,6 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use mailrook_kv::encode;
+use mailrook_pacing::Backoff;
 use mailrook_transport::{NodeChannel, NodeName, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
 use openraft::error::{NetworkError, StreamingError, Unreachable};
@@ -27,7 +28,8 @@ use super::{
     replica_client::ReplicaClientFactory,
     snapshot::SnapshotSource,
     snapshot_protocol::{
-        CHUNK_BYTES, MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply, encode_chunk,
+        CHUNK_BYTES, INSTALLED, MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply,
+        encode_chunk,
     },
     types::{RaftTypes, SnapshotMeta, Vote},
     wire::{self, WireLogId},
@@ -58,7 +60,7 @@ pub(crate) struct SnapshotSender {
 
 /// Replicas that refused their last snapshot, with the time of the next offer and the current
 /// backoff.
-type Refusals = HashMap<(ShardId, NodeId), (Instant, Duration)>;
+type Refusals = HashMap<(ShardId, NodeId), (Instant, Backoff)>;
 
 /// Initial backoff after a replica refuses a snapshot, for example for lack of space. It grows up
 /// to the maximum, because each offer creates a checkpoint.
@@ -207,11 +209,12 @@ impl SnapshotSender {
             refused.remove(&receiver);
             return;
         }
-        let before = refused
+        let first = Backoff::new(OFFER_RETRY_MIN, OFFER_RETRY_MAX);
+        let mut backoff = refused
             .get(&receiver)
-            .map_or(Duration::ZERO, |(_, delay)| *delay);
-        let delay = (before * 2).clamp(OFFER_RETRY_MIN, OFFER_RETRY_MAX);
-        refused.insert(receiver, (Instant::now() + delay, delay));
+            .map_or(first, |(_, backoff)| *backoff);
+        let retry_at = Instant::now() + backoff.next_delay();
+        refused.insert(receiver, (retry_at, backoff));
     }
 }
 
@@ -312,13 +315,15 @@ async fn receive_reply(stream: &mut NodeChannel) -> io::Result<SnapshotReply> {
         .await
         .map_err(|_| io::Error::other("timed out waiting for the receiver"))?
         .ok_or_else(|| io::Error::other("connection lost"))?;
-    wire::decode_response(&item).map_err(io::Error::other)
+    match wire::decode_response(&item).map_err(io::Error::other)? {
+        SnapshotReply::Failed(cause) => Err(io::Error::other(SnapshotRefused(cause))),
+        reply => Ok(reply),
+    }
 }
 
-fn installed_vote(answer: SnapshotReply) -> io::Result<Vote> {
-    match answer {
-        SnapshotReply::Installed(vote) => Ok(vote.into()),
-        SnapshotReply::Failed(cause) => Err(io::Error::other(SnapshotRefused(cause))),
-        SnapshotReply::Missing(_) => Err(io::Error::other("unexpected reply from the receiver")),
-    }
+fn installed_vote(reply: SnapshotReply) -> io::Result<Vote> {
+    INSTALLED
+        .decode(reply)
+        .map(Vote::from)
+        .map_err(io::Error::other)
 }

@@ -14,6 +14,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use mailrook_kv::{decode, encode};
+use mailrook_transport::NodeRequestError;
 use mailrook_types::ShardId;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest,
@@ -33,6 +34,12 @@ const PREFIX_BYTES: usize = 5;
 #[derive(Debug, Error)]
 #[error("malformed message from a peer: {0}")]
 pub(crate) struct WireError(String);
+
+impl From<WireError> for NodeRequestError {
+    fn from(error: WireError) -> NodeRequestError {
+        NodeRequestError::invalid(error)
+    }
+}
 
 fn unreadable(what: impl ToString) -> WireError {
     WireError(what.to_string())

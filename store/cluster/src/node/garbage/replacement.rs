@@ -11,9 +11,9 @@ use futures::future::join_all;
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
-    ConsensusGroup, RaftRole, ScrubPeers, ScrubRequest, ScrubResponse,
+    ConsensusGroup, RaftRole, ScrubPeers,
     group::raft::{RaftGroup, catch_up::SpaceShortage},
-    node::NodeInner,
+    node::{NodeInner, scrub::peer_calls},
 };
 
 /// Stop cause that marks a replica for replacement.
@@ -69,21 +69,17 @@ async fn are_others_fit(
     shortage: &SpaceShortage,
     peers: &dyn ScrubPeers,
 ) -> bool {
-    let request = ScrubRequest::ConfirmIntact {
-        shard,
-        age_ms: SCRUB_AGE_MAX.as_secs() * 1_000,
-        index: shortage.index,
-    };
+    let call = peer_calls::confirm_intact(shard, SCRUB_AGE_MAX.as_secs() * 1_000, shortage.index);
     let mut others = shortage.voters.clone();
     others.retain(|voter| *voter != own.0);
     if others.len() < OTHER_VOTERS_MIN {
         return false;
     }
     let calls: Vec<_> = (others.into_iter())
-        .map(|voter| peers.call(NodeId(voter), request.clone()))
+        .map(|voter| peer_calls::send(peers, NodeId(voter), call.clone()))
         .collect();
     let responses = join_all(calls).await;
-    (responses.iter()).all(|response| *response == Some(ScrubResponse::Confirmed))
+    (responses.iter()).all(|response| *response == Some(true))
 }
 
 #[cfg(test)]

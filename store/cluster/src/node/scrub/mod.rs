@@ -5,6 +5,7 @@
 //! reads) of the replica with the highest priority.
 
 mod pacer;
+pub(super) mod peer_calls;
 mod progress;
 mod repair;
 

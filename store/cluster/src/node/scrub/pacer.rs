@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_pacing::BytePacer;
+
 /// Duration of one scrub slice (a batch of reads), during which obsolete files are retained and
 /// other scrub work waits.
 const SLICE_DURATION: Duration = Duration::from_secs(15);
@@ -17,18 +19,22 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Rate limiter for the reader thread.
 pub(super) struct Pacer {
-    /// Read rate limit; zero for no limit.
-    bytes_per_second: u64,
+    rate: BytePacer,
     started_at: Instant,
     pub(super) read_bytes: u64,
     paced_bytes: u64,
 }
 
 impl Pacer {
+    /// Starts a slice. A rate of zero means no limit.
     pub(super) fn new(bytes_per_second: u64) -> Pacer {
+        let started_at = Instant::now();
+        let rate = BytePacer::new(Some(bytes_per_second)).with_burst(SLICE_DURATION);
+        // Start the budget here, so that the time spent reading counts towards it.
+        rate.charge(0);
         Pacer {
-            bytes_per_second,
-            started_at: Instant::now(),
+            rate,
+            started_at,
             read_bytes: 0,
             paced_bytes: 0,
         }
@@ -45,9 +51,9 @@ impl Pacer {
         if self.read_bytes - self.paced_bytes < STEP_BYTES {
             return ControlFlow::Continue(());
         }
+        let delay = self.rate.charge(self.read_bytes - self.paced_bytes).end;
+        let due = self.started_at.elapsed() + delay;
         self.paced_bytes = self.read_bytes;
-        let due_ms = (self.read_bytes * 1000).checked_div(self.bytes_per_second);
-        let due = Duration::from_millis(due_ms.unwrap_or(0));
         while !is_cancelled() {
             let elapsed = self.started_at.elapsed();
             if elapsed < due {

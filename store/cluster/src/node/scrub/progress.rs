@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_pacing::Backoff;
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -23,9 +24,8 @@ use crate::{
 /// startup or a transfer.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(600);
 
-/// Bounds of the exponential backoff for retrying a repair or a failed read.
-const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
+/// Backoff for retrying a repair or a failed read.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// Persistent scrub state of a replica. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,26 +86,29 @@ fn record_path(folder: &Path) -> PathBuf {
     folder.with_file_name("scrub.json")
 }
 
-/// Exponential backoff.
+/// Time of the next attempt after consecutive failures.
 #[derive(Default)]
-pub(super) struct Backoff(Option<(Instant, Duration)>);
+pub(super) struct RetryTimer {
+    failures: u32,
+    retry_at: Option<Instant>,
+}
 
-impl Backoff {
+impl RetryTimer {
     pub(super) fn is_over(&self) -> bool {
-        self.0.is_none_or(|(since, delay)| since.elapsed() >= delay)
+        self.retry_at.is_none_or(|at| Instant::now() >= at)
     }
 
     pub(super) fn extend(&mut self) {
-        let delay = self.0.map_or(RETRY_DELAY_MIN, |(_, delay)| delay * 2);
-        self.0 = Some((Instant::now(), delay.min(RETRY_DELAY_MAX)));
+        self.retry_at = Some(Instant::now() + RETRY.delay(self.failures));
+        self.failures = self.failures.saturating_add(1);
     }
 }
 
 /// State of a replica's scrub.
 pub(super) struct ScrubProgress {
     pub(super) record: ScrubRecord,
-    pub(super) read_backoff: Backoff,
-    pub(super) repair_backoff: Backoff,
+    pub(super) read_backoff: RetryTimer,
+    pub(super) repair_backoff: RetryTimer,
     /// Time at which this process learned of the file damage.
     pub(super) damaged_at: Instant,
     /// True if the last repair attempt found too little disk space for a new replica.
@@ -125,8 +128,8 @@ impl ScrubProgress {
     pub(super) fn new(record: ScrubRecord) -> ScrubProgress {
         ScrubProgress {
             record,
-            read_backoff: Backoff::default(),
-            repair_backoff: Backoff::default(),
+            read_backoff: RetryTimer::default(),
+            repair_backoff: RetryTimer::default(),
             damaged_at: Instant::now(),
             lacks_room: false,
             loaded_at: Instant::now(),
@@ -140,7 +143,7 @@ impl ScrubProgress {
     /// Requests a new pass from the beginning.
     pub(super) fn request(&mut self) {
         self.is_requested = true;
-        self.read_backoff = Backoff::default();
+        self.read_backoff = RetryTimer::default();
     }
 
     /// Requests a pass with priority over other replicas, unless a pass is already in progress.
@@ -185,9 +188,9 @@ impl ScrubProgress {
 
     /// Records the result of a slice.
     pub(super) fn end_slice(&mut self, slice: ScrubSlice) {
-        self.read_backoff = Backoff::default();
+        self.read_backoff = RetryTimer::default();
         if !slice.chunks.is_empty() {
-            self.repair_backoff = Backoff::default();
+            self.repair_backoff = RetryTimer::default();
         }
         let chunks = &mut self.record.chunks;
         chunks.retain(|known| slice.chunks.iter().all(|chunk| chunk.key != known.key));
@@ -225,7 +228,7 @@ impl ScrubProgress {
                     return;
                 }
                 self.record.chunks.push(chunk);
-                self.repair_backoff = Backoff::default();
+                self.repair_backoff = RetryTimer::default();
             }
             Damage::Table(_) if self.record.file_damage.is_some() => return,
             Damage::Table(cause) => self.record_file_damage(cause),
@@ -242,7 +245,7 @@ impl ScrubProgress {
         if let Some(pass) = &mut self.record.pass {
             pass.has_file_damage = true;
         }
-        self.repair_backoff = Backoff::default();
+        self.repair_backoff = RetryTimer::default();
     }
 
     /// True if the replica has no known damage and was read in full within `age`. Otherwise

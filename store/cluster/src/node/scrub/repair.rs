@@ -18,7 +18,7 @@ use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{ScrubbedReplica, Scrubber, progress::ScrubProgress};
+use super::{ScrubbedReplica, Scrubber, peer_calls, progress::ScrubProgress};
 use crate::{
     ConsensusGroup, GroupStatus,
     group::raft::RaftGroup,
@@ -234,19 +234,15 @@ impl Scrubber {
         if rewritten != ChunkRewrite::Unreadable {
             return Ok(rewritten);
         }
-        let request = ScrubRequest::Chunk {
-            shard: group.shard(),
-            key: key.to_vec(),
-            index: group.state().applied_index(),
-        };
+        let call = peer_calls::chunk(group.shard(), key.to_vec(), group.state().applied_index());
         for donor in donors.clone() {
-            match self.peers.call(donor, request.clone()).await {
-                Some(ScrubResponse::Chunk { index, value }) => {
+            match peer_calls::send(&*self.peers, donor, call.clone()).await {
+                Some(Some((index, value))) => {
                     if wait_for_entry(group, index).await? {
                         return rewrite(Some(value)).await;
                     }
                 }
-                Some(_) => {}
+                Some(None) => {}
                 None => donors.retain(|node| *node != donor),
             }
         }
@@ -260,21 +256,16 @@ impl Scrubber {
         if status.voters.len() < VOTERS_MIN || status.changing {
             return false;
         }
-        let request = ScrubRequest::ConfirmIntact {
-            shard: status.shard,
-            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
-            index: status.applied_index,
-        };
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let call = peer_calls::confirm_intact(status.shard, age_ms, status.applied_index);
         let others = self.other_voters(&status);
         let calls: Vec<_> = others
             .iter()
-            .map(|node| self.peers.call(*node, request.clone()))
+            .map(|node| peer_calls::send(&*self.peers, *node, call.clone()))
             .collect();
         let responses = join_all(calls).await;
         let now = group.status();
-        responses
-            .iter()
-            .all(|response| *response == Some(ScrubResponse::Confirmed))
+        responses.iter().all(|response| *response == Some(true))
             && now.voters == status.voters
             && !now.changing
     }

@@ -59,7 +59,10 @@ async fn requests_in_the_name_of_another_node_are_refused() {
         }),
     ] {
         let refused = group.handle_request(from, body).await.unwrap_err();
-        assert!(refused.contains("on behalf of another node"), "{refused}");
+        assert!(
+            refused.to_string().contains("on behalf of another node"),
+            "{refused}"
+        );
     }
     assert_eq!(cluster.group(asked, ONE).status().term, term);
     assert_eq!(cluster.leader(ONE).await, leader);

@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_test_network::MemoryNetworkHub;
-use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -43,8 +43,8 @@ impl NodeRequestHandler for RejectingHandler {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
-        async { Err("nobody answers this".to_owned()) }.boxed()
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        async { Err(NodeRequestError::invalid("nobody answers this")) }.boxed()
     }
 
     fn handle_stream(
@@ -152,9 +152,9 @@ impl NodeRequestHandler for BreakingSnapshotHandler {
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         if self.breaks.refuses_probe.load(Ordering::Relaxed) {
-            return async { Err("snapshots come as streams".to_owned()) }.boxed();
+            return async { Err(NodeRequestError::invalid("snapshots come as streams")) }.boxed();
         }
         self.inner.handle_request(from, request)
     }
@@ -199,7 +199,7 @@ impl NodeRequestHandler for CountingHandler {
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let ask = wire::split_shard(request.clone())
             .map(|(shard, body)| (shard, wire::decode_request(&body)));
         match ask {

@@ -70,7 +70,7 @@ fn broken() -> io::Error {
     io::Error::other("connection lost")
 }
 
-/// Error for a message that is not a valid response to the last request.
-pub(super) fn out_of_turn() -> io::Error {
-    io::Error::other("unexpected message from the peer")
+/// Error for a reply that refers to ranges or records that were not requested.
+pub(super) fn out_of_range() -> io::Error {
+    io::Error::other("protocol violation by the peer: the reply is outside the requested range")
 }

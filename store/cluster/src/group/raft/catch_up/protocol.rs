@@ -19,6 +19,7 @@
 use std::ops::ControlFlow;
 
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
+use mailrook_types::{ReplyDecoder, calls};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -74,6 +75,39 @@ pub(super) enum ReplicaMessage {
     /// Reports that the state was installed, and carries the replica's vote.
     Installed(WireVote),
     Failed(String),
+}
+
+/// Decoder for the leader's first message.
+pub(super) const OFFER: ReplyDecoder<LeaderMessage, Offer> =
+    ReplyDecoder::new("catch_up", |message| match message {
+        LeaderMessage::Offer(offer) => Some(offer),
+        _ => None,
+    });
+
+calls! {
+    ReplicaMessage => LeaderMessage;
+
+    /// Compares ranges. Returns true for each one that differs.
+    pub(super) fn compare(
+        space: WireSpace,
+        start: ByteBuf,
+        ranges: Vec<(ByteBuf, RangeDigest)>,
+    ) -> Vec<bool> {
+        ReplicaMessage::Compare { space, start, ranges };
+        LeaderMessage::Compared(differs) => differs,
+    }
+
+    /// Fetches patches for the first one or more of `ranges`.
+    pub(super) fn fetch(space: WireSpace, ranges: Vec<RangeListing>) -> Vec<Patch> {
+        ReplicaMessage::Fetch { space, ranges };
+        LeaderMessage::Patches(patches) if !patches.is_empty() => patches,
+    }
+
+    /// Fetches the first one or more of the `wanted` bodies.
+    pub(super) fn bodies(wanted: Vec<(ByteBuf, Option<RecordHash>)>) -> Vec<BodyAnswer> {
+        ReplicaMessage::Bodies(wanted);
+        LeaderMessage::Bodies(answers) if !answers.is_empty() => answers,
+    }
 }
 
 /// Description of the leader's checkpoint.

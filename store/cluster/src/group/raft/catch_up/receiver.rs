@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::{
     CatchUpStatus, SpaceShortage,
-    channel::{CatchUpChannel, out_of_turn},
-    protocol::{LeaderMessage, Offer, ReplicaMessage},
+    channel::CatchUpChannel,
+    protocol::{LeaderMessage, OFFER, Offer, ReplicaMessage},
     reconciler::Reconciler,
 };
 use crate::{
@@ -101,9 +101,8 @@ impl RaftGroup {
             .unless_stopped(channel.receive::<LeaderMessage>())
             .await?
         {
-            (LeaderMessage::Offer(offer), _) => offer,
             (LeaderMessage::Failed(cause), _) => return Err(io::Error::other(cause)),
-            _ => return Err(out_of_turn()),
+            (message, _) => OFFER.decode(message).map_err(io::Error::other)?,
         };
         let meta = self.check_offer(from, &offer.snapshot).await?;
         // If the offer is not newer, the acknowledgement of an earlier transfer was lost, and

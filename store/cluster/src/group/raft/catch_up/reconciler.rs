@@ -9,15 +9,16 @@
 use std::{collections::VecDeque, io, mem, ops::ControlFlow, sync::Arc};
 
 use mailrook_kv::{BodyKeyDecoder, KeySpace, KvError, KvWriteBatch};
+use mailrook_types::Call;
 use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
 use super::{
-    channel::{CatchUpChannel, out_of_turn},
+    channel::{CatchUpChannel, out_of_range},
     progress::CatchUpProgress,
     protocol::{
-        BodyAnswer, KEY_END, LeaderMessage, RangeDigest, RangeListing, RecordHash, RecordHasher,
-        RecordId, ReplicaMessage, WireSpace,
+        self, BodyAnswer, KEY_END, LeaderMessage, RangeDigest, RangeListing, RecordHash,
+        RecordHasher, RecordId, ReplicaMessage, WireSpace,
     },
     traffic::CatchUpTraffic,
 };
@@ -95,15 +96,13 @@ impl Reconciler<'_> {
             let (ranges, read_bytes) = page.await?;
             self.traffic.pace(0, read_bytes).await;
             let digest = |range: &Range| (ByteBuf::from(range.end.clone()), range.digest);
-            let request = ReplicaMessage::Compare {
-                space,
-                start: ByteBuf::from(start),
-                ranges: ranges.iter().map(digest).collect(),
-            };
-            let differs = match self.request(&request).await? {
-                LeaderMessage::Compared(differs) if differs.len() == ranges.len() => differs,
-                _ => return Err(out_of_turn()),
-            };
+            let digests = ranges.iter().map(digest).collect();
+            let differs = self
+                .call(protocol::compare(space, ByteBuf::from(start), digests))
+                .await?;
+            if differs.len() != ranges.len() {
+                return Err(out_of_range());
+            }
             start = ranges
                 .last()
                 .map_or(KEY_END.to_vec(), |last| last.end.clone());
@@ -134,17 +133,13 @@ impl Reconciler<'_> {
         count: usize,
     ) -> io::Result<bool> {
         let ranges = queue.iter().take(count).map(Range::listing).collect();
-        let request = ReplicaMessage::Fetch { space, ranges };
-        let patches = match self.request(&request).await? {
-            LeaderMessage::Patches(patches) if !patches.is_empty() => patches,
-            _ => return Err(out_of_turn()),
-        };
+        let patches = self.call(protocol::fetch(space, ranges)).await?;
         let (mut changes, mut expected, mut is_cut) = (Vec::<Change>::new(), Vec::new(), false);
         for patch in patches {
-            let mut range = queue.pop_front().ok_or_else(out_of_turn)?;
+            let mut range = queue.pop_front().ok_or_else(out_of_range)?;
             let end = patch.end.into_vec();
             if is_cut || end <= range.start || end > range.end {
-                return Err(out_of_turn());
+                return Err(out_of_range());
             }
             let is_replaced = |key: &[u8]| {
                 let found = (patch.records).binary_search_by(|(new, _)| new.as_slice().cmp(key));
@@ -152,7 +147,7 @@ impl Reconciler<'_> {
             };
             let mut removals = Vec::new();
             for position in &patch.unmatched {
-                let (key, _) = (range.records.get(*position as usize)).ok_or_else(out_of_turn)?;
+                let (key, _) = (range.records.get(*position as usize)).ok_or_else(out_of_range)?;
                 if *key < end && !is_replaced(key) {
                     removals.push((key.clone(), None));
                 }
@@ -250,16 +245,12 @@ impl Reconciler<'_> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        match self
-            .request(&ReplicaMessage::Bodies(wanted.clone()))
-            .await?
-        {
-            LeaderMessage::Bodies(answers) if (1..=wanted.len()).contains(&answers.len()) => {
-                wanted.drain(..answers.len());
-                Ok(answers)
-            }
-            _ => Err(out_of_turn()),
+        let answers = self.call(protocol::bodies(wanted.clone())).await?;
+        if answers.len() > wanted.len() {
+            return Err(out_of_range());
         }
+        wanted.drain(..answers.len());
+        Ok(answers)
     }
 
     /// Reads patched ranges again, and compares them with the leader's digests.
@@ -292,6 +283,11 @@ impl Reconciler<'_> {
         let records = verified.await?.ok_or_else(differs)?;
         self.progress.advance(records, 0);
         Ok(())
+    }
+
+    async fn call<T>(&mut self, call: Call<ReplicaMessage, LeaderMessage, T>) -> io::Result<T> {
+        let reply = self.request(&call.request).await?;
+        call.decoder.decode(reply).map_err(io::Error::other)
     }
 
     async fn request(&mut self, request: &ReplicaMessage) -> io::Result<LeaderMessage> {

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_pacing::BytePacer;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,9 +17,7 @@ const READ_BYTES_PER_SENT: usize = 4;
 
 /// Inbound and outbound catch-up traffic of a node.
 pub(crate) struct CatchUpTraffic {
-    bytes_per_second: u64,
-    /// Time until which further work must wait to stay within the rate limit.
-    paid_at: Mutex<Instant>,
+    rate: BytePacer,
     /// Time at which catch-ups resume after pausing in favor of mail traffic.
     resume_at: Mutex<Instant>,
     received_bytes: AtomicU64,
@@ -27,8 +26,7 @@ pub(crate) struct CatchUpTraffic {
 impl CatchUpTraffic {
     pub(crate) fn new(bytes_per_second: u64) -> CatchUpTraffic {
         CatchUpTraffic {
-            bytes_per_second: bytes_per_second.max(1),
-            paid_at: Mutex::new(Instant::now()),
+            rate: BytePacer::new(Some(bytes_per_second.max(1))),
             resume_at: Mutex::new(Instant::now()),
             received_bytes: AtomicU64::new(0),
         }
@@ -38,17 +36,7 @@ impl CatchUpTraffic {
     /// Waiting for this work as well would make the sender's and receiver's delays add up.
     pub(crate) async fn pace(&self, transferred_bytes: usize, read_bytes: usize) {
         let bytes = transferred_bytes + read_bytes / READ_BYTES_PER_SENT;
-        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-        let now = Instant::now();
-        let start = {
-            let mut paid_at = self.paid_at.lock();
-            let start = now.max(*paid_at);
-            *paid_at = start + cost;
-            start
-        };
-        if start > now {
-            tokio::time::sleep_until(start).await;
-        }
+        self.rate.admit(bytes as u64).await;
     }
 
     /// Pauses after work that competed with mail traffic. The pauses of concurrent transfers are
