@@ -7,17 +7,14 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use mailrook_cluster::{WarningRateLimit, simulation::run_blocking};
-use mailrook_transport::{ClusterNetwork, LinkState, PeerStatus, TlsNetwork, TrafficClass};
+use mailrook_cluster::{REPEATED_WARNING_INTERVAL, simulation::run_blocking};
+use mailrook_pacing::LogLimiter;
+use mailrook_supervisor::supervise;
+use mailrook_transport::{ClusterNetwork, LinkState, PeerStatus, TlsNetwork};
 use mailrook_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    address_book::AddressClaims,
-    feature_levels::LEVEL_ADDRESS_EXCHANGE,
-    member_list::MemberList,
-    wire::{self, ControlRequest},
-};
+use crate::{control_call, feature_levels::LEVEL_ADDRESS_EXCHANGE, member_list::MemberList};
 
 /// Interval between discovery rounds; the same as the network's reconnect interval.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,9 +44,9 @@ impl AddressDiscovery {
         tokio::spawn(async move {
             tokio::select! {
                 () = self.network.wait_stopped() => {}
-                () = self.follow_address_book() => {}
-                () = self.save_address_book() => {}
-                () = self.search() => {}
+                () = supervise("address-updates", || self.follow_address_book()) => {}
+                () = supervise("address-book", || self.save_address_book()) => {}
+                () = supervise("address-discovery", || self.search()) => {}
             }
         });
     }
@@ -78,7 +75,7 @@ impl AddressDiscovery {
             }
             let member_list = Arc::clone(&self.member_list);
             // Rate-limit the warning, which a full disk would trigger every second.
-            static UNSAVED: WarningRateLimit = WarningRateLimit::new();
+            static UNSAVED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
             if let Ok(Err(error)) = run_blocking(move || member_list.address_book().save()).await
                 && UNSAVED.is_due()
             {
@@ -125,7 +122,7 @@ impl AddressDiscovery {
             return;
         };
         // The network logs failures at the addresses that it dials.
-        static FAILED: WarningRateLimit = WarningRateLimit::new();
+        static FAILED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
         if self.seeds.iter().any(|seed| seed == address) && FAILED.is_due() {
             tracing::warn!(address, %cause, "no node found at an address in cluster.seeds");
         }
@@ -137,14 +134,11 @@ impl AddressDiscovery {
             return;
         };
         let lost = lost.iter().map(|peer| peer.node).collect();
-        let request = wire::encode_message(&ControlRequest::Addresses(lost));
-        let deadline = Instant::now() + ASK_TIMEOUT;
-        let reply = self
-            .network
-            .call(informant, TrafficClass::Control, request, deadline)
-            .await;
-        let reply = reply.map_err(|error| error.to_string());
-        match reply.and_then(|reply| wire::decode_message::<AddressClaims>(&reply)) {
+        let call = control_call::addresses(lost);
+        match call
+            .send(&*self.network, informant, Instant::now() + ASK_TIMEOUT)
+            .await
+        {
             Ok(claims) => {
                 for (node, claim) in claims {
                     self.member_list.address_book().record_report(node, claim);

@@ -12,18 +12,16 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use mailrook_meta::{
-    CaKeyPair, ClusterTrust, MetaAnswer, MetaCommand, MetaQuery, MetaReply, PrivateKeyPem,
-};
-use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_transport::{ClusterCa, ClusterNetwork, TrafficClass};
+use mailrook_meta::{CaKeyPair, ClusterTrust, PrivateKeyPem, meta_command, meta_query};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
+use mailrook_transport::{ClusterCa, ClusterNetwork};
 use mailrook_types::NodeId;
 use tokio::time::Instant;
 
 use crate::{
-    cluster_state::{ClusterState, unexpected_reply},
+    cluster_state::ClusterState,
+    control_call,
     credential_store::{NodeCredentialStatus, NodeCredentialStore, fingerprint, fingerprints},
-    wire::{self, ControlRequest},
 };
 
 /// Timeout for a node's credential status. A healthy node responds much sooner.
@@ -39,10 +37,8 @@ pub type MemberCredentialStatuses = BTreeMap<NodeId, Option<NodeCredentialStatus
 pub async fn cluster_trust(
     directory: &dyn AccountDirectory,
 ) -> Result<Option<ClusterTrust>, StoreError> {
-    match directory.query(MetaQuery::ClusterTrust).await? {
-        MetaAnswer::ClusterTrust(trust) => Ok(trust.map(|trust| *trust)),
-        other => Err(unexpected_reply(&other)),
-    }
+    let trust = directory.read(meta_query::cluster_trust()).await?;
+    Ok(trust.map(|trust| *trust))
 }
 
 /// Queries all members for their credential status.
@@ -58,14 +54,8 @@ pub async fn fetch_credential_statuses(
             return (own, Some(credentials.status()));
         }
         let deadline = Instant::now() + CREDENTIAL_STATUS_TIMEOUT;
-        let request = wire::encode_message(&ControlRequest::CredentialStatus);
-        let reply = network
-            .call(node.id, TrafficClass::Control, request, deadline)
-            .await;
-        let status = reply
-            .ok()
-            .and_then(|reply| wire::decode_message(&reply).ok());
-        (node.id, status)
+        let status = control_call::credential_status().send(&**network, node.id, deadline);
+        (node.id, status.await.ok())
     });
     join_all(asked).await.into_iter().collect()
 }
@@ -115,15 +105,11 @@ pub async fn begin_ca_rotation(
     };
     let successor =
         ClusterCa::generate(cluster).map_err(|error| StoreError::Internal(error.to_string()))?;
-    let command = MetaCommand::BeginCaRotation {
-        epoch_before: trust.epoch,
-        successor: to_ca_key_pair(&successor),
-    };
-    match directory.command(command).await? {
-        MetaReply::Epoch(_) => Ok(()),
-        MetaReply::Refused(refusal) => Err(StoreError::Unacceptable(refusal.to_string())),
-        other => Err(unexpected_reply(&other)),
-    }
+    let begin = meta_command::begin_ca_rotation(trust.epoch, to_ca_key_pair(&successor));
+    let begun = directory.write(begin).await?;
+    begun
+        .map(drop)
+        .map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
 }
 
 #[cfg(test)]

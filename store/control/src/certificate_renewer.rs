@@ -10,16 +10,21 @@ use mailrook_cluster::Node;
 use mailrook_meta::ClusterTrust;
 use mailrook_store_api::AccountDirectory;
 use mailrook_store_client::KnownPeers;
-use mailrook_transport::{ClusterCertificate, ClusterNetwork, NodePrivateKey, TrafficClass};
+use mailrook_supervisor::supervise;
+use mailrook_transport::{
+    ClusterCertificate, ClusterCertificateError, ClusterNetwork, NodePrivateKey,
+};
 use mailrook_types::Timestamp;
+use thiserror::Error;
 use tokio::{task::JoinHandle, time::Instant};
 
 use crate::{
     ca_rotation,
+    control_call::{self, ControlCallError},
+    control_error::ControlError,
     control_service::ControlService,
-    credential_store::{NodeCredentialStore, fingerprint},
+    credential_store::{CredentialUpdateError, NodeCredentialStore, fingerprint},
     member_list::MemberList,
-    wire::{self, ControlRequest},
 };
 
 /// Polling interval for the trusted CAs. A CA rotation takes two intervals.
@@ -48,22 +53,38 @@ pub struct CertificateRenewer {
     pub credentials: Arc<NodeCredentialStore>,
 }
 
+/// Reason why a certificate was not renewed.
+#[derive(Debug, Error)]
+enum RenewalError {
+    /// Every other member was asked, and failed.
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    NoSigner(Vec<ControlCallError>),
+    #[error(transparent)]
+    LocalSigner(#[from] ControlError),
+    #[error(transparent)]
+    Certificate(#[from] ClusterCertificateError),
+    #[error(transparent)]
+    Install(#[from] CredentialUpdateError),
+}
+
 impl CertificateRenewer {
     /// Starts the task, which ends with the node.
     pub fn start(self) -> JoinHandle<()> {
-        tokio::spawn(async move {
-            let mut paused_until = Instant::now();
-            while self.node.strong_count() > 0 {
-                match ca_rotation::cluster_trust(&*self.directory).await {
-                    Ok(Some(trust)) => self.apply_trust(&trust, &mut paused_until).await,
-                    Ok(None) => {}
-                    Err(error) => {
-                        tracing::debug!(%error, "cannot read the cluster's CA certificates; will retry");
-                    }
+        tokio::spawn(async move { supervise("node-certificate", || self.run()).await })
+    }
+
+    async fn run(&self) {
+        let mut paused_until = Instant::now();
+        while self.node.strong_count() > 0 {
+            match ca_rotation::cluster_trust(&*self.directory).await {
+                Ok(Some(trust)) => self.apply_trust(&trust, &mut paused_until).await,
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the cluster's CA certificates; will retry");
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
             }
-        })
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 
     async fn apply_trust(&self, trust: &ClusterTrust, paused_until: &mut Instant) {
@@ -97,45 +118,44 @@ impl CertificateRenewer {
                 }
             }
             Err(cause) => {
-                tracing::warn!(cause, "cannot renew this node's certificate; will retry")
+                tracing::warn!(
+                    cause = cause.to_string(),
+                    "cannot renew this node's certificate; will retry"
+                )
             }
         }
     }
 
     /// Obtains a certificate for a new key, and installs both.
-    async fn renew_certificate(&self) -> Result<(), String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let key = NodePrivateKey::generate().map_err(|error| text(&error))?;
+    async fn renew_certificate(&self) -> Result<(), RenewalError> {
+        let key = NodePrivateKey::generate()?;
         let signed = self.request_certificate(key.public_key_der()).await?;
-        let certificate = ClusterCertificate::from_pem(&signed).map_err(|error| text(&error))?;
-        let renewed = self.credentials.replace_certificate(&key, &certificate);
-        renewed.map_err(|error| text(&error))
+        let certificate = ClusterCertificate::from_pem(&signed)?;
+        Ok(self.credentials.replace_certificate(&key, &certificate)?)
     }
 
     /// Requests a certificate for the new key from any member. The current certificate
     /// authenticates the request.
-    async fn request_certificate(&self, public_key: Vec<u8>) -> Result<String, String> {
+    async fn request_certificate(&self, public_key: Vec<u8>) -> Result<String, RenewalError> {
         let others = self.member_list.peer_ids();
         if others.is_empty() {
-            return self
+            let own = self.network.node_id();
+            return Ok(self
                 .control_service
-                .renew_certificate(self.network.node_id(), &public_key)
-                .await;
+                .renew_certificate(own, &public_key)
+                .await?);
         }
         let mut failures = Vec::new();
         for node in others {
-            let request =
-                wire::encode_message(&ControlRequest::RenewCertificate(public_key.clone()));
-            let deadline = Instant::now() + SIGN_MAX;
-            match self
-                .network
-                .call(node, TrafficClass::Control, request, deadline)
+            let call = control_call::renew_certificate(public_key.clone());
+            match call
+                .send(&*self.network, node, Instant::now() + SIGN_MAX)
                 .await
             {
-                Ok(reply) => return wire::decode_message(&reply),
-                Err(error) => failures.push(error.to_string()),
+                Ok(certificate) => return Ok(certificate),
+                Err(error) => failures.push(error),
             }
         }
-        Err(failures.join("; "))
+        Err(RenewalError::NoSigner(failures))
     }
 }

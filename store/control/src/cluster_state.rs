@@ -6,33 +6,29 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::future::join_all;
 use mailrook_cluster::{GroupStatus, Node, RaftRole};
 use mailrook_meta::{
-    ClusterSettings, MetaAnswer, MetaQuery, NodeRecord, NodeState, ShardPlacement,
+    ClusterSettings, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
 };
 use mailrook_placement::{
     LeaderPreference, MaskedFaults, NodePlacementState as PlanState, PlacementGroup,
     PlacementInput, PlacementLearner, PlacementNode,
 };
-pub(crate) use mailrook_store_api::unexpected_reply;
-use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
+
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
+use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
 use tokio::time::Instant;
 
 use crate::{
+    control_call::{self, ControlCallError},
     member_list_digest::MemberListDigest,
     node_report::NodeReport,
-    wire::{self, ControlRequest},
 };
 
 /// Timeout for a node's report. A healthy node responds much sooner.
 const REPORT_MAX: Duration = Duration::from_secs(2);
-
-/// Page size for reading nodes from the directory.
-const PAGE: u32 = 1000;
 
 /// Maximum lag behind the leader's log for a learner to count as caught up, allowing for writes in
 /// flight.
@@ -207,8 +203,7 @@ pub async fn fetch_cluster_state(
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
 ) -> Result<ClusterState, StoreError> {
-    let report = |_: &ClusterSettings, _: &[NodeRecord]| ControlRequest::Report;
-    collect_cluster_state(directory, node, network, report).await
+    collect_cluster_state(directory, node, network, false).await
 }
 
 /// Like [`fetch_cluster_state`], but also announces the member list to all nodes. Used by the
@@ -218,32 +213,23 @@ pub(crate) async fn fetch_as_controller(
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
 ) -> Result<ClusterState, StoreError> {
-    let report = |settings: &ClusterSettings, nodes: &[NodeRecord]| {
-        ControlRequest::ReportToController(MemberListDigest::new(settings.feature_level, nodes))
-    };
-    collect_cluster_state(directory, node, network, report).await
+    collect_cluster_state(directory, node, network, true).await
 }
 
 async fn collect_cluster_state(
     directory: &dyn AccountDirectory,
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
-    request: impl FnOnce(&ClusterSettings, &[NodeRecord]) -> ControlRequest,
+    announces_members: bool,
 ) -> Result<ClusterState, StoreError> {
     let nodes = node_records(directory).await?;
     let settings = cluster_settings(directory).await?;
-    let query = MetaQuery::Placement { shard: None };
-    let records = match directory.query(query).await? {
-        MetaAnswer::Placement(records) => records,
-        other => return Err(unexpected_reply(&other)),
-    };
-    let announced = match directory.query(MetaQuery::Shards).await? {
-        MetaAnswer::Shards(shards) => shards.into_iter().map(|(shard, _)| shard).collect(),
-        other => return Err(unexpected_reply(&other)),
-    };
+    let records = directory.read(meta_query::placement(None)).await?;
+    let shards = directory.read(meta_query::shards()).await?;
+    let announced = shards.into_iter().map(|(shard, _)| shard).collect();
     let present = nodes.iter().filter(|record| record.is_member());
-    let request = wire::encode_message(&request(&settings, &nodes));
-    let fetched = present.map(|record| report(record.id, node, network, &request));
+    let members = announces_members.then(|| MemberListDigest::new(settings.feature_level, &nodes));
+    let fetched = present.map(|record| report(record.id, node, network, members));
     let reports: BTreeMap<NodeId, NodeReport> =
         join_all(fetched).await.into_iter().flatten().collect();
     Ok(ClusterState::new(
@@ -254,10 +240,7 @@ async fn collect_cluster_state(
 pub(crate) async fn cluster_settings(
     directory: &dyn AccountDirectory,
 ) -> Result<ClusterSettings, StoreError> {
-    match directory.query(MetaQuery::ClusterSettings).await? {
-        MetaAnswer::ClusterSettings(settings) => Ok(settings),
-        other => Err(unexpected_reply(&other)),
-    }
+    directory.read(meta_query::cluster_settings()).await
 }
 
 /// True if the group is assigned to the node, or is not assigned to any node yet.
@@ -269,44 +252,26 @@ fn allows_replica(record: &ShardPlacement, node: NodeId) -> bool {
 pub(crate) async fn node_records(
     directory: &dyn AccountDirectory,
 ) -> Result<Vec<NodeRecord>, StoreError> {
-    let mut records: Vec<NodeRecord> = Vec::new();
-    loop {
-        let query = MetaQuery::Nodes {
-            after: records.last().map(|last| last.id),
-            limit: PAGE,
-        };
-        let page = match directory.query(query).await? {
-            MetaAnswer::Nodes(page) => page,
-            other => return Err(unexpected_reply(&other)),
-        };
-        let is_last = page.len() < PAGE as usize;
-        records.extend(page);
-        if is_last {
-            return Ok(records);
-        }
-    }
+    directory.list(meta_list::nodes()).all().await
 }
 
 async fn report(
     id: NodeId,
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
-    request: &Bytes,
+    members: Option<MemberListDigest>,
 ) -> Option<(NodeId, NodeReport)> {
     if id == node.node_id() {
         return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
-    let ask = |request| network.call(id, TrafficClass::Control, request, deadline);
-    let reply = match ask(request.clone()).await {
+    let ask = |members| control_call::report(members).send(&**network, id, deadline);
+    let report = match ask(members).await {
         // The node runs an older version that does not support member list announcements.
-        Err(NodeCallError::Refused { cause, .. }) if wire::is_unsupported_request_error(&cause) => {
-            ask(wire::encode_message(&ControlRequest::Report)).await
-        }
-        reply => reply,
+        Err(ControlCallError::Unsupported(_)) => ask(None).await,
+        report => report,
     };
-    let reply = reply.ok()?;
-    wire::decode_message(&reply).ok().map(|report| (id, report))
+    Some((id, report.ok()?))
 }
 
 fn groups(

@@ -9,14 +9,14 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_cluster::{GroupError, Node};
-use mailrook_meta::{MetaAnswer, MetaQuery};
-use mailrook_store_api::AccountDirectory;
-use mailrook_transport::{NodeChannel, NodeRequestHandler};
+use mailrook_cluster::Node;
+use mailrook_meta::meta_query;
+use mailrook_store_api::{AccountDirectory, DirectoryCalls};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler};
 use mailrook_types::{NodeId, ShardId};
 
 use crate::{
-    cluster_state,
+    control_error::ControlError,
     credential_store::NodeCredentialStore,
     digest,
     join_attempts::JoinAttemptLimiter,
@@ -25,7 +25,7 @@ use crate::{
     node_report::NodeReport,
     peer_service::PeerServices,
     recovered_groups::QuorumRecoveredGroups,
-    wire::{self, ControlRequest},
+    wire::{self, ControlRequest, RemoteError},
 };
 
 /// Dependencies of the control service.
@@ -57,8 +57,6 @@ pub struct ControlService {
     announced_members: AnnouncedMemberList,
 }
 
-const STARTING_MESSAGE: &str = "this node is still starting; try again";
-
 impl ControlService {
     /// Starts serving requests. Only the first call has an effect.
     pub fn start(&self, context: ControlServiceContext) {
@@ -76,20 +74,22 @@ impl ControlService {
         &self.announced_members
     }
 
-    fn context(&self) -> Result<&ControlServiceContext, String> {
-        self.context
-            .get()
-            .ok_or_else(|| STARTING_MESSAGE.to_owned())
+    fn context(&self) -> Result<&ControlServiceContext, ControlError> {
+        self.context.get().ok_or(ControlError::Starting)
     }
 
-    fn node(&self) -> Result<Arc<Node>, String> {
+    fn node(&self) -> Result<Arc<Node>, ControlError> {
         let node = self.context()?.node.upgrade();
-        node.ok_or_else(|| "this node is stopping".to_owned())
+        node.ok_or(ControlError::Stopping)
     }
 
-    async fn handle_request(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
+    async fn handle_request(
+        &self,
+        from: NodeId,
+        request: Bytes,
+    ) -> Result<Bytes, NodeRequestError> {
         let node = self.node()?;
-        match wire::decode_message(&request)? {
+        match wire::decode_message(&request).map_err(NodeRequestError::invalid)? {
             ControlRequest::CredentialStatus => {
                 Ok(wire::encode_message(&self.context()?.credentials.status()))
             }
@@ -108,27 +108,26 @@ impl ControlService {
             ControlRequest::PeerService(request) => {
                 let response = match self.peer_services.get() {
                     Some(services) => services.dispatch(request).await?,
-                    None => Err(STARTING_MESSAGE.to_owned()),
+                    None => Err(RemoteError(ControlError::Starting.to_string())),
                 };
                 Ok(wire::encode_message(&response))
             }
-            ControlRequest::Digest(..) => {
-                Err("a replica digest must be requested on a stream".to_owned())
+            ControlRequest::Digest(..) => Err(NodeRequestError::invalid(
+                "a replica digest must be requested on a stream",
+            )),
+            change => {
+                self.change_group(change).await?;
+                Ok(wire::encode_message(&()))
             }
-            change => self
-                .change_group(change)
-                .await
-                .map(|()| wire::encode_message(&())),
         }
     }
 
     /// Changes this node's replica of a group on behalf of a local or remote controller.
-    pub(crate) async fn change_group(&self, request: ControlRequest) -> Result<(), String> {
+    pub(crate) async fn change_group(&self, request: ControlRequest) -> Result<(), ControlError> {
         let node = self.node()?;
         self.context()?
             .recovered_groups
-            .check_membership_change(&request)
-            .map_err(|error| error.to_string())?;
+            .check_membership_change(&request)?;
         // The directory may not know this node's role yet.
         if !self.context()?.has_store
             && matches!(
@@ -136,7 +135,7 @@ impl ControlService {
                 ControlRequest::CreateGroup(_) | ControlRequest::AddReplica(..)
             )
         {
-            return Err("this node is configured without the store role".to_owned());
+            return Err(ControlError::NoStoreRole);
         }
         let changed = match request {
             ControlRequest::CreateGroup(shard) => {
@@ -176,10 +175,10 @@ impl ControlService {
             | ControlRequest::Digest(..)
             | ControlRequest::PeerService(_) => Ok(()),
         };
-        changed.map_err(|error: GroupError| error.to_string())
+        Ok(changed?)
     }
 
-    async fn check_placement(&self, shard: ShardId, named: bool) -> Result<(), String> {
+    async fn check_placement(&self, shard: ShardId, named: bool) -> Result<(), ControlError> {
         let own = self.node()?.node_id();
         check_placement(&*self.context()?.directory, own, shard, named).await
     }
@@ -192,22 +191,13 @@ pub(crate) async fn check_placement(
     own: NodeId,
     shard: ShardId,
     named: bool,
-) -> Result<(), String> {
-    let query = MetaQuery::Placement { shard: Some(shard) };
-    let records = match directory.query(query).await {
-        Ok(MetaAnswer::Placement(records)) => records,
-        Ok(other) => return Err(cluster_state::unexpected_reply(&other).to_string()),
-        Err(error) => return Err(error.to_string()),
-    };
+) -> Result<(), ControlError> {
+    let records = directory.read(meta_query::placement(Some(shard))).await?;
     let is_named = (records.iter()).any(|record| record.replicas.contains(&own));
     match (named, is_named) {
         (true, true) | (false, false) => Ok(()),
-        (true, false) => Err(format!(
-            "cannot create the replica: group {shard} is not assigned to this node"
-        )),
-        (false, true) => Err(format!(
-            "cannot drop the replica: group {shard} is assigned to this node"
-        )),
+        (true, false) => Err(ControlError::NotAssigned(shard)),
+        (false, true) => Err(ControlError::StillAssigned(shard)),
     }
 }
 
@@ -225,7 +215,7 @@ impl NodeRequestHandler for ControlHandler {
         &self,
         from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let service = Arc::clone(&self.0);
         async move { service.handle_request(from, request).await }.boxed()
     }

@@ -21,9 +21,10 @@ use mailrook_meta::{MetaCommand, MetaReply};
 use mailrook_placement::plan;
 use mailrook_store_api::{AccountDirectory, StoreError};
 use mailrook_store_client::ShardClient;
+use mailrook_supervisor::supervise;
 use mailrook_transport::{ClusterNetwork, LinkRoute, TlsNetwork};
 use mailrook_types::{NodeId, ShardId};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use self::{movers::Movers, replicas::ReplicaSteps};
 use crate::{
@@ -139,7 +140,12 @@ impl ClusterController {
             movers: Movers::default(),
             upgrade: FeatureLevelUpgrade::default(),
         };
-        tokio::spawn(running.run())
+        // The state outlives a panic, because dropping it would abort a mover that has fenced an
+        // account.
+        let running = Mutex::new(running);
+        tokio::spawn(async move {
+            supervise("controller", || async { running.lock().await.run().await }).await;
+        })
     }
 
     async fn command(&self, command: MetaCommand) -> Result<MetaReply, StoreError> {
@@ -148,7 +154,9 @@ impl ClusterController {
 }
 
 impl RunningController {
-    async fn run(mut self) {
+    async fn run(&mut self) {
+        // After a panic, start over like a newly elected controller.
+        self.step_down();
         loop {
             let Some(node) = self.context.node.upgrade() else {
                 return;

@@ -16,23 +16,62 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_cluster::Node;
-use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
-use mailrook_transport::{ClusterNetwork, LinkState, NodeChannel, TrafficClass};
+use mailrook_cluster::{GroupError, Node};
+use mailrook_kv::{KeySpace, KvError, ReadView, RecordError, ScanDirection};
+use mailrook_transport::{ClusterNetwork, LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId};
-use tokio::{sync::oneshot, time::Instant};
+use thiserror::Error;
+use tokio::{sync::oneshot, task::JoinError, time::Instant};
 
-use crate::wire::{self, ControlRequest};
+use crate::wire::{self, ControlRequest, RemoteError};
 
 /// BLAKE3 of a replica's keys and values, each preceded by its length.
 pub type ReplicaDigest = [u8; 32];
+
+/// Reason why a replica has no digest.
+#[derive(Debug, Error)]
+pub enum DigestError {
+    /// This node has no replica of the group.
+    #[error("this node has no replica of group {0}")]
+    NoReplica(ShardId),
+    /// The local replica is stopped or damaged.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// The local state store failed.
+    #[error(transparent)]
+    Read(#[from] KvError),
+    /// The local state store returned without reading.
+    #[error("the state store did not provide a read snapshot")]
+    NoSnapshot,
+    /// The local reader panicked.
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
+    /// The other node cannot read its replica, for the given reason.
+    #[error("{0}")]
+    Remote(String),
+    /// The request was not sent.
+    #[error(transparent)]
+    Unreachable(#[from] NodeCallError),
+    /// The node did not report its position in time.
+    #[error("no response")]
+    Timeout,
+    /// The link went down while the node was reading.
+    #[error("the node became unreachable")]
+    Disconnected,
+    /// The stream ended before the digest arrived.
+    #[error("the node's response ended prematurely")]
+    Truncated,
+    /// The node's response cannot be decoded.
+    #[error(transparent)]
+    Malformed(#[from] RecordError),
+}
 
 /// A digest computation in progress. Dropping it cancels the computation.
 pub(crate) struct PendingDigest {
     /// Applied index of the state that is being read.
     pub(crate) applied_index: u64,
     /// Resolves when the entire replica has been read.
-    pub(crate) digest: BoxFuture<'static, Result<ReplicaDigest, String>>,
+    pub(crate) digest: BoxFuture<'static, Result<ReplicaDigest, DigestError>>,
 }
 
 /// Cancels the reader thread when the digest is no longer wanted.
@@ -50,29 +89,24 @@ pub(crate) async fn digest_local_replica(
     node: Arc<Node>,
     shard: ShardId,
     index: u64,
-) -> Result<PendingDigest, String> {
+) -> Result<PendingDigest, DigestError> {
     let cancel_on_drop = CancelOnDrop(Arc::default());
     let cancelled = Arc::clone(&cancel_on_drop.0);
     let (start, started) = oneshot::channel();
     let reading = tokio::task::spawn_blocking(move || {
-        let group = node
-            .group(shard)
-            .ok_or_else(|| format!("this node has no replica of group {shard}"))?;
+        let group = node.group(shard).ok_or(DigestError::NoReplica(shard))?;
         let (mut start, mut digest) = (Some(start), None);
-        let read = group.visit_state_at_index(index, &mut |state, at| {
+        group.visit_state_at_index(index, &mut |state, at| {
             // A closed channel means that the requester has given up, which `cancelled` also
             // signals.
             let _ = start.take().map(|start| start.send(at));
             digest = Some(compute_digest(state, &cancelled));
-        });
-        read.map_err(|error| error.to_string())?;
-        let digest = digest.ok_or("the state store did not provide a read snapshot")?;
-        digest.map_err(|error| error.to_string())
+        })?;
+        Ok::<_, DigestError>(digest.ok_or(DigestError::NoSnapshot)??)
     });
     let digest = async move {
         let _unwanted = cancel_on_drop;
-        let read = reading.await;
-        read.map_err(|error| error.to_string())?
+        reading.await?
     }
     .boxed();
     match started.await {
@@ -83,7 +117,7 @@ pub(crate) async fn digest_local_replica(
         // The read failed before it started; its result contains the cause.
         Err(_) => match digest.await {
             Err(cause) => Err(cause),
-            Ok(_) => Err("cannot read the replica".to_owned()),
+            Ok(_) => Err(DigestError::NoSnapshot),
         },
     }
 }
@@ -94,16 +128,16 @@ pub(crate) async fn digest_remote_replica(
     shard: ShardId,
     index: u64,
     network: &Arc<dyn ClusterNetwork>,
-) -> Result<PendingDigest, String> {
+) -> Result<PendingDigest, DigestError> {
     let request = wire::encode_message(&ControlRequest::Digest(shard, index));
     let opened = network.open_stream(member, TrafficClass::Control, request);
-    let mut stream = opened.map_err(|error| error.to_string())?;
+    let mut stream = opened?;
     let applied_index = receive_item(&mut stream).await?;
     let network = Arc::clone(network);
     let digest = async move {
         tokio::select! {
             received = receive_item(&mut stream) => received,
-            () = wait_until_unreachable(&*network, member) => Err("the node became unreachable".to_owned()),
+            () = wait_until_unreachable(&*network, member) => Err(DigestError::Disconnected),
         }
     };
     Ok(PendingDigest {
@@ -128,10 +162,11 @@ async fn wait_until_unreachable(network: &dyn ClusterNetwork, member: NodeId) {
 
 async fn receive_item<T: serde::de::DeserializeOwned>(
     stream: &mut NodeChannel,
-) -> Result<T, String> {
+) -> Result<T, DigestError> {
     let item = stream.incoming.recv().await;
-    let item = item.ok_or("the node's response ended prematurely")?;
-    wire::decode_message::<Result<T, String>>(&item)?
+    let item = item.ok_or(DigestError::Truncated)?;
+    let item: Result<T, RemoteError> = wire::decode_message(&item)?;
+    item.map_err(|RemoteError(cause)| DigestError::Remote(cause))
 }
 
 /// Serves a digest request on its stream.
@@ -163,8 +198,8 @@ pub(crate) async fn serve_digest(
     }
 }
 
-fn encode_item<T: serde::Serialize>(received: Result<T, String>) -> Bytes {
-    wire::encode_message(&received)
+fn encode_item<T: serde::Serialize>(received: Result<T, DigestError>) -> Bytes {
+    wire::encode_message(&received.map_err(|error| RemoteError(error.to_string())))
 }
 
 fn compute_digest(state: &dyn ReadView, cancelled: &AtomicBool) -> Result<ReplicaDigest, KvError> {

@@ -1,6 +1,7 @@
 //! Feature levels, which determine what nodes running different versions may send and write.
 
-use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
+use mailrook_meta::{FeatureLevels, LEVEL_CONDITIONAL_SETTINGS};
+use thiserror::Error;
 
 /// Range of cluster feature levels that this version supports.
 ///
@@ -21,9 +22,10 @@ use mailrook_meta::{FeatureLevels, LEVEL_REVOCATIONS};
 /// | 11 | messages from a backup keep their UIDs; searches for flags read no message, and a list of some mailboxes no others |
 /// | 12 | emails and threads are found by their ids, as JMAP needs it; a message is recognised that a front end delivers after its client has sent it again and confirmed it; accounts have app passwords and a second factor |
 /// | 13 | the directory keeps a revocation log, and is read under leases; the log time can be rewound; the special use of an existing mailbox can be changed; JMAP reports undeleted messages as created; nodes pass on addresses; unused keywords are reclaimed; leaders have a preferred zone; accounts are rebalanced automatically; accounts, domains and the site have Sieve scripts; imported and migrated mail keeps its UIDs and POP3 UIDLs; accounts and domains can live at external back ends; accounts have contacts; keyword searches and key ranges of tables have their own queries |
+/// | 14 | settings are changed by compare-and-put |
 pub const FEATURE_LEVELS: FeatureLevels = FeatureLevels {
     lowest: 1,
-    highest: LEVEL_REVOCATIONS,
+    highest: LEVEL_CONDITIONAL_SETTINGS,
 };
 
 /// Minimum level for removing a permanently failed node that still has replicas assigned to it.
@@ -45,11 +47,34 @@ pub(crate) const LEVEL_ADDRESS_EXCHANGE: u32 = 13;
 /// own level, not the cluster's.
 pub const LEVEL_RELAYING: u32 = 13;
 
+/// Error for a feature level that a version does not support.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum FeatureLevelError {
+    /// The level is outside [`FEATURE_LEVELS`].
+    #[error(
+        "this version supports feature levels {lowest} to {highest}, not {0}",
+        lowest = FEATURE_LEVELS.lowest,
+        highest = FEATURE_LEVELS.highest
+    )]
+    Unsupported(u32),
+    /// The node's version is too old for the cluster.
+    #[error(
+        "the cluster is at feature level {level}, but this node only supports levels up to \
+         {highest}: install a newer version"
+    )]
+    NodeTooOld {
+        /// Feature level of the cluster.
+        level: u32,
+        /// Highest level that the node supports.
+        highest: u32,
+    },
+}
+
 /// Returns [`FEATURE_LEVELS`] capped at `max`, for testing mixed-version clusters.
 ///
 /// # Errors
 /// Fails if this version does not support `max`.
-pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, String> {
+pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, FeatureLevelError> {
     let FeatureLevels { lowest, highest } = FEATURE_LEVELS;
     if (lowest..=highest).contains(&max) {
         Ok(FeatureLevels {
@@ -57,8 +82,6 @@ pub fn feature_levels_up_to(max: u32) -> Result<FeatureLevels, String> {
             highest: max,
         })
     } else {
-        Err(format!(
-            "this version supports feature levels {lowest} to {highest}, not {max}"
-        ))
+        Err(FeatureLevelError::Unsupported(max))
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use mailrook_cluster::{Node, NodeOpenError};
-use mailrook_kv::{decode, encode};
+use mailrook_kv::{RecordError, decode, encode};
 use mailrook_meta::{NodeDescription, NodeRecord, StorelessNodeRoles};
 use mailrook_transport::{
     ClusterCertificate, JOIN_BYTES_MAX, JoinRequestError, JoinToken, NodePrivateKey, request_join,
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
+    control_error::ControlError,
     credential_files::NodeCredentialFiles,
     files::{self, FileError},
     member_list::MemberList,
@@ -55,8 +56,8 @@ impl JoinRequest {
         encode(&sent).into()
     }
 
-    pub(crate) fn read(bytes: &[u8]) -> Result<JoinRequest, String> {
-        match decode(bytes).map_err(|error| error.to_string())? {
+    pub(crate) fn read(bytes: &[u8]) -> Result<JoinRequest, RecordError> {
+        match decode(bytes)? {
             VersionedJoinRequest::V1(request) => Ok(request),
             VersionedJoinRequest::V2(request, roles) => {
                 let request: JoinRequest = request;
@@ -126,11 +127,11 @@ pub(crate) fn node_id_from_key(public_key: &[u8]) -> NodeId {
 
 /// Checks that the node ID is derived from the key. Otherwise a compromised member could obtain a
 /// certificate for another node's identity.
-pub(crate) fn check_node_id(request: &JoinRequest) -> Result<(), String> {
+pub(crate) fn check_node_id(request: &JoinRequest) -> Result<(), ControlError> {
     if request.node.id == node_id_from_key(&request.public_key) {
         Ok(())
     } else {
-        Err("the node ID does not match the node's key".to_owned())
+        Err(ControlError::WrongNodeId)
     }
 }
 
@@ -212,8 +213,8 @@ async fn request_admission(
     for address in token.addresses().iter().chain(seeds) {
         match request_join(address, token.ca_fingerprint(), bytes.clone()).await {
             Ok(reply) => {
-                let joined: JoinResponse =
-                    wire::decode_message(&reply).map_err(JoinClusterError::Rejected)?;
+                let joined: JoinResponse = wire::decode_message(&reply)
+                    .map_err(|error| JoinClusterError::Rejected(error.to_string()))?;
                 if joined.cluster != token.cluster() {
                     let text = format!("{address} is not in the cluster that issued the token");
                     return Err(JoinClusterError::Rejected(text));

@@ -9,6 +9,8 @@ use mailrook_net::client_prefix_of;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::control_error::ControlError;
+
 /// Failed attempts allowed per address (per prefix for IPv6) within [`WITHIN`]. Ordinary typing
 /// mistakes stay below this limit.
 const FAILED_MAX: u32 = 10;
@@ -26,17 +28,16 @@ pub(crate) struct JoinAttemptLimiter {
 }
 
 impl JoinAttemptLimiter {
-    /// Returns an error message for the requester if this address has failed too often.
-    pub(crate) fn check(&self, from: IpAddr) -> Result<(), String> {
+    /// Fails if this address has failed too often.
+    pub(crate) fn check(&self, from: IpAddr) -> Result<(), ControlError> {
         let failed = self.failed.lock();
         let too_many = failed
             .get(&client_prefix_of(from))
             .is_some_and(|(count, since)| *count >= FAILED_MAX && since.elapsed() < WITHIN);
         match too_many {
-            true => Err(format!(
-                "too many invalid join tokens from this address; try again in {} s",
-                WITHIN.as_secs()
-            )),
+            true => Err(ControlError::TooManyJoinAttempts {
+                retry_after_s: WITHIN.as_secs(),
+            }),
             false => Ok(()),
         }
     }
@@ -74,6 +75,7 @@ mod tests {
             limiter
                 .check(at("2001:db8::ffff"))
                 .unwrap_err()
+                .to_string()
                 .contains("60 s")
         );
         limiter.check(at("2001:db8:0:1::1")).unwrap();

@@ -19,6 +19,8 @@ mod address_discovery;
 mod ca_rotation;
 mod certificate_renewer;
 mod cluster_state;
+mod control_call;
+mod control_error;
 mod control_service;
 mod controller;
 mod credential_files;
@@ -58,11 +60,11 @@ pub use control_service::{ControlService, ControlServiceContext};
 pub use controller::{ClusterController, PeerAddressRegistry};
 pub use credential_files::NodeCredentialFiles;
 pub use credential_store::{CredentialPresenter, NodeCredentialStatus, NodeCredentialStore};
-pub use digest::ReplicaDigest;
+pub use digest::{DigestError, ReplicaDigest};
 pub use feature_level_upgrade::{FEATURE_LEVEL_DELAY, highest_common_level};
 pub use feature_levels::{
-    FEATURE_LEVELS, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_RELAYING, LEVEL_SLOT_MOVES,
-    feature_levels_up_to,
+    FEATURE_LEVELS, FeatureLevelError, LEVEL_CA_ROTATION, LEVEL_LOST_NODES, LEVEL_RELAYING,
+    LEVEL_SLOT_MOVES, feature_levels_up_to,
 };
 pub use files::FileError;
 pub use join::{JoinClusterError, JoinResponse, join_cluster};

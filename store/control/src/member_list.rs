@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    FeatureLevelError,
     address_book::{ADDRESS_BOOK_FILE, AddressBook},
     files::{self, FileError, damaged},
     peer_generations::{NodeStart, PeerGenerations},
@@ -247,16 +248,13 @@ impl MemberList {
     /// Checks that a version that supports levels up to `highest` can participate in the cluster.
     ///
     /// # Errors
-    /// Fails with a message for the operator if the version is too old.
-    pub fn check_level(&self, highest: u32) -> Result<(), String> {
+    /// Fails if the version is too old.
+    pub fn check_level(&self, highest: u32) -> Result<(), FeatureLevelError> {
         let level = self.feature_level();
         if highest >= level {
             return Ok(());
         }
-        Err(format!(
-            "the cluster is at feature level {level}, but this node only supports levels up to \
-             {highest}: install a newer version"
-        ))
+        Err(FeatureLevelError::NodeTooOld { level, highest })
     }
 
     /// Name of a node, if it is known.
@@ -554,7 +552,13 @@ mod tests {
         list.save_feature_level(2).unwrap();
         list.save_feature_level(1).unwrap();
         let again = MemberList::open(path, NodeId(1)).unwrap();
-        assert!(again.check_level(1).unwrap_err().contains("level 2"));
+        assert!(
+            again
+                .check_level(1)
+                .unwrap_err()
+                .to_string()
+                .contains("level 2")
+        );
         again.check_level(2).unwrap();
     }
 

@@ -362,8 +362,9 @@ impl HandshakePolicy for PeerAdmission {
         }
     }
 
-    fn check_feature_level(&self, _from: NodeId, level: u32) -> Result<(), String> {
-        self.member_list.check_level(level)
+    fn check_feature_level(&self, _from: NodeId, level: u32) -> Result<(), PeerRejection> {
+        let checked = self.member_list.check_level(level);
+        checked.map_err(|error| error.to_string().into())
     }
 
     /// Drops the clock of a removed node, which no longer counts towards the majority.

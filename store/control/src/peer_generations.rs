@@ -25,8 +25,9 @@ use std::{
     time::Duration,
 };
 
-use mailrook_cluster::{WarningRateLimit, simulation};
+use mailrook_cluster::{REPEATED_WARNING_INTERVAL, simulation};
 use mailrook_kv::{decode, encode};
+use mailrook_pacing::LogLimiter;
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -192,7 +193,7 @@ impl PeerGenerations {
         let generations = Arc::clone(self);
         tokio::task::spawn_blocking(move || {
             // Rate-limit the warning, which a full disk would trigger every second.
-            static UNSAVED: WarningRateLimit = WarningRateLimit::new();
+            static UNSAVED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
             if let Err(error) = generations.save()
                 && UNSAVED.is_due()
             {

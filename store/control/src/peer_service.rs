@@ -8,12 +8,15 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, FutureExt};
-use mailrook_transport::{ClusterNetwork, NodeCallError, PeerCallError, TrafficClass};
+use mailrook_transport::{ClusterNetwork, NodeCallError, NodeRequestError, PeerCallError};
 use mailrook_types::NodeId;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
 
-use crate::wire::{self, ControlRequest};
+use crate::{
+    control_call::{self, ControlCallError},
+    wire::RemoteError,
+};
 
 /// Name of a service that nodes offer each other. A new service adds its name here, and registers a handler in
 /// [`PeerServices`].
@@ -71,16 +74,18 @@ impl PeerServices {
     pub(crate) async fn dispatch(
         &self,
         request: Vec<u8>,
-    ) -> Result<Result<Vec<u8>, String>, String> {
+    ) -> Result<Result<Vec<u8>, RemoteError>, NodeRequestError> {
         let response = match self.route(&request) {
             Ok(handler) => handler(request).await,
             Err(error) => Err(error),
         };
         match response {
             Ok(response) => Ok(Ok(response)),
-            Err(PeerCallError::UnsupportedRequest) => Ok(Err(UNKNOWN_VARIANT.to_owned())),
-            Err(PeerCallError::Refused(cause)) => Ok(Err(cause)),
-            Err(PeerCallError::Unreachable(cause)) => Err(cause),
+            Err(PeerCallError::UnsupportedRequest) => {
+                Ok(Err(RemoteError(UNKNOWN_VARIANT.to_owned())))
+            }
+            Err(PeerCallError::Refused(cause)) => Ok(Err(RemoteError(cause))),
+            Err(PeerCallError::Unreachable(cause)) => Err(NodeRequestError::Unavailable(cause)),
         }
     }
 
@@ -136,31 +141,32 @@ pub async fn call_peer<R: DeserializeOwned>(
     within: Duration,
 ) -> Result<R, PeerCallError> {
     let request = serde_json::to_vec(&Envelope { service, request }).map_err(malformed)?;
-    let request = wire::encode_message(&ControlRequest::PeerService(request));
     let deadline = Instant::now() + within;
-    let reply = match network
-        .call(node, TrafficClass::Control, request, deadline)
-        .await
-    {
-        Ok(reply) => reply,
-        Err(NodeCallError::Refused { cause, .. }) if wire::is_unsupported_request_error(&cause) => {
-            return Err(PeerCallError::UnsupportedRequest);
+    let reply = control_call::peer_service(request).send(&**network, node, deadline);
+    serde_json::from_slice(&reply.await??).map_err(malformed)
+}
+
+impl From<ControlCallError> for PeerCallError {
+    fn from(error: ControlCallError) -> PeerCallError {
+        match error {
+            ControlCallError::Unsupported(_) => PeerCallError::UnsupportedRequest,
+            ControlCallError::Failed(
+                NodeCallError::Refused { cause, .. } | NodeCallError::Unreachable { cause, .. },
+            ) => PeerCallError::Unreachable(cause),
+            ControlCallError::Failed(NodeCallError::OutcomeUnknown { cause, .. }) => {
+                PeerCallError::Unreachable(format!("no response: {cause}"))
+            }
+            ControlCallError::MalformedReply(error) => PeerCallError::Refused(error.to_string()),
         }
-        Err(NodeCallError::Refused { cause, .. } | NodeCallError::Unreachable { cause, .. }) => {
-            return Err(PeerCallError::Unreachable(cause));
+    }
+}
+
+impl From<RemoteError> for PeerCallError {
+    fn from(RemoteError(cause): RemoteError) -> PeerCallError {
+        match cause.starts_with(UNKNOWN_VARIANT) || cause.starts_with(MISSING_ASK) {
+            true => PeerCallError::UnsupportedRequest,
+            false => PeerCallError::Refused(cause),
         }
-        Err(NodeCallError::OutcomeUnknown { cause, .. }) => {
-            return Err(PeerCallError::Unreachable(format!("no response: {cause}")));
-        }
-    };
-    let answer: Result<Vec<u8>, String> =
-        wire::decode_message(&reply).map_err(PeerCallError::Refused)?;
-    match answer {
-        Ok(response) => serde_json::from_slice(&response).map_err(malformed),
-        Err(cause) if cause.starts_with(UNKNOWN_VARIANT) || cause.starts_with(MISSING_ASK) => {
-            Err(PeerCallError::UnsupportedRequest)
-        }
-        Err(cause) => Err(PeerCallError::Refused(cause)),
     }
 }
 
@@ -175,16 +181,17 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::wire::{self, ControlRequest};
 
     /// Answers every request in the same way.
-    struct Says(fn(&[u8]) -> Result<Bytes, String>);
+    struct Says(fn(&[u8]) -> Result<Bytes, NodeRequestError>);
 
     impl NodeRequestHandler for Says {
         fn handle_request(
             &self,
             _from: NodeId,
             request: Bytes,
-        ) -> BoxFuture<'static, Result<Bytes, String>> {
+        ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
             let said = (self.0)(&request);
             async { said }.boxed()
         }
@@ -199,7 +206,7 @@ mod tests {
         }
     }
 
-    fn start(hub: &MemoryNetworkHub, id: u64, says: fn(&[u8]) -> Result<Bytes, String>) {
+    fn start(hub: &MemoryNetworkHub, id: u64, says: fn(&[u8]) -> Result<Bytes, NodeRequestError>) {
         let handler: Arc<dyn NodeRequestHandler> = Arc::new(Says(says));
         let handlers = RequestHandlers {
             consensus: Arc::clone(&handler),
@@ -234,7 +241,7 @@ mod tests {
         }
     }
 
-    fn level_12_node(request: &[u8]) -> Result<Bytes, String> {
+    fn level_12_node(request: &[u8]) -> Result<Bytes, NodeRequestError> {
         let reply = serde_json::from_slice::<SessionRequest>(&payload(request))
             .and_then(|request| serde_json::to_vec(&format!("{request:?}")));
         Ok(wire::encode_message(
@@ -257,7 +264,7 @@ mod tests {
         services
     }
 
-    fn current_node(request: &[u8]) -> Result<Bytes, String> {
+    fn current_node(request: &[u8]) -> Result<Bytes, NodeRequestError> {
         let reply = services()
             .dispatch(payload(request))
             .now_or_never()
@@ -266,7 +273,7 @@ mod tests {
     }
 
     async fn call(
-        peer: fn(&[u8]) -> Result<Bytes, String>,
+        peer: fn(&[u8]) -> Result<Bytes, NodeRequestError>,
         service: PeerService,
         request: impl Serialize,
     ) -> Result<String, PeerCallError> {
@@ -328,7 +335,11 @@ mod tests {
         );
         assert_eq!(scrub.await, unsupported);
         let oldest = call(
-            |request| wire::decode_message::<Before>(request).map(|_| Bytes::new()),
+            |request| {
+                wire::decode_message::<Before>(request)
+                    .map(|_| Bytes::new())
+                    .map_err(NodeRequestError::invalid)
+            },
             PeerService::Sessions,
             SessionRequest::Load,
         );
@@ -343,7 +354,7 @@ mod tests {
         let run = dispatch(r#"{"ask":"backup-run","id":"1"}"#).await;
         assert_eq!(run.unwrap(), br#""backup""#);
         for unknown in [r#"{"ask":"new"}"#, r#"{"service":"new","ask":"load"}"#] {
-            let refusal = dispatch(unknown).await.unwrap_err();
+            let RemoteError(refusal) = dispatch(unknown).await.unwrap_err();
             assert!(refusal.starts_with("unknown variant"), "{refusal}");
         }
     }

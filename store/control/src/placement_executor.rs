@@ -3,18 +3,21 @@
 use std::sync::Arc;
 
 use mailrook_cluster::CommitPosition;
-use mailrook_meta::{MetaCommand, MetaReply};
+use mailrook_meta::{MetaRefusal, meta_command};
 use mailrook_placement::PlacementAction;
-use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_transport::{ClusterNetwork, NodeName, TrafficClass};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
+use mailrook_transport::{ClusterNetwork, NodeName};
 use mailrook_types::{NodeId, ShardId};
+use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::{
-    cluster_state::{ReportedGroup, unexpected_reply},
+    cluster_state::ReportedGroup,
+    control_call::{self, ControlCallError},
+    control_error::ControlError,
     control_service::ControlService,
     controller::STEP_MAX,
-    wire::{self, ControlRequest},
+    wire::ControlRequest,
 };
 
 /// Executes one placement step.
@@ -29,8 +32,27 @@ pub(crate) struct PlacementExecutor {
     pub(crate) can_remove_replicas: bool,
 }
 
+/// Reason why a placement step failed. The controller replans in every case.
+#[derive(Debug, Error)]
+pub(crate) enum PlacementStepError {
+    #[error("there is no shard {0}")]
+    NoSuchShard(ShardId),
+    #[error("the group has no leader")]
+    NoLeader,
+    #[error("no replica has reported the group's commit position")]
+    NoCommitPosition,
+    #[error(transparent)]
+    Refused(#[from] MetaRefusal),
+    #[error(transparent)]
+    Directory(#[from] StoreError),
+    #[error(transparent)]
+    Local(#[from] ControlError),
+    #[error(transparent)]
+    Remote(#[from] ControlCallError),
+}
+
 impl PlacementExecutor {
-    pub(crate) async fn execute(self, action: PlacementAction) -> Result<(), String> {
+    pub(crate) async fn execute(self, action: PlacementAction) -> Result<(), PlacementStepError> {
         match action {
             PlacementAction::CreateGroup { shard, node } => {
                 self.update_placement(shard, |_| vec![node]).await?;
@@ -44,8 +66,7 @@ impl PlacementExecutor {
                 };
                 let status = self.group.as_ref().and_then(|group| group.status.as_ref());
                 let reached = status.map(CommitPosition::from);
-                let reached =
-                    reached.ok_or("no replica has reported the group's commit position")?;
+                let reached = reached.ok_or(PlacementStepError::NoCommitPosition)?;
                 self.update_placement(shard, with).await?;
                 self.call_node(node, ControlRequest::AddReplica(shard, reached))
                     .await?;
@@ -68,7 +89,7 @@ impl PlacementExecutor {
                 self.update_placement(shard, without).await?;
                 // An unreachable node drops its replica when it returns.
                 if let Err(cause) = self.drop_replica(shard, node).await {
-                    tracing::info!(%shard, node = %NodeName(node), cause, "cannot ask the node to drop its replica; it will drop the replica when it is back online");
+                    tracing::info!(%shard, node = %NodeName(node), cause = cause.to_string(), "cannot ask the node to drop its replica; it will drop the replica when it is back online");
                 }
                 Ok(())
             }
@@ -85,29 +106,24 @@ impl PlacementExecutor {
         &self,
         shard: ShardId,
         change: impl FnOnce(Vec<NodeId>) -> Vec<NodeId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PlacementStepError> {
         let record = self.group.as_ref().and_then(|group| group.record.as_ref());
-        let record = record.ok_or_else(|| format!("there is no shard {shard}"))?;
+        let record = record.ok_or(PlacementStepError::NoSuchShard(shard))?;
         let mut replicas = change(record.replicas.clone());
         replicas.sort();
         replicas.dedup();
-        let command = MetaCommand::SetReplicas {
-            shard,
-            epoch_before: record.epoch,
-            replicas,
-        };
-        let text = |error: StoreError| error.to_string();
-        match self.directory.command(command).await.map_err(text)? {
-            MetaReply::Shard(_) => Ok(()),
-            MetaReply::Refused(refusal) => Err(refusal.to_string()),
-            other => Err(unexpected_reply(&other).to_string()),
-        }
+        let set = meta_command::set_replicas(shard, record.epoch, replicas);
+        self.directory.write(set).await??;
+        Ok(())
     }
 
-    pub(crate) async fn call_leader(&self, request: ControlRequest) -> Result<(), String> {
+    pub(crate) async fn call_leader(
+        &self,
+        request: ControlRequest,
+    ) -> Result<(), PlacementStepError> {
         match self.group.as_ref().and_then(|group| group.leader) {
             Some(leader) => self.call_node(leader, request).await,
-            None => Err("the group has no leader".to_owned()),
+            None => Err(PlacementStepError::NoLeader),
         }
     }
 }
@@ -115,7 +131,11 @@ impl PlacementExecutor {
 impl PlacementExecutor {
     /// Tells a node to drop a replica that its group no longer needs. Without a report from the
     /// leader, the replica is quarantined instead of deleted.
-    pub(crate) async fn drop_replica(&self, shard: ShardId, node: NodeId) -> Result<(), String> {
+    pub(crate) async fn drop_replica(
+        &self,
+        shard: ShardId,
+        node: NodeId,
+    ) -> Result<(), PlacementStepError> {
         let led = self.group.as_ref().filter(|group| group.leader.is_some());
         let status = led.and_then(|group| group.status.as_ref());
         // A node that is still a member of the group never has its data deleted, only
@@ -137,17 +157,12 @@ impl PlacementExecutor {
         &self,
         node: NodeId,
         request: ControlRequest,
-    ) -> Result<(), String> {
+    ) -> Result<(), PlacementStepError> {
         if node == self.own {
-            return self.control_service.change_group(request).await;
+            return Ok(self.control_service.change_group(request).await?);
         }
         let deadline = Instant::now() + STEP_MAX;
-        let call = self.network.call(
-            node,
-            TrafficClass::Control,
-            wire::encode_message(&request),
-            deadline,
-        );
-        call.await.map(drop).map_err(|error| error.to_string())
+        control_call::send_request(&*self.network, node, &request, deadline).await?;
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_cluster::{DamagedNode, simulation::run_blocking};
 use mailrook_store_api::AccountDirectory;
-use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId};
 use tokio::sync::Notify;
 
@@ -76,8 +76,8 @@ impl RepairService {
         }
     }
 
-    async fn handle_request(&self, request: Bytes) -> Result<Bytes, String> {
-        match wire::decode_message(&request)? {
+    async fn handle_request(&self, request: Bytes) -> Result<Bytes, NodeRequestError> {
+        match wire::decode_message(&request).map_err(NodeRequestError::invalid)? {
             ControlRequest::Report | ControlRequest::ReportToController(_) => {
                 Ok(wire::encode_message(&self.report()))
             }
@@ -86,13 +86,13 @@ impl RepairService {
                 check_placement(&*self.directory, own, shard, false).await?;
                 let node = Arc::clone(&self.node);
                 let dropped = run_blocking(move || node.drop_replica(shard)).await;
-                let dropped = dropped.map_err(|error| error.to_string())?;
-                dropped.map_err(|error| error.to_string())?;
+                let dropped = dropped.map_err(NodeRequestError::unavailable)?;
+                dropped.map_err(NodeRequestError::unavailable)?;
                 tracing::info!(%shard, "the group no longer needs this node's replica");
                 self.dropped.notify_one();
                 Ok(wire::encode_message(&()))
             }
-            _ => Err(self.node.cause().to_owned()),
+            _ => Err(NodeRequestError::unavailable(self.node.cause())),
         }
     }
 
@@ -112,7 +112,7 @@ impl NodeRequestHandler for RepairHandler {
         &self,
         _from: NodeId,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let service = Arc::clone(&self.0);
         async move { service.handle_request(request).await }.boxed()
     }
@@ -136,9 +136,9 @@ impl NodeRequestHandler for DamagedNodeHandler {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
-        let cause = self.0.cause().to_owned();
-        async move { Err(cause) }.boxed()
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        let error = NodeRequestError::unavailable(self.0.cause());
+        async move { Err(error) }.boxed()
     }
 
     fn handle_stream(

@@ -11,7 +11,9 @@ use mailrook_types::{NodeId, ShardId};
 
 use crate::{
     cluster_state::{ClusterState, fetch_cluster_state},
-    digest::{PendingDigest, ReplicaDigest, digest_local_replica, digest_remote_replica},
+    digest::{
+        DigestError, PendingDigest, ReplicaDigest, digest_local_replica, digest_remote_replica,
+    },
 };
 
 /// For each attempt, the number of entries past the last log index at which the replicas are
@@ -48,7 +50,7 @@ pub enum ReplicaComparison {
 }
 
 /// Result for each replica of a group, by node.
-pub type ReplicaChecks = BTreeMap<NodeId, Result<ReplicaCheck, String>>;
+pub type ReplicaChecks = BTreeMap<NodeId, Result<ReplicaCheck, DigestError>>;
 
 /// Reads and compares all replicas of a group, which takes time proportional to the stored data.
 /// Cancelling the call cancels the reads on all nodes.
@@ -77,7 +79,7 @@ pub async fn compare_replicas(
     Ok((compare_digests(&copies), copies))
 }
 
-type PendingDigests = Vec<(NodeId, Result<PendingDigest, String>)>;
+type PendingDigests = Vec<(NodeId, Result<PendingDigest, DigestError>)>;
 
 async fn begin_digests(
     view: &ClusterState,
@@ -101,10 +103,7 @@ async fn begin_digests(
             }
         };
         let begun = tokio::time::timeout(BEGIN_MAX, reading).await;
-        (
-            member,
-            begun.unwrap_or_else(|_| Err("no response".to_owned())),
-        )
+        (member, begun.unwrap_or(Err(DigestError::Timeout)))
     });
     join_all(begun).await
 }

@@ -7,9 +7,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::try_join_all;
-use mailrook_meta::{MetaCommand, MetaReply, NodeRecord, SETTING_PREFERRED_ZONE};
+use mailrook_meta::{NodeRecord, SETTING_PREFERRED_ZONE, meta_command};
 use mailrook_placement::{LeaderPreference, PlacementInput, fail_back_delay_ms};
-use mailrook_store_api::{AccountDirectory, StoreError, unexpected_reply};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_types::NodeId;
 use tokio::time::Instant;
 
@@ -55,13 +55,10 @@ pub(crate) async fn register_witness(
         return Ok(());
     }
     let value = is_witness.then(|| b"1".to_vec());
-    match directory
-        .command(MetaCommand::PutSetting { name, value })
-        .await?
-    {
-        MetaReply::Done => Ok(()),
-        other => Err(unexpected_reply(&other)),
-    }
+    let written = directory
+        .write(meta_command::put_setting(name, value))
+        .await?;
+    written.map_err(|refusal| StoreError::Internal(refusal.to_string()))
 }
 
 /// Returns the name of the setting that marks a witness. The name is persisted, and must never

@@ -12,19 +12,17 @@ use std::{
 };
 
 use mailrook_mailbox::{
-    CommandRefusal, MovedTableEntry, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
-    SlotMoveCommand, SlotMoveReply, SlotMoveStep, slot_of_table_key,
+    CommandRefusal, MovedTableEntry, SlotMoveCommand, SlotMoveReply, SlotMoveStep, shard_command,
+    shard_query, slot_of_table_key,
 };
 use mailrook_meta::{
-    MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply, ShardSlotMap, SlotMove,
+    MetaCommandCall, MetaRefusal, ShardSlotMap, SlotMove, meta_command, meta_query,
 };
 use mailrook_placement::{count_misplaced_slots, plan_slot_move};
-use mailrook_store_api::{AccountDirectory, StoreError};
-use mailrook_store_client::ShardClient;
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
+use mailrook_store_client::{ShardCalls, ShardClient};
 use mailrook_types::ShardId;
 use tokio::time::Instant;
-
-use crate::cluster_state::unexpected_reply;
 
 /// Number of table slots per move. Each slot has only a few entries, so the batch is fenced for
 /// about as long as a single slot would be.
@@ -132,20 +130,15 @@ impl SlotMover {
         else {
             return Ok(None);
         };
-        let command = MetaCommand::BeginSlotMove {
-            epoch_before: map.epoch(),
-            slots: self.slots_fitting_one_answer(next.from, next.slots).await?,
-            from: next.from,
-            to: next.to,
-        };
-        match self.directory.command(command).await? {
-            MetaReply::SlotMove(begun) => Ok(Some(*begun)),
+        let slots = self.slots_fitting_one_answer(next.from, next.slots).await?;
+        let begin = meta_command::begin_slot_move(map.epoch(), slots, next.from, next.to);
+        match self.directory.write(begin).await? {
+            Ok(begun) => Ok(Some(*begun)),
             // Another mover won the race.
-            MetaReply::Refused(MetaRefusal::EpochChanged { .. } | MetaRefusal::SlotsMoving(_)) => {
+            Err(MetaRefusal::EpochChanged { .. } | MetaRefusal::SlotsMoving(_)) => {
                 slot_move(&*self.directory).await
             }
-            MetaReply::Refused(refusal) => Err(StoreError::Internal(refusal.to_string())),
-            other => Err(unexpected_reply(&other)),
+            Err(refusal) => Err(StoreError::Internal(refusal.to_string())),
         }
     }
 
@@ -156,20 +149,17 @@ impl SlotMover {
         from: ShardId,
         slots: Vec<u16>,
     ) -> Result<Vec<u16>, StoreError> {
-        let query = ShardQuery::SlotEntries {
-            fenced_by: None,
-            slots: slots.clone(),
-            after: None,
+        let query = shard_query::slot_entries(None, slots.clone(), None);
+        let Ok((entries, complete)) = self.shards.read_shard(from, query).await? else {
+            let text = format!("shard {from} does not have the slots to be moved");
+            return Err(StoreError::Internal(text));
         };
-        match self.shards.shard_query(from, query).await? {
-            ShardAnswer::SlotEntries { complete: true, .. } => Ok(slots),
-            ShardAnswer::SlotEntries { entries, .. } => {
-                let cut = entries.last().map_or(0, slot_of_entry);
-                let whole = slots.iter().filter(|slot| **slot < cut).count();
-                Ok(slots.into_iter().take(whole.max(1)).collect())
-            }
-            other => Err(unexpected_reply(&other)),
+        if complete {
+            return Ok(slots);
         }
+        let cut = entries.last().map_or(0, slot_of_entry);
+        let whole = slots.iter().filter(|slot| **slot < cut).count();
+        Ok(slots.into_iter().take(whole.max(1)).collect())
     }
 
     async fn execute_move(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
@@ -181,7 +171,7 @@ impl SlotMover {
                 .await?;
             self.copy(moved).await?;
             self.shard_step(moved.to, moved, SlotMoveStep::Open).await?;
-            let finish = MetaCommand::FinishSlotMove { id: moved.id };
+            let finish = meta_command::finish_slot_move(moved.id);
             self.meta_step(finish).await?;
             tracing::debug!(
                 id = moved.id,
@@ -194,7 +184,7 @@ impl SlotMover {
         }
         self.shard_step(moved.from, moved, SlotMoveStep::Drop)
             .await?;
-        let forget = MetaCommand::ForgetSlotMove { id: moved.id };
+        let forget = meta_command::forget_slot_move(moved.id);
         Ok(self.meta_step(forget).await?)
     }
 
@@ -202,20 +192,12 @@ impl SlotMover {
     async fn copy(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
         let mut after = None;
         loop {
-            let query = ShardQuery::SlotEntries {
-                fenced_by: Some(moved.id),
-                slots: moved.slots.clone(),
-                after,
-            };
-            let (entries, complete) = match self.shards.shard_query(moved.from, query).await? {
-                ShardAnswer::SlotEntries { entries, complete } => (entries, complete),
-                ShardAnswer::SlotNotHere => {
-                    let slot = moved.slots.first().copied().unwrap_or_default();
-                    return Err(SlotMoveInterruption::TakenOver(
-                        CommandRefusal::SlotNotHere(slot),
-                    ));
-                }
-                other => return Err(unexpected_reply(&other).into()),
+            let query = shard_query::slot_entries(Some(moved.id), moved.slots.clone(), after);
+            let Ok((entries, complete)) = self.shards.read_shard(moved.from, query).await? else {
+                let slot = moved.slots.first().copied().unwrap_or_default();
+                return Err(SlotMoveInterruption::TakenOver(
+                    CommandRefusal::SlotNotHere(slot),
+                ));
             };
             let last = entries.last();
             after = last.map(|last| (slot_of_entry(last), last.table, last.key.clone()));
@@ -268,20 +250,14 @@ impl SlotMover {
         shard: ShardId,
         command: SlotMoveCommand,
     ) -> Result<SlotMoveReply, SlotMoveInterruption> {
-        let command = ShardCommand::MoveSlots(command);
-        match self.shards.shard_command(shard, command).await? {
-            ShardReply::Slots(Ok(reply)) => Ok(reply),
-            ShardReply::Slots(Err(refusal)) => Err(SlotMoveInterruption::TakenOver(refusal)),
-            other => Err(unexpected_reply(&other).into()),
-        }
+        let command = shard_command::move_slots(command);
+        let reply = self.shards.write_shard(shard, command).await?;
+        reply.map_err(SlotMoveInterruption::TakenOver)
     }
 
-    async fn meta_step(&self, command: MetaCommand) -> Result<(), StoreError> {
-        match self.directory.command(command).await? {
-            MetaReply::Done => Ok(()),
-            MetaReply::Refused(refusal) => Err(StoreError::Internal(refusal.to_string())),
-            other => Err(unexpected_reply(&other)),
-        }
+    async fn meta_step(&self, command: MetaCommandCall<()>) -> Result<(), StoreError> {
+        let done = self.directory.write(command).await?;
+        done.map_err(|refusal| StoreError::Internal(refusal.to_string()))
     }
 }
 
@@ -294,17 +270,13 @@ fn shards_by_slot(map: &ShardSlotMap) -> BTreeMap<u16, ShardId> {
 }
 
 async fn slot_map(directory: &dyn AccountDirectory) -> Result<Option<ShardSlotMap>, StoreError> {
-    match directory.query(MetaQuery::SlotMap).await? {
-        MetaAnswer::SlotMap(map) => Ok(map.map(|map| *map)),
-        other => Err(unexpected_reply(&other)),
-    }
+    let map = directory.read(meta_query::slot_map()).await?;
+    Ok(map.map(|map| *map))
 }
 
 async fn slot_move(directory: &dyn AccountDirectory) -> Result<Option<SlotMove>, StoreError> {
-    match directory.query(MetaQuery::SlotMove).await? {
-        MetaAnswer::SlotMove(under_way) => Ok(under_way.map(|under_way| *under_way)),
-        other => Err(unexpected_reply(&other)),
-    }
+    let under_way = directory.read(meta_query::slot_move()).await?;
+    Ok(under_way.map(|under_way| *under_way))
 }
 
 /// Describes the remaining slot moves for the operator; `None` if the slots are balanced across

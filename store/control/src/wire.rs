@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use mailrook_cluster::CommitPosition;
-use mailrook_kv::{decode, encode};
+use mailrook_kv::{RecordError, decode, encode};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -40,8 +40,8 @@ pub(crate) enum ControlRequest {
     /// [`LEVEL_REPLICA_REMOVAL`](crate::feature_levels::LEVEL_REPLICA_REMOVAL).
     RemoveReplica(ShardId, CommitPosition),
     /// Opaque request for a [`PeerService`](crate::PeerService). The response is a
-    /// `Result<Vec<u8>, String>`, so a transport-level refusal can only come from a version that
-    /// lacks this variant.
+    /// `Result<Vec<u8>, RemoteError>`, so a transport-level refusal can only come from a version
+    /// that lacks this variant.
     PeerService(Vec<u8>),
     /// Like [`ControlRequest::Report`], but sent by the controller with the digest of the current
     /// member list.
@@ -50,6 +50,11 @@ pub(crate) enum ControlRequest {
     /// Requires [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE).
     Addresses(Vec<NodeId>),
 }
+
+/// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct RemoteError(pub(crate) String);
 
 #[derive(Serialize, Deserialize)]
 enum Versioned<T> {
@@ -69,8 +74,8 @@ pub(crate) fn is_unsupported_request_error(cause: &str) -> bool {
     cause.starts_with(UNREADABLE_MESSAGE) && cause.contains("cannot be read")
 }
 
-pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let Versioned::V1(value) = decode(bytes).map_err(|error| error.to_string())?;
+pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
+    let Versioned::V1(value) = decode(bytes)?;
     Ok(value)
 }
 
@@ -81,8 +86,16 @@ mod tests {
     #[test]
     fn other_versions_recognise_the_refusal_of_an_unknown_request() {
         // Version 1, and a request that no program knows.
-        let refusal = decode_message::<ControlRequest>(&[0, u8::MAX >> 1]).unwrap_err();
+        let refusal = decode_message::<ControlRequest>(&[0, u8::MAX >> 1])
+            .unwrap_err()
+            .to_string();
         assert!(is_unsupported_request_error(&refusal), "{refusal}");
         assert!(!is_unsupported_request_error("the group has no leader"));
+    }
+
+    #[test]
+    fn remote_error_is_encoded_as_a_plain_string() {
+        let reply = Err::<u64, _>(RemoteError("no".to_owned()));
+        assert_eq!(encode_message(&reply), b"\0\x01\x02no"[..]);
     }
 }

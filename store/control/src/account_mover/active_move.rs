@@ -7,17 +7,18 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use mailrook_mailbox::{
     AccountMoveCommand, AccountMoveProgress, AccountMoveReply, AccountMoveStage, AccountMoveStep,
-    CommandRefusal, MoveFencingToken, ShardAnswer, ShardCommand, ShardQuery, ShardReply,
+    AccountMoveStepCall, CommandRefusal, MoveFencingToken, account_move_step, shard_command,
+    shard_query,
 };
 use mailrook_meta::{
-    AccountCopyProgress, AccountMove, AccountMoveState, MetaCommand, MetaRefusal, MetaReply,
+    AccountCopyProgress, AccountMove, AccountMoveState, MetaCommandCall, MetaRefusal, meta_command,
 };
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{DirectoryCalls, StoreError};
+use mailrook_store_client::ShardCalls;
 use mailrook_types::{AccountId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::AccountMover;
-use crate::cluster_state::unexpected_reply;
 
 /// Once a copy round transfers less than this, the account is fenced and the remaining data is
 /// copied.
@@ -76,17 +77,11 @@ impl<'m> ActiveMove<'m> {
         mover: &'m AccountMover,
         account_move: &AccountMove,
     ) -> Result<Option<ActiveMove<'m>>, StoreError> {
-        let claim = MetaCommand::ClaimMove {
-            id: account_move.id,
-            takeover_before: account_move.takeover,
-        };
-        let claimed = match mover.directory.command(claim).await? {
-            MetaReply::AccountMove(claimed) => *claimed,
-            MetaReply::Refused(MetaRefusal::MoveTakenOver { .. } | MetaRefusal::NoSuchMove(_)) => {
-                return Ok(None);
-            }
-            MetaReply::Refused(refusal) => return Err(StoreError::Internal(refusal.to_string())),
-            other => return Err(unexpected_reply(&other)),
+        let claim = meta_command::claim_move(account_move.id, account_move.takeover);
+        let claimed = match mover.directory.write(claim).await? {
+            Ok(claimed) => *claimed,
+            Err(MetaRefusal::MoveTakenOver { .. } | MetaRefusal::NoSuchMove(_)) => return Ok(None),
+            Err(refusal) => return Err(StoreError::Internal(refusal.to_string())),
         };
         let now = Instant::now();
         Ok(Some(ActiveMove {
@@ -179,7 +174,7 @@ impl<'m> ActiveMove<'m> {
             }
             _ => 1,
         };
-        self.run_step_to_end(self.account_move.to, AccountMoveStep::Begin)
+        self.run_step_to_end(self.account_move.to, account_move_step::begin())
             .await?;
         self.start_round(first, 1).await?;
         // The previous mover may have kept going until the shard learned of this one.
@@ -217,7 +212,7 @@ impl<'m> ActiveMove<'m> {
     }
 
     async fn start_round(&self, round: u32, noted_from: u32) -> Result<(), MoveInterruption> {
-        let step = AccountMoveStep::StartCopyRound { round, noted_from };
+        let step = account_move_step::start_copy_round(round, noted_from);
         self.run_step_to_end(self.account_move.from, step).await
     }
 
@@ -252,7 +247,7 @@ impl<'m> ActiveMove<'m> {
             other => other,
         })?;
         self.commit(false).await?;
-        self.shard_step(self.account_move.to, AccountMoveStep::Open)
+        self.shard_step(self.account_move.to, account_move_step::open())
             .await?;
         self.copy_progress.is_open_at_target = true;
         self.copy_progress.pause_ms =
@@ -280,22 +275,21 @@ impl<'m> ActiveMove<'m> {
 
     /// Commits the move, which transfers ownership of the account to the target shard.
     async fn commit(&mut self, found_open: bool) -> Result<(), MoveInterruption> {
-        let flip = MetaCommand::CommitMove {
-            id: self.account_move.id,
-            takeover: self.fencing_token.takeover,
+        let flip = meta_command::commit_move(
+            self.account_move.id,
+            self.fencing_token.takeover,
             found_open,
-        };
-        match self.mover.directory.command(flip).await? {
-            MetaReply::AccountMove(now) => {
+        );
+        match self.mover.directory.write(flip).await? {
+            Ok(now) => {
                 self.account_move = *now;
                 Ok(())
             }
             // Clients are blocked, so return the account to its source shard immediately.
-            MetaReply::Refused(MetaRefusal::MoveDecided { moved: false, .. }) => Err(
-                MoveInterruption::Abandon("the move was cancelled".to_owned()),
-            ),
-            MetaReply::Refused(_) => Err(MoveInterruption::TakenOver),
-            other => Err(unexpected_reply(&other).into()),
+            Err(MetaRefusal::MoveDecided { moved: false, .. }) => Err(MoveInterruption::Abandon(
+                "the move was cancelled".to_owned(),
+            )),
+            Err(_) => Err(MoveInterruption::TakenOver),
         }
     }
 
@@ -313,31 +307,20 @@ impl<'m> ActiveMove<'m> {
         &self,
         shard: ShardId,
     ) -> Result<Option<AccountMoveProgress>, MoveInterruption> {
-        let query = ShardQuery::AccountMoveProgress {
-            account: self.account(),
-        };
-        match self.mover.shards.shard_query(shard, query).await? {
-            ShardAnswer::AccountMoveProgress(progress) => Ok(progress),
-            other => Err(unexpected_reply(&other).into()),
-        }
+        let query = shard_query::account_move_progress(self.account());
+        Ok(self.mover.shards.read_shard(shard, query).await?)
     }
 
     async fn copy_last_round(&mut self, round: u32) -> Result<(), MoveInterruption> {
-        let record = match self
-            .shard_step(self.account_move.from, AccountMoveStep::Fence)
-            .await?
-        {
-            AccountMoveReply::Fenced { record } => record,
-            other => return Err(unexpected_reply(&other).into()),
-        };
+        let fence = account_move_step::fence();
+        let record = self.shard_step(self.account_move.from, fence).await?;
         self.copy(Some(round), false).await?;
-        let complete = AccountMoveStep::Complete { record };
+        let complete = account_move_step::complete(record);
         match self.shard_step(self.account_move.to, complete).await? {
-            AccountMoveReply::Done => Ok(()),
-            AccountMoveReply::Mismatch => Err(MoveInterruption::Abandon(
+            true => Ok(()),
+            false => Err(MoveInterruption::Abandon(
                 "the copied data does not match the source account".to_owned(),
             )),
-            other => Err(unexpected_reply(&other).into()),
         }
     }
 
@@ -351,7 +334,7 @@ impl<'m> ActiveMove<'m> {
             AccountMoveState::Moved => {
                 if !self.copy_progress.is_open_at_target {
                     ignore_superseded(
-                        self.shard_step(self.account_move.to, AccountMoveStep::Open)
+                        self.shard_step(self.account_move.to, account_move_step::open())
                             .await,
                     )?;
                     self.copy_progress.is_open_at_target = true;
@@ -364,7 +347,7 @@ impl<'m> ActiveMove<'m> {
                     return Ok(());
                 }
                 ignore_superseded(
-                    self.run_step_to_end(self.account_move.from, AccountMoveStep::Drop)
+                    self.run_step_to_end(self.account_move.from, account_move_step::drop())
                         .await,
                 )?;
             }
@@ -379,10 +362,7 @@ impl<'m> ActiveMove<'m> {
             }
             _ => return Ok(()),
         }
-        let end = MetaCommand::EndMove {
-            id: self.account_move.id,
-            takeover: self.fencing_token.takeover,
-        };
+        let end = meta_command::end_move(self.account_move.id, self.fencing_token.takeover);
         self.account_move = self.meta_step(end).await?;
         Ok(())
     }
@@ -398,14 +378,17 @@ impl<'m> ActiveMove<'m> {
         // Handle the source shard first, because clients are waiting for it. A deleted account is
         // not restored.
         match self
-            .run_step_to_end(self.account_move.from, AccountMoveStep::Return)
+            .run_step_to_end(
+                self.account_move.from,
+                account_move_step::return_to_service(),
+            )
             .await
         {
             Ok(()) | Err(MoveInterruption::Superseded | MoveInterruption::Refused(_)) => {}
             failed => return failed,
         }
         ignore_superseded(
-            self.run_step_to_end(self.account_move.to, AccountMoveStep::Discard)
+            self.run_step_to_end(self.account_move.to, account_move_step::discard())
                 .await,
         )
     }
@@ -416,7 +399,7 @@ impl<'m> ActiveMove<'m> {
     /// it refuses because the account is online there, the move is committed.
     async fn resolve_doubt(&mut self) -> Result<(), MoveInterruption> {
         match self
-            .shard_step(self.account_move.to, AccountMoveStep::Discard)
+            .shard_step(self.account_move.to, account_move_step::discard())
             .await
         {
             Ok(_) | Err(MoveInterruption::Superseded) => Ok(()),
@@ -434,10 +417,7 @@ impl<'m> ActiveMove<'m> {
     }
 
     async fn abandon(&mut self, cause: &str) -> Result<(), StoreError> {
-        let abandon = MetaCommand::AbandonMove {
-            id: self.account_move.id,
-            cause: cause.to_owned(),
-        };
+        let abandon = meta_command::abandon_move(self.account_move.id, cause.to_owned());
         match self.meta_step(abandon).await {
             Ok(now) => {
                 self.account_move = now;
@@ -463,11 +443,11 @@ impl<'m> ActiveMove<'m> {
 
     async fn save_progress(&mut self) -> Result<(), MoveInterruption> {
         self.progress_saved = Instant::now();
-        let progress = MetaCommand::SaveCopyProgress {
-            id: self.account_move.id,
-            takeover: self.fencing_token.takeover,
-            progress: self.copy_progress,
-        };
+        let progress = meta_command::save_copy_progress(
+            self.account_move.id,
+            self.fencing_token.takeover,
+            self.copy_progress,
+        );
         self.account_move = self.meta_step(progress).await?;
         Ok(())
     }
@@ -495,13 +475,11 @@ impl<'m> ActiveMove<'m> {
     async fn run_step_to_end(
         &self,
         shard: ShardId,
-        step: AccountMoveStep,
+        step: AccountMoveStepCall<Option<Vec<u8>>>,
     ) -> Result<(), MoveInterruption> {
         let mut cursor = Vec::new();
         // The loop terminates because each batch deletes data and none is being added.
-        while let AccountMoveReply::More { cursor: then } =
-            self.shard_step_from(shard, step.clone(), cursor).await?
-        {
+        while let Some(then) = self.shard_step_from(shard, step.clone(), cursor).await? {
             if self.mover.throttle.is_stopped() {
                 return Err(MoveInterruption::TakenOver);
             }
@@ -510,37 +488,44 @@ impl<'m> ActiveMove<'m> {
         Ok(())
     }
 
-    async fn shard_step(
+    async fn shard_step<T>(
         &self,
         shard: ShardId,
-        step: AccountMoveStep,
-    ) -> Result<AccountMoveReply, MoveInterruption> {
+        step: AccountMoveStepCall<T>,
+    ) -> Result<T, MoveInterruption> {
         self.shard_step_from(shard, step, Vec::new()).await
     }
 
-    async fn shard_step_from(
+    async fn shard_step_from<T>(
+        &self,
+        shard: ShardId,
+        step: AccountMoveStepCall<T>,
+        cursor: Vec<u8>,
+    ) -> Result<T, MoveInterruption> {
+        let reply = self.send_step(shard, step.request, cursor).await?;
+        Ok(step.decoder.decode(reply).map_err(StoreError::from)?)
+    }
+
+    async fn send_step(
         &self,
         shard: ShardId,
         step: AccountMoveStep,
         cursor: Vec<u8>,
     ) -> Result<AccountMoveReply, MoveInterruption> {
-        let command = ShardCommand::MoveAccount(AccountMoveCommand {
+        let command = shard_command::move_account(AccountMoveCommand {
             account: self.account(),
             token: self.fencing_token,
             step,
             cursor,
         });
-        match self.mover.shards.shard_command(shard, command).await? {
-            ShardReply::Move(Ok(reply)) => Ok(reply),
-            ShardReply::Move(Err(CommandRefusal::StaleAccountMove)) => {
+        match self.mover.shards.write_shard(shard, command).await? {
+            Ok(reply) => Ok(reply),
+            Err(CommandRefusal::StaleAccountMove) => {
                 Err(self.stale_step_interruption(shard).await?)
             }
             // An earlier attempt consumed the upload, but its response was lost.
-            ShardReply::Move(Err(CommandRefusal::BodyMissing)) => {
-                Ok(AccountMoveReply::BodiesMissing(Vec::new()))
-            }
-            ShardReply::Move(Err(refusal)) => Err(MoveInterruption::Abandon(refusal.to_string())),
-            other => Err(unexpected_reply(&other).into()),
+            Err(CommandRefusal::BodyMissing) => Ok(AccountMoveReply::BodiesMissing(Vec::new())),
+            Err(refusal) => Err(MoveInterruption::Abandon(refusal.to_string())),
         }
     }
 
@@ -568,11 +553,13 @@ impl<'m> ActiveMove<'m> {
         })
     }
 
-    async fn meta_step(&self, command: MetaCommand) -> Result<AccountMove, MoveInterruption> {
-        match self.mover.directory.command(command).await? {
-            MetaReply::AccountMove(now) => Ok(*now),
-            MetaReply::Refused(_) => Err(MoveInterruption::TakenOver),
-            other => Err(unexpected_reply(&other).into()),
+    async fn meta_step(
+        &self,
+        command: MetaCommandCall<Box<AccountMove>>,
+    ) -> Result<AccountMove, MoveInterruption> {
+        match self.mover.directory.write(command).await? {
+            Ok(now) => Ok(*now),
+            Err(_) => Err(MoveInterruption::TakenOver),
         }
     }
 }

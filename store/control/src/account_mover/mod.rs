@@ -9,17 +9,13 @@ mod throttle;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use mailrook_meta::{AccountMove, AccountMoveState, MetaAnswer, MetaQuery};
-use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_meta::{AccountMove, AccountMoveState, meta_list};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_store_client::ShardClient;
 use mailrook_types::{ShardId, Timestamp, millis};
 
 use self::active_move::ActiveMove;
 pub use self::throttle::AccountMoveThrottle;
-use crate::cluster_state::unexpected_reply;
-
-/// Page size for listing moves.
-const PAGE: u32 = 1_000;
 
 /// Retention period for a moved account's data on the source shard; the same as for unreferenced
 /// bodies.
@@ -63,21 +59,11 @@ impl AccountMover {
         resting: &BTreeSet<u64>,
         limit: usize,
     ) -> Result<Vec<AccountMove>, StoreError> {
-        let (mut urgent, mut due, mut after) = (Vec::new(), Vec::new(), 0);
+        let (mut urgent, mut due) = (Vec::new(), Vec::new());
         let (mut pending, mut now) = (BTreeSet::new(), None);
         // Paginate, because finished moves remain listed until their source data is dropped.
-        loop {
-            let query = MetaQuery::AccountMoves {
-                pending: true,
-                after,
-                limit: PAGE,
-            };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::AccountMoves(moves) => moves,
-                other => return Err(unexpected_reply(&other)),
-            };
-            let Some(last) = page.last() else { break };
-            after = last.id;
+        let mut pages = self.directory.list(meta_list::account_moves(true));
+        while let Some(page) = pages.next_page().await? {
             let now = match now {
                 Some(now) => now,
                 None => *now.insert(self.meta_log_time().await?),

@@ -1,31 +1,22 @@
 //! Rate limit for account moves.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until},
-};
+use mailrook_pacing::BytePacer;
+use tokio::sync::watch;
 
 /// Pauses, throttles and stops all of a controller's movers. The final copy of a fenced account is
 /// never delayed.
 #[derive(Debug)]
 pub struct AccountMoveThrottle {
     paused: AtomicBool,
-    /// Rate limit; 0 for no limit.
-    bytes_per_second: AtomicU64,
-    /// Time until which further copying must wait to stay within the rate limit.
-    taken_until: Mutex<Instant>,
+    pacer: BytePacer,
     /// True once the movers must stop permanently.
     stopped: watch::Sender<bool>,
 }
-
-/// Interval at which waiting movers check for a new limit.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Maximum wait after one batch of a few hundred messages, however low the limit is.
 const TAKES_MAX: Duration = Duration::from_secs(3600);
@@ -34,8 +25,7 @@ impl Default for AccountMoveThrottle {
     fn default() -> AccountMoveThrottle {
         AccountMoveThrottle {
             paused: AtomicBool::new(false),
-            bytes_per_second: AtomicU64::new(0),
-            taken_until: Mutex::new(Instant::now()),
+            pacer: BytePacer::default(),
             stopped: watch::Sender::new(false),
         }
     }
@@ -44,10 +34,8 @@ impl Default for AccountMoveThrottle {
 impl AccountMoveThrottle {
     /// Sets the rate limit; `None` removes it.
     pub fn set_rate(&self, bytes_per_second: Option<u64>) {
-        let rate = bytes_per_second.map_or(0, |rate| rate.max(1));
-        if self.bytes_per_second.swap(rate, Ordering::Relaxed) != rate {
-            *self.taken_until.lock() = Instant::now();
-        }
+        self.pacer
+            .set_rate(bytes_per_second.map(|rate| rate.max(1)));
     }
 
     /// Pauses or resumes all moves.
@@ -80,25 +68,17 @@ impl AccountMoveThrottle {
 
     /// Waits as long as the rate limit requires for `bytes`.
     pub(super) async fn wait_for_bytes(&self, bytes: u64) {
-        let rate = self.bytes_per_second.load(Ordering::Relaxed);
-        if rate == 0 {
-            return;
-        }
-        let until = {
-            let mut taken = self.taken_until.lock();
-            let takes = Duration::from_millis(bytes.saturating_mul(1_000) / rate);
-            *taken = (*taken).max(Instant::now()) + takes.min(TAKES_MAX);
-            *taken
-        };
-        // A new limit also applies to bytes that have already been copied.
-        while Instant::now() < until && self.bytes_per_second.load(Ordering::Relaxed) == rate {
-            sleep_until(until.min(Instant::now() + LOOK_EVERY)).await;
+        if let Some(rate) = self.pacer.rate() {
+            let bytes_max = rate.saturating_mul(TAKES_MAX.as_secs());
+            self.pacer.pace(bytes.min(bytes_max)).await;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::Instant;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -7,14 +7,18 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_meta::{ClusterCaRecord, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, MetaReply};
-use mailrook_store_api::StoreError;
-use mailrook_transport::{ClusterCa, JoinRequestHandler, JoinToken, NODE_VALIDITY};
+use mailrook_meta::{ClusterCaRecord, MetaRefusal, meta_command, meta_query};
+use mailrook_store_api::DirectoryCalls;
+
+use mailrook_transport::{
+    ClusterCa, JoinRequestHandler, JoinToken, NODE_VALIDITY, NodeRequestError,
+};
 use mailrook_types::NodeId;
 
-use super::{ControlService, STARTING_MESSAGE};
+use super::ControlService;
 use crate::{
-    cluster_state::{self, unexpected_reply},
+    cluster_state,
+    control_error::ControlError,
     join::{JoinRequest, JoinResponse, check_node_id, nodes_that_fit},
     wire,
 };
@@ -34,14 +38,14 @@ impl JoinRequestHandler for JoinService {
         &self,
         peer: SocketAddr,
         request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
         let service = Arc::clone(&self.0);
         async move {
-            let request = JoinRequest::read(&request)?;
+            let request = JoinRequest::read(&request).map_err(NodeRequestError::invalid)?;
             let name = request.node.name.clone();
             let joined = service.admit_node(peer.ip(), request).await;
             if let Err(cause) = &joined {
-                tracing::warn!(%peer, name, cause, "refused a join request");
+                tracing::warn!(%peer, name, cause = cause.to_string(), "refused a join request");
             }
             Ok(wire::encode_message(&joined?))
         }
@@ -51,7 +55,11 @@ impl JoinRequestHandler for JoinService {
 
 impl ControlService {
     /// Admits a machine with a valid join token as a member.
-    async fn admit_node(&self, peer: IpAddr, request: JoinRequest) -> Result<JoinResponse, String> {
+    async fn admit_node(
+        &self,
+        peer: IpAddr,
+        request: JoinRequest,
+    ) -> Result<JoinResponse, ControlError> {
         self.join_attempts.check(peer)?;
         check_node_id(&request)?;
         // The request is unauthenticated, so nothing is signed or written to the log until the
@@ -59,18 +67,14 @@ impl ControlService {
         let secret_hash = JoinToken::hash_secret(&request.secret);
         if !self.is_token_valid(secret_hash, request.node.id).await? {
             self.join_attempts.record_failure(peer);
-            return Err(MetaRefusal::NoSuchJoinToken.to_string());
+            return Err(MetaRefusal::NoSuchJoinToken.into());
         }
         let context = self.context()?;
-        let text = |error: StoreError| error.to_string();
+
         if request.front.is_some() {
             // Older versions cannot apply this command.
-            let settings = cluster_state::cluster_settings(&*context.directory)
-                .await
-                .map_err(text)?;
-            settings
-                .check_storeless_nodes()
-                .map_err(|refusal| refusal.to_string())?;
+            let settings = cluster_state::cluster_settings(&*context.directory).await?;
+            settings.check_storeless_nodes()?;
         }
         let cluster = self.node()?.cluster_id();
         let ca = self.cluster_ca().await?;
@@ -78,21 +82,12 @@ impl ControlService {
         // Sign first, before the token is consumed.
         let signed = sign_certificate(&ca, id, &request.public_key)?;
         let (public_key, node) = (request.public_key, request.node);
-        let command = match request.front {
-            None => MetaCommand::JoinNode { secret_hash, node },
-            Some(roles) => MetaCommand::JoinStorelessNode {
-                secret_hash,
-                node,
-                roles,
-            },
+        let join = match request.front {
+            None => meta_command::join_node(secret_hash, node),
+            Some(roles) => meta_command::join_storeless_node(secret_hash, node, roles),
         };
-        match context.directory.command(command).await.map_err(text)? {
-            MetaReply::Node(record) => {
-                tracing::info!(node = %id, name = record.name, address = record.address, "a node joined");
-            }
-            MetaReply::Refused(refusal) => return Err(refusal.to_string()),
-            other => return Err(unexpected_reply(&other).to_string()),
-        }
+        let record = context.directory.write(join).await??;
+        tracing::info!(node = %id, name = record.name, address = record.address, "a node joined");
         // A CA rotation only waits for the nodes that were members when it started, so a node that
         // joins during one must receive the latest trusted CAs.
         let now = self.cluster_ca().await?;
@@ -100,9 +95,7 @@ impl ControlService {
             true => signed,
             false => sign_certificate(&now, id, &public_key)?,
         };
-        let nodes = cluster_state::node_records(&*context.directory)
-            .await
-            .map_err(text)?;
+        let nodes = cluster_state::node_records(&*context.directory).await?;
         Ok(JoinResponse {
             cluster,
             certificate: signed,
@@ -111,23 +104,19 @@ impl ControlService {
         })
     }
 
-    async fn is_token_valid(&self, secret_hash: [u8; 32], node: NodeId) -> Result<bool, String> {
-        let query = MetaQuery::IsJoinTokenValid { secret_hash, node };
-        let answer = self.context()?.directory.query(query).await;
-        match answer.map_err(|error| error.to_string())? {
-            MetaAnswer::IsJoinTokenValid(lets_in) => Ok(lets_in),
-            other => Err(unexpected_reply(&other).to_string()),
-        }
+    async fn is_token_valid(
+        &self,
+        secret_hash: [u8; 32],
+        node: NodeId,
+    ) -> Result<bool, ControlError> {
+        let query = meta_query::is_join_token_valid(secret_hash, node);
+        Ok(self.context()?.directory.read(query).await?)
     }
 
-    async fn cluster_ca(&self) -> Result<Box<ClusterCaRecord>, String> {
-        let query = MetaQuery::ClusterCa;
-        let answer = self.context()?.directory.query(query).await;
-        match answer.map_err(|error| error.to_string())? {
-            MetaAnswer::ClusterCa(Some(ca)) => Ok(ca),
-            MetaAnswer::ClusterCa(None) => Err(STARTING_MESSAGE.to_owned()),
-            other => Err(unexpected_reply(&other).to_string()),
-        }
+    async fn cluster_ca(&self) -> Result<Box<ClusterCaRecord>, ControlError> {
+        let directory = &self.context()?.directory;
+        let ca = directory.read(meta_query::cluster_ca()).await?;
+        ca.ok_or(ControlError::Starting)
     }
 
     /// Issues a new certificate to a member that has authenticated with its current one.
@@ -135,13 +124,11 @@ impl ControlService {
         &self,
         member: NodeId,
         public_key: &[u8],
-    ) -> Result<String, String> {
-        let query = MetaQuery::NodeById(member);
-        let answer = self.context()?.directory.query(query).await;
-        match answer.map_err(|error| error.to_string())? {
-            MetaAnswer::Node(Some(record)) if record.is_member() => {}
-            MetaAnswer::Node(_) => return Err(format!("{member} is not a member of this cluster")),
-            other => return Err(unexpected_reply(&other).to_string()),
+    ) -> Result<String, ControlError> {
+        let directory = &self.context()?.directory;
+        let record = directory.read(meta_query::node_by_id(member)).await?;
+        if !record.is_some_and(|record| record.is_member()) {
+            return Err(ControlError::NotMember(member));
         }
         let signed = sign_certificate(&*self.cluster_ca().await?, member, public_key)?;
         tracing::info!(node = %member, "issuing a new certificate to a node");
@@ -153,15 +140,14 @@ fn sign_certificate(
     ca: &ClusterCaRecord,
     node: NodeId,
     public_key: &[u8],
-) -> Result<String, String> {
+) -> Result<String, ControlError> {
     let pem = zeroize::Zeroizing::new(format!(
         "{}{}",
         ca.signer.certificate,
         ca.signer.key.reveal()
     ));
-    let ca = ClusterCa::from_pem(&pem).map_err(|error| error.to_string())?;
-    let certificate = ca.sign(node, public_key, NODE_VALIDITY);
-    Ok(certificate.map_err(|error| error.to_string())?.pem())
+    let ca = ClusterCa::from_pem(&pem)?;
+    Ok(ca.sign(node, public_key, NODE_VALIDITY)?.pem())
 }
 
 #[cfg(test)]
@@ -171,7 +157,10 @@ mod tests {
         atomic::{AtomicUsize, Ordering},
     };
 
-    use mailrook_meta::{ClusterSettings, FeatureLevels, NodeDescription, StorelessNodeRoles};
+    use mailrook_meta::{
+        ClusterSettings, FeatureLevels, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+        NodeDescription, StorelessNodeRoles,
+    };
     use mailrook_store_api::{AccountDirectory, StoreFuture};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_transport::{ClusterCertificateError, NodePrivateKey, TlsCredentials};
@@ -261,8 +250,8 @@ mod tests {
         directory.inner.command(good).await.unwrap();
         let (one, other) = ([192, 0, 2, 1].into(), [192, 0, 2, 9].into());
         let mut refused = 0;
-        while let Err(cause) = service.admit_node(one, request([2; 16])).await
-            && cause == MetaRefusal::NoSuchJoinToken.to_string()
+        while let Err(ControlError::Refused(MetaRefusal::NoSuchJoinToken)) =
+            service.admit_node(one, request([2; 16])).await
         {
             refused += 1;
             assert!(refused < 100, "as often as somebody likes");
@@ -270,12 +259,12 @@ mod tests {
         assert!(refused > 1);
         // A valid token does not help that address for a while. Other addresses get as far as this missing node.
         let cause = service.admit_node(one, request([1; 16])).await.unwrap_err();
-        assert!(cause.contains("try again in"), "{cause}");
+        assert!(cause.to_string().contains("try again in"), "{cause}");
         let cause = service
             .admit_node(other, request([1; 16]))
             .await
             .unwrap_err();
-        assert_eq!(cause, "this node is stopping");
+        assert_eq!(cause.to_string(), "this node is stopping");
         // Commands that older programs do not know are not written.
         let front = Some(StorelessNodeRoles {
             front: true,
@@ -287,7 +276,9 @@ mod tests {
         };
         let cause = service.admit_node(other, without_store).await.unwrap_err();
         assert!(
-            cause.starts_with("nodes without the store role need feature level 7"),
+            cause
+                .to_string()
+                .starts_with("nodes without the store role need feature level 7"),
             "{cause}"
         );
         assert_eq!(directory.commands.load(Ordering::SeqCst), 0);

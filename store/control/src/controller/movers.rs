@@ -8,6 +8,7 @@ use std::{
 
 use mailrook_meta::{LEVEL_ACCOUNT_MOVES, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED};
 use mailrook_store_api::{AccountDirectory, StoreError};
+use mailrook_supervisor::catch_panic;
 use mailrook_types::ShardId;
 use tokio::{task::JoinSet, time::Instant};
 
@@ -67,8 +68,9 @@ impl Movers {
             Weak::clone(&context.node),
         );
         let goes_on = move || node.upgrade().is_some_and(|node| leads_meta_group(&node));
-        self.slot_movers
-            .spawn(async move { mover.run(&all, &able, goes_on).await });
+        self.slot_movers.spawn(async move {
+            catch_panic("slot-mover", mover.run(&all, &able, goes_on)).await;
+        });
     }
 
     /// Starts movers for the account moves that are due, a few at a time.
@@ -115,7 +117,9 @@ impl Movers {
             let metrics = Arc::clone(&context.move_metrics);
             self.account_movers.spawn(async move {
                 let _under_way = metrics.track_move();
-                let now = mover.advance(&account_move).await;
+                let Some(now) = catch_panic("account-mover", mover.advance(&account_move)).await else {
+                    return (account_move.id, false);
+                };
                 match &now {
                     Ok(now) => metrics.record_outcome(&account_move, now),
                     Err(error) => {

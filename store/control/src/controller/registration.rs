@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
-use mailrook_cluster::{Node, RaftRole, WarningRateLimit, simulation::run_blocking};
+use mailrook_cluster::{Node, REPEATED_WARNING_INTERVAL, RaftRole, simulation::run_blocking};
 use mailrook_meta::{
-    MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord, NodeState, ShardPlacement,
+    MetaCommand, MetaRefusal, NodeRecord, NodeState, ShardPlacement, meta_command, meta_query,
 };
-use mailrook_store_api::StoreError;
+use mailrook_pacing::LogLimiter;
+use mailrook_store_api::{DirectoryCalls, StoreError};
 use mailrook_types::{NodeId, ShardId};
 
 use super::ClusterController;
 use crate::{
-    FileError,
-    ca_rotation::to_ca_key_pair,
-    cluster_state::{self, unexpected_reply},
-    member_list_digest::MemberListDigest,
+    FileError, ca_rotation::to_ca_key_pair, cluster_state, member_list_digest::MemberListDigest,
     site_settings::register_witness,
 };
 
@@ -30,13 +28,9 @@ impl ClusterController {
     /// Registers this node in the directory, along with the CA and groups that it created as the
     /// cluster's first node, and any groups that it recovered.
     pub(super) async fn register_node(&self, node: &Node) -> Result<(), StoreError> {
-        match self.announce_self(node.node_id()).await? {
-            MetaReply::Node(_) => {}
-            MetaReply::Refused(refusal) => {
-                tracing::error!(%refusal, "the cluster rejected this node's configuration");
-                return Err(StoreError::Unacceptable(refusal.to_string()));
-            }
-            other => return Err(unexpected_reply(&other)),
+        if let Err(refusal) = self.announce_self(node.node_id()).await? {
+            tracing::error!(%refusal, "the cluster rejected this node's configuration");
+            return Err(StoreError::Unacceptable(refusal.to_string()));
         }
         self.upload_first_ca().await?;
         self.record_first_groups(node).await?;
@@ -45,20 +39,27 @@ impl ClusterController {
         register_witness(&*self.directory, node.node_id(), is_witness).await
     }
 
-    async fn announce_self(&self, own: NodeId) -> Result<MetaReply, StoreError> {
+    async fn announce_self(
+        &self,
+        own: NodeId,
+    ) -> Result<Result<Box<NodeRecord>, MetaRefusal>, StoreError> {
         let member = &self.node_config;
         let node = member.to_description(own);
         let Some(roles) = member.front else {
-            return self.command(MetaCommand::AnnounceNode(node)).await;
+            return self
+                .directory
+                .write(meta_command::announce_node(node))
+                .await;
         };
         // Older versions cannot apply this command.
         let settings = cluster_state::cluster_settings(&*self.directory).await?;
         match settings.check_storeless_nodes() {
             Ok(()) => {
-                self.command(MetaCommand::AnnounceStorelessNode { node, roles })
+                self.directory
+                    .write(meta_command::announce_storeless_node(node, roles))
                     .await
             }
-            Err(refusal) => Ok(MetaReply::Refused(refusal)),
+            Err(refusal) => Ok(Err(refusal)),
         }
     }
 
@@ -73,16 +74,10 @@ impl ClusterController {
         // level.
         let to = self.node_config.levels.highest;
         self.command(MetaCommand::RaiseFeatureLevel { to }).await?;
-        let put = MetaCommand::PutClusterCa {
-            epoch_before: 0,
-            trusted: vec![ca.certificate().pem()],
-            signer: to_ca_key_pair(&ca),
-        };
-        match self.command(put).await? {
-            // A refusal means that this node has already stored the CA.
-            MetaReply::Epoch(_) | MetaReply::Refused(_) => {}
-            other => return Err(unexpected_reply(&other)),
-        }
+        let put =
+            meta_command::put_cluster_ca(0, vec![ca.certificate().pem()], to_ca_key_pair(&ca));
+        // A refusal means that this node has already stored the CA.
+        let _ = self.directory.write(put).await?;
         files.forget_first_ca().map_err(internal)
     }
 
@@ -169,7 +164,7 @@ impl ClusterController {
             let saved = member_list.save_feature_level(level);
             let saved = member_list.update_from_records(&records).and(saved);
             // Rate-limit the warning, which a full disk would trigger every second.
-            static UNSAVED: WarningRateLimit = WarningRateLimit::new();
+            static UNSAVED: LogLimiter = LogLimiter::once_per(REPEATED_WARNING_INTERVAL);
             if let Err(error) = saved
                 && UNSAVED.is_due()
             {
@@ -200,10 +195,7 @@ impl ClusterController {
         &self,
         shard: Option<ShardId>,
     ) -> Result<Vec<ShardPlacement>, StoreError> {
-        match self.directory.query(MetaQuery::Placement { shard }).await? {
-            MetaAnswer::Placement(records) => Ok(records),
-            other => Err(unexpected_reply(&other)),
-        }
+        self.directory.read(meta_query::placement(shard)).await
     }
 
     async fn record_placement(
@@ -212,15 +204,10 @@ impl ClusterController {
         epoch_before: u64,
         replicas: Vec<NodeId>,
     ) -> Result<(), StoreError> {
-        let command = MetaCommand::SetReplicas {
-            shard,
-            epoch_before,
-            replicas,
-        };
-        match self.command(command).await? {
-            MetaReply::Shard(_) => Ok(()),
-            MetaReply::Refused(refusal) => Err(StoreError::Unacceptable(refusal.to_string())),
-            other => Err(unexpected_reply(&other)),
-        }
+        let set = meta_command::set_replicas(shard, epoch_before, replicas);
+        let recorded = self.directory.write(set).await?;
+        recorded
+            .map(drop)
+            .map_err(|refusal| StoreError::Unacceptable(refusal.to_string()))
     }
 }

@@ -7,6 +7,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_placement::{PlacementAction, PlannedAction};
+use mailrook_supervisor::catch_panic;
 use mailrook_transport::NodeName;
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::Mutex;
@@ -16,7 +17,7 @@ use super::{ClusterController, STEP_MAX};
 use crate::{
     cluster_state::ClusterState,
     feature_levels::LEVEL_REPLICA_REMOVAL,
-    placement_executor::PlacementExecutor,
+    placement_executor::{PlacementExecutor, PlacementStepError},
     replica_repair::{self, next_removal_step},
     wire::ControlRequest,
 };
@@ -81,13 +82,13 @@ impl ReplicaSteps {
         );
     }
 
-    fn spawn(&mut self, shard: ShardId, step: BoxFuture<'static, Result<(), String>>) {
+    fn spawn(&mut self, shard: ShardId, step: BoxFuture<'static, Result<(), PlacementStepError>>) {
         let busy = Arc::clone(&self.groups_with_step);
         self.tasks.spawn(async move {
-            match tokio::time::timeout(STEP_MAX, step).await {
-                Ok(Ok(())) => {}
-                Ok(Err(cause)) => {
-                    tracing::warn!(%shard, cause, "a placement action failed; replanning")
+            match tokio::time::timeout(STEP_MAX, catch_panic("placement-step", step)).await {
+Ok(Some(Ok(())) | None) => {}
+Ok(Some(Err(cause))) => {
+                    tracing::warn!(%shard, cause = cause.to_string(), "a placement action failed; replanning")
                 }
                 Err(_) => tracing::warn!(%shard, "a placement action timed out; replanning"),
             }

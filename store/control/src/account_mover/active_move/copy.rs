@@ -4,16 +4,16 @@ use std::{collections::HashSet, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_mailbox::{
-    AccountMoveReply, AccountMoveStep, BodyChunk, BodyChunkCodec, BodySource, MovedKeyValue,
-    MovedKeyValues, ShardAnswer, ShardCommand, ShardQuery, ShardReply, UploadChunkCommand,
+    BodyChunk, BodyChunkCodec, BodySource, MovedKeyValue, MovedKeyValues, UploadChunkCommand,
+    account_move_step::{self, InstallFailure},
     limits::MOVED_BYTES_MAX,
+    shard_command, shard_query,
 };
 use mailrook_store_api::StoreError;
-use mailrook_store_client::new_upload_id;
+use mailrook_store_client::{ShardCalls, new_upload_id};
 use mailrook_types::{BlobHash, UploadId};
 
 use super::{ActiveMove, MoveInterruption, NOTE_EVERY};
-use crate::cluster_state::unexpected_reply;
 
 /// Maximum commands in flight per move: enough to keep a shard's log busy without delaying other
 /// writes.
@@ -42,22 +42,14 @@ impl ActiveMove<'_> {
             if while_used {
                 self.wait_while_paused().await?;
             }
-            let query = ShardQuery::MovedKeyValues {
-                account: self.account(),
-                by: self.fencing_token,
+            let query = shard_query::moved_key_values(
+                self.account(),
+                self.fencing_token,
                 round,
-                after: after.take(),
-            };
-            let (pairs, next) = match self
-                .mover
-                .shards
-                .shard_query(self.account_move.from, query)
-                .await?
-            {
-                ShardAnswer::MovedKeyValues { pairs, next } => (pairs, next),
-                ShardAnswer::AccountNotHere => return Err(MoveInterruption::TakenOver),
-                other => return Err(unexpected_reply(&other).into()),
-            };
+                after.take(),
+            );
+            let page = self.mover.shards.read_shard(self.account_move.from, query);
+            let (pairs, next) = page.await?.ok_or(MoveInterruption::TakenOver)?;
             let messages = pairs.iter().filter(|pair| pair.message.is_some()).count();
             let bytes = self.install(pairs).await?;
             all += bytes;
@@ -99,25 +91,28 @@ impl ActiveMove<'_> {
         for _ in 0..BODIES_TRIES {
             let mut again = part.clone();
             match self
-                .shard_step(self.account_move.to, AccountMoveStep::Install(part.clone()))
+                .shard_step(
+                    self.account_move.to,
+                    account_move_step::install(part.clone()),
+                )
                 .await?
             {
-                AccountMoveReply::Done => return Ok(()),
-                AccountMoveReply::BodiesMissing(missing) => {
+                Ok(()) => return Ok(()),
+                Err(InstallFailure::BodiesMissing(missing)) => {
                     let missing: HashSet<_> = missing.into_iter().collect();
                     self.bring_bodies(&mut again, &missing).await?;
                     for some in split_into_batches(again) {
                         match self
-                            .shard_step(self.account_move.to, AccountMoveStep::Install(some))
+                            .shard_step(self.account_move.to, account_move_step::install(some))
                             .await?
                         {
-                            AccountMoveReply::Done => {}
-                            AccountMoveReply::BodiesMissing(_) => break,
-                            _ => return Err(content_mismatch()),
+                            Ok(()) => {}
+                            Err(InstallFailure::BodiesMissing(_)) => break,
+                            Err(InstallFailure::Mismatch) => return Err(content_mismatch()),
                         }
                     }
                 }
-                _ => return Err(content_mismatch()),
+                Err(InstallFailure::Mismatch) => return Err(content_mismatch()),
             }
         }
         Err(MoveInterruption::Abandon(
@@ -150,11 +145,11 @@ impl ActiveMove<'_> {
         for (index, chunk) in (0..).zip(chunks) {
             digests.push(self.upload_chunk(upload, index, chunk).await?);
         }
-        let step = AccountMoveStep::InstallUploaded { upload, digests };
+        let step = account_move_step::install_uploaded(upload, digests);
         match self.shard_step(self.account_move.to, step).await? {
-            AccountMoveReply::Done => Ok(true),
-            AccountMoveReply::BodiesMissing(_) => Ok(false),
-            _ => Err(content_mismatch()),
+            Ok(()) => Ok(true),
+            Err(InstallFailure::BodiesMissing(_)) => Ok(false),
+            Err(InstallFailure::Mismatch) => Err(content_mismatch()),
         }
     }
 
@@ -167,20 +162,16 @@ impl ActiveMove<'_> {
         let digest = *blake3::hash(&chunk.bytes).as_bytes();
         // Expiry is based on log time. Each chunk extends it for the entire upload.
         let now = self.mover.shards.log_time(self.account_move.to).await?;
-        let command = ShardCommand::Upload(UploadChunkCommand {
+        let command = shard_command::upload(UploadChunkCommand {
             upload,
             index,
             expires: now.saturating_add(UPLOAD_LIFE),
             chunk,
         });
-        match self
-            .mover
-            .shards
-            .shard_command(self.account_move.to, command)
-            .await?
-        {
-            ShardReply::Uploaded(Ok(())) => Ok(digest),
-            other => Err(unexpected_reply(&other).into()),
+        let uploaded = self.mover.shards.write_shard(self.account_move.to, command);
+        match uploaded.await? {
+            Ok(()) => Ok(digest),
+            Err(refusal) => Err(MoveInterruption::Abandon(refusal.to_string())),
         }
     }
 
@@ -193,16 +184,9 @@ impl ActiveMove<'_> {
         if hashes.is_empty() {
             return Ok(());
         }
-        let query = ShardQuery::BodiesMissing(hashes);
-        let missing = match self
-            .mover
-            .shards
-            .shard_query(self.account_move.to, query)
-            .await?
-        {
-            ShardAnswer::BodiesMissing(missing) => missing.into_iter().collect(),
-            other => return Err(unexpected_reply(&other).into()),
-        };
+        let query = shard_query::bodies_missing(hashes);
+        let missing = self.mover.shards.read_shard(self.account_move.to, query);
+        let missing = missing.await?.into_iter().collect();
         self.bring_bodies(pairs, &missing).await
     }
 
@@ -225,19 +209,11 @@ impl ActiveMove<'_> {
                 continue;
             }
             let hashes = wanted[at..].iter().map(|message| message.hash).collect();
-            let query = ShardQuery::Bodies(hashes);
-            let bodies = match self
-                .mover
-                .shards
-                .shard_query(self.account_move.from, query)
-                .await?
-            {
-                ShardAnswer::Bodies(bodies) => bodies,
-                // The message has since been deleted. A later round copies the deletion; this batch
-                // is retried.
-                ShardAnswer::NoSuchBody => return Err(body_removed()),
-                other => return Err(unexpected_reply(&other).into()),
-            };
+            let query = shard_query::bodies(hashes);
+            let bodies = self.mover.shards.read_shard(self.account_move.from, query);
+            // The message may have been deleted since. A later round copies the deletion; this
+            // batch is retried.
+            let bodies = bodies.await?.ok_or_else(body_removed)?;
             if bodies.is_empty() {
                 return Err(StoreError::Internal(
                     "the response contains no message bodies".to_owned(),
@@ -257,21 +233,9 @@ impl ActiveMove<'_> {
         let upload = new_upload_id()?;
         let count = size.div_ceil(BodyChunk::RAW_LEN as u32);
         let send = async |index: u32| -> Result<[u8; 32], MoveInterruption> {
-            let query = ShardQuery::Chunks {
-                hash,
-                first: index,
-                count: 1,
-            };
-            let mut chunks = match self
-                .mover
-                .shards
-                .shard_query(self.account_move.from, query)
-                .await?
-            {
-                ShardAnswer::Chunks(chunks) => chunks,
-                ShardAnswer::NoSuchBody => return Err(body_removed()),
-                other => return Err(unexpected_reply(&other).into()),
-            };
+            let query = shard_query::chunks(hash, index, 1);
+            let chunks = self.mover.shards.read_shard(self.account_move.from, query);
+            let mut chunks = chunks.await?.ok_or_else(body_removed)?;
             let chunk = chunks.pop().ok_or_else(body_removed)?;
             self.upload_chunk(upload, index, chunk).await
         };

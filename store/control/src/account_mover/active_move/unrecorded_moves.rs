@@ -6,12 +6,13 @@
 //! shards, and corrects the directory without copying anything. Store clients request such a move
 //! automatically (`unrecorded_moves.rs` in `mailrook-store-client`).
 
-use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, AccountMoveStep};
-use mailrook_meta::{LEVEL_UNRECORDED_MOVES, MetaAnswer, MetaQuery};
+use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, account_move_step};
+use mailrook_meta::{LEVEL_UNRECORDED_MOVES, meta_query};
+use mailrook_store_api::DirectoryCalls;
 use mailrook_types::ShardId;
 
 use super::{ActiveMove, MoveInterruption};
-use crate::cluster_state::{self, unexpected_reply};
+use crate::cluster_state;
 
 fn is_served(stage: AccountMoveStage) -> bool {
     matches!(
@@ -67,7 +68,7 @@ impl ActiveMove<'_> {
                 self.commit(true).await?;
                 // Any unrecorded move away from the target shard will never resume, so stop
                 // tracking changes for it.
-                self.run_step_to_end(self.account_move.to, AccountMoveStep::Return)
+                self.run_step_to_end(self.account_move.to, account_move_step::return_to_service())
                     .await
             }
             Some(shard) => Err(MoveInterruption::Abandon(format!(
@@ -92,14 +93,17 @@ impl ActiveMove<'_> {
         }
         if self.can_serve_at_source(stage).await? {
             ignore_refusal(
-                self.run_step_to_end(self.account_move.from, AccountMoveStep::Return)
-                    .await,
+                self.run_step_to_end(
+                    self.account_move.from,
+                    account_move_step::return_to_service(),
+                )
+                .await,
             )?;
         }
         // The shard refuses if it serves the account, or if the account is fenced there and may not
         // be online anywhere else.
         ignore_refusal(
-            self.run_step_to_end(self.account_move.to, AccountMoveStep::Discard)
+            self.run_step_to_end(self.account_move.to, account_move_step::discard())
                 .await,
         )
     }
@@ -117,7 +121,10 @@ impl ActiveMove<'_> {
             let progress = self.progress(shard).await?;
             if progress.is_some_and(|progress| progress.stage == AccountMoveStage::Complete) {
                 // The shard refuses if the account has since come online there.
-                ignore_refusal(self.run_step_to_end(shard, AccountMoveStep::Discard).await)?;
+                ignore_refusal(
+                    self.run_step_to_end(shard, account_move_step::discard())
+                        .await,
+                )?;
             }
         }
         Ok(self.other_serving_shard().await?.is_none())
@@ -145,14 +152,10 @@ impl ActiveMove<'_> {
     }
 
     async fn other_shards(&self) -> Result<Vec<ShardId>, MoveInterruption> {
-        match self.mover.directory.query(MetaQuery::Shards).await? {
-            MetaAnswer::Shards(shards) => {
-                let shards = shards.into_iter().map(|(shard, _)| shard);
-                Ok(shards
-                    .filter(|shard| *shard != self.account_move.from)
-                    .collect())
-            }
-            other => Err(unexpected_reply(&other).into()),
-        }
+        let shards = self.mover.directory.read(meta_query::shards()).await?;
+        let shards = shards.into_iter().map(|(shard, _)| shard);
+        Ok(shards
+            .filter(|shard| *shard != self.account_move.from)
+            .collect())
     }
 }

@@ -23,7 +23,7 @@ use mailrook_store_client::{
     ShardClient, StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_test_network::MemoryNetworkHub;
-use mailrook_transport::{NodeChannel, NodeRequestHandler, RequestHandlers};
+use mailrook_transport::{NodeChannel, NodeRequestError, NodeRequestHandler, RequestHandlers};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -40,8 +40,8 @@ impl NodeRequestHandler for Nobody {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> BoxFuture<'static, Result<Bytes, String>> {
-        async { Err("nobody answers this".to_owned()) }.boxed()
+    ) -> BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        async { Err(NodeRequestError::invalid("nobody answers this")) }.boxed()
     }
 
     fn handle_stream(

@@ -17,7 +17,7 @@ use mailrook_store_client::{
     StoreClient, StoreClientDependencies, StoreClientOptions, state_machine_factory,
 };
 use mailrook_transport::{
-    ClusterCertificateError, ClusterNetwork, RequestHandlers, TlsCredentials,
+    ClusterCertificateError, ClusterNetwork, NodeRequestError, RequestHandlers, TlsCredentials,
 };
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
@@ -204,8 +204,8 @@ impl mailrook_transport::NodeRequestHandler for Nobody {
         &self,
         _from: NodeId,
         _request: Bytes,
-    ) -> futures::future::BoxFuture<'static, Result<Bytes, String>> {
-        Box::pin(async { Err("nobody answers this".to_owned()) })
+    ) -> futures::future::BoxFuture<'static, Result<Bytes, NodeRequestError>> {
+        Box::pin(async { Err(NodeRequestError::invalid("nobody answers this")) })
     }
 
     fn handle_stream(

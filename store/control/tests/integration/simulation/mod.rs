@@ -11,6 +11,7 @@ mod boot;
 mod chance;
 mod copies;
 mod disk;
+mod failure;
 mod faults;
 mod front;
 mod host;
@@ -28,6 +29,7 @@ use std::{
     time::Instant,
 };
 
+use failure::Failure;
 use front::Retry;
 use mailrook_cluster::FaultInjection;
 use run::{NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_old_copy};
@@ -64,10 +66,9 @@ fn sound(seed: u64) -> Scenario {
 }
 
 /// Runs one seed.
-fn try_seed(seed: u64) -> Result<(), String> {
+fn try_seed(seed: u64) -> Result<(), Failure> {
     let begun = Instant::now();
-    let evidence = run(sound(seed))
-        .map_err(|broken| format!("repeat with MAILROOK_SIM_SEED={seed}: {broken}"))?;
+    let evidence = run(sound(seed))?;
     println!(
         "seed {seed}: {} s simulated in {:?}, {} messages, {} of {} appends acknowledged, {} reads",
         evidence.simulated_ms / 1000,
@@ -84,7 +85,7 @@ fn try_seed(seed: u64) -> Result<(), String> {
 fn the_invariants_hold_under_all_faults() {
     log();
     if let Some(seed) = number("MAILROOK_SIM_SEED") {
-        return try_seed(seed).unwrap();
+        return try_seed(seed).unwrap_or_else(|broken| panic!("{broken}"));
     }
     let seeds = number("MAILROOK_SIM_SEEDS").unwrap_or(SEEDS);
     let next = AtomicU64::new(1);
@@ -97,7 +98,8 @@ fn the_invariants_hold_under_all_faults() {
                 if seed > seeds {
                     return broken;
                 }
-                broken.extend(try_seed(seed).err());
+                let repeat = |failure| format!("repeat with MAILROOK_SIM_SEED={seed}: {failure}");
+                broken.extend(try_seed(seed).err().map(repeat));
             }
         };
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
@@ -182,7 +184,7 @@ fn caught(injected_fault: Option<FaultInjection>, retry: Retry, first_seed: u64,
         };
         let broken = run(scenario).err()?;
         println!("seed {seed}: {broken}");
-        broken.contains(invariant).then_some(seed)
+        broken.to_string().contains(invariant).then_some(seed)
     });
     assert!(
         broken.is_some(),

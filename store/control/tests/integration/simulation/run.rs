@@ -23,6 +23,7 @@ use mailrook_transport::RequestHandlers;
 use mailrook_types::{AccountId, NodeId, ShardId};
 use parking_lot::Mutex;
 
+use crate::simulation::failure::Failure;
 use crate::simulation::{
     boot::Nobody,
     chance::Chance,
@@ -71,14 +72,14 @@ pub struct Evidence {
     /// Content of each group's replicas at the end.
     pub copies: BTreeMap<ShardId, Vec<(NodeId, Content)>>,
     /// Result of the recovery.
-    pub recovered: Result<(), String>,
+    pub recovered: Result<(), Failure>,
     pub trace: String,
     pub messages: u64,
     pub simulated_ms: u64,
 }
 
 /// Runs a simulation, and fails with the broken invariants.
-pub fn run(scenario: Scenario) -> Result<Evidence, String> {
+pub fn run(scenario: Scenario) -> Result<Evidence, Failure> {
     let evidence = Run::new(scenario).run()?;
     invariants::check(&evidence)?;
     Ok(evidence)
@@ -144,7 +145,7 @@ impl Run {
         false
     }
 
-    fn run(mut self) -> Result<Evidence, String> {
+    fn run(mut self) -> Result<Evidence, Failure> {
         let accounts = self.make()?;
         let stop = Arc::new(AtomicBool::new(false));
         self.load(&accounts, &stop);
@@ -153,7 +154,7 @@ impl Run {
         Ok(self.into_evidence(recovered))
     }
 
-    fn into_evidence(self, recovered: Result<(), String>) -> Evidence {
+    fn into_evidence(self, recovered: Result<(), Failure>) -> Evidence {
         let (trace, messages) = self.world.shared.net.trace();
         let incidents = self.world.shared.incidents.lock().clone();
         let copies = contents(&self.world);
@@ -170,7 +171,7 @@ impl Run {
     }
 
     /// Sets up the cluster and its accounts.
-    fn make(&mut self) -> Result<Vec<AccountId>, String> {
+    fn make(&mut self) -> Result<Vec<AccountId>, Failure> {
         let nobody = || Arc::new(Nobody) as Arc<dyn mailrook_transport::NodeRequestHandler>;
         let handlers = RequestHandlers {
             consensus: nobody(),
@@ -183,7 +184,7 @@ impl Run {
             .net
             .start(FRONT, handlers, None, self.world.front.handle());
         let ids = self.world.ids();
-        let founder = self.world.founder().ok_or("no nodes")?;
+        let founder = self.world.founder().expect("a scenario has nodes");
         ids.iter().for_each(|id| self.world.start(*id));
         let accounts = Arc::new(Mutex::new(Vec::new()));
         let (made, wanted) = (Arc::clone(&accounts), self.accounts);
@@ -200,11 +201,11 @@ impl Run {
         let accounts = accounts.lock().clone();
         match is_made {
             true => Ok(accounts),
-            false => Err(format!(
+            false => Err(Failure::Safety(format!(
                 "the cluster was not made: {} accounts, {:?}",
                 accounts.len(),
                 self.world.shared.incidents.lock(),
-            )),
+            ))),
         }
     }
 
@@ -279,7 +280,7 @@ impl Run {
     }
 
     /// Waits until the cluster is complete again and clients are served.
-    fn recover(&mut self, accounts: &[AccountId], stop: &AtomicBool) -> Result<(), String> {
+    fn recover(&mut self, accounts: &[AccountId], stop: &AtomicBool) -> Result<(), Failure> {
         let whole = self.until(RECOVERED_MAX_MS, |run| {
             let all_run = run
                 .world
@@ -295,11 +296,11 @@ impl Run {
             });
         stop.store(true, Ordering::Relaxed);
         if !served {
-            return Err(self.describe(whole));
+            return Err(Failure::Liveness(self.describe(whole)));
         }
         let read = Arc::new(AtomicBool::new(false));
         let done = Arc::clone(&read);
-        let load = self.reader(accounts)?;
+        let load = self.reader(accounts);
         self.world.front.spawn(async move {
             // Calls under way end first.
             tokio::time::sleep(Duration::from_secs(6)).await;
@@ -307,19 +308,19 @@ impl Run {
             done.store(true, Ordering::Relaxed);
         });
         if !self.until(RECOVERED_MAX_MS, |_| read.load(Ordering::Relaxed)) {
-            return Err("the mailboxes cannot be read".to_owned());
+            return Err(Failure::Liveness("the mailboxes cannot be read".to_owned()));
         }
         self.until(SETTLE_MS, |_| false);
         // The controller may have acted a moment ago.
         match self.until(RECOVERED_MAX_MS, |run| run.is_level()) {
             true => Ok(()),
-            false => Err(self.describe(whole)),
+            false => Err(Failure::Liveness(self.describe(whole))),
         }
     }
 
-    fn reader(&self, accounts: &[AccountId]) -> Result<Load, String> {
-        let message = PreparedMessage::new(b"\r\n").map_err(|error| format!("{error:?}"))?;
-        Ok(Load {
+    fn reader(&self, accounts: &[AccountId]) -> Load {
+        let message = PreparedMessage::new(b"\r\n").unwrap();
+        Load {
             client: front::client(&self.world.shared, &self.world.ids()),
             accounts: accounts.to_vec(),
             ledger: Arc::clone(&self.ledger),
@@ -328,7 +329,7 @@ impl Run {
             append_percent: 0,
             message: Arc::new(message),
             goes_on: Arc::new(|| true),
-        })
+        }
     }
 
     fn describe(&self, whole: bool) -> String {

@@ -1,8 +1,9 @@
 //! In the end all replicas of a group are equal.
 
+use crate::simulation::failure::Failure;
 use crate::simulation::run::Evidence;
 
-pub fn check(evidence: &Evidence) -> Result<(), String> {
+pub fn check(evidence: &Evidence) -> Result<(), Failure> {
     if evidence.recovered.is_err() {
         // Entries may still be under way.
         return Ok(());
@@ -13,9 +14,9 @@ pub fn check(evidence: &Evidence) -> Result<(), String> {
             continue;
         };
         if let Some((node, content)) = contents.find(|(_, content)| content != expected) {
-            return Err(format!(
+            return Err(Failure::Safety(format!(
                 "group {shard}: {first} holds {expected:?}, and {node} {content:?}"
-            ));
+            )));
         }
     }
     Ok(())

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 
 use mailrook_cluster::RaftRole;
 
+use crate::simulation::failure::Failure;
 use crate::simulation::run::Evidence;
 
-pub fn check(evidence: &Evidence) -> Result<(), String> {
+pub fn check(evidence: &Evidence) -> Result<(), Failure> {
     // Per leader of a group: end of its log when first observed, and its last observed commit index.
     let mut leaders: BTreeMap<_, BTreeMap<_, (u64, u64)>> = BTreeMap::new();
     for look in &evidence.watch.looks {
@@ -27,11 +28,11 @@ pub fn check(evidence: &Evidence) -> Result<(), String> {
         for (at, (earlier, (_, committed))) in of_group.iter().enumerate() {
             let mut later = of_group.iter().skip(at + 1);
             if let Some((later, (begun_at, _))) = later.find(|(_, (at, _))| at <= committed) {
-                return Err(format!(
+                return Err(Failure::Safety(format!(
                     "group {shard}: {} led in term {} and committed entry {committed}, and {} began in term {} with entry \
                      {begun_at} or before",
                     earlier.1, earlier.0, later.1, later.0
-                ));
+                )));
             }
         }
     }

@@ -9,9 +9,10 @@ mod reads_are_linearizable;
 mod the_cluster_recovers;
 mod votes_never_go_back;
 
+use crate::simulation::failure::Failure;
 use crate::simulation::run::Evidence;
 
-type Check = fn(&Evidence) -> Result<(), String>;
+type Check = fn(&Evidence) -> Result<(), Failure>;
 
 /// Causes come before consequences, as a lost command breaks others, too.
 const ALL: [(&str, Check); 8] = [
@@ -29,12 +30,12 @@ const ALL: [(&str, Check); 8] = [
 ];
 
 /// Fails with the invariants that do not hold.
-pub fn check(evidence: &Evidence) -> Result<(), String> {
-    let broken: Vec<String> = (ALL.iter())
-        .filter_map(|(name, check)| Some(format!("{name}: {}", check(evidence).err()?)))
+pub fn check(evidence: &Evidence) -> Result<(), Failure> {
+    let broken: Vec<_> = (ALL.iter())
+        .filter_map(|(name, check)| Some((*name, check(evidence).err()?)))
         .collect();
     match broken.is_empty() {
         true => Ok(()),
-        false => Err(broken.join("\n")),
+        false => Err(Failure::Invariants(broken)),
     }
 }

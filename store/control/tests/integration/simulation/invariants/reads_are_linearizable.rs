@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mailrook_types::AccountId;
 
+use crate::simulation::failure::Failure;
 use crate::simulation::{
     ledger::{Append, Ledger, Seen},
     run::Evidence,
 };
 
-pub fn check(evidence: &Evidence) -> Result<(), String> {
+pub fn check(evidence: &Evidence) -> Result<(), Failure> {
     let ledger = &evidence.ledger;
     let mut reads: BTreeMap<AccountId, Vec<&Seen>> = BTreeMap::new();
     for seen in &ledger.reads {
@@ -20,7 +21,7 @@ pub fn check(evidence: &Evidence) -> Result<(), String> {
     reads.values().try_for_each(|reads| nothing_vanishes(reads))
 }
 
-fn acknowledged_before(ledger: &Ledger, seen: &Seen) -> Result<(), String> {
+fn acknowledged_before(ledger: &Ledger, seen: &Seen) -> Result<(), Failure> {
     let shown: BTreeSet<usize> = seen.messages.iter().map(|(_, number)| *number).collect();
     let is_before = |append: &Append| append.ended.is_some_and(|ended| ended < seen.begun);
     for (number, append) in ledger.appends.iter().enumerate() {
@@ -28,20 +29,22 @@ fn acknowledged_before(ledger: &Ledger, seen: &Seen) -> Result<(), String> {
             continue;
         }
         if is_before(append) && !shown.contains(&number) {
-            return Err(format!(
+            return Err(Failure::Safety(format!(
                 "the read of {:?} at moment {} does not show message {number}, acknowledged at {:?}",
                 seen.account, seen.begun, append.ended
-            ));
+            )));
         }
         if append.begun > seen.ended && shown.contains(&number) {
-            return Err(format!("a read shows message {number} before it was sent"));
+            return Err(Failure::Safety(format!(
+                "a read shows message {number} before it was sent"
+            )));
         }
     }
     Ok(())
 }
 
 /// `reads` are ordered by their ends.
-fn nothing_vanishes(reads: &[&Seen]) -> Result<(), String> {
+fn nothing_vanishes(reads: &[&Seen]) -> Result<(), Failure> {
     for (at, later) in reads.iter().enumerate() {
         // The last read that ended before this one began shows everything that all earlier ones did.
         let before = reads
@@ -52,10 +55,10 @@ fn nothing_vanishes(reads: &[&Seen]) -> Result<(), String> {
         let Some(before) = before else { continue };
         let shown: BTreeSet<_> = later.messages.iter().collect();
         if let Some((uid, number)) = before.messages.iter().find(|seen| !shown.contains(seen)) {
-            return Err(format!(
+            return Err(Failure::Safety(format!(
                 "a read at moment {} shows message {number} with UID {uid}, and one at {} does not",
                 before.begun, later.begun
-            ));
+            )));
         }
     }
     Ok(())

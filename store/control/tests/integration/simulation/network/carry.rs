@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::FutureExt;
-use mailrook_transport::{NodeCallError, TrafficClass};
+use mailrook_transport::{NodeCallError, NodeRequestError, TrafficClass};
 use mailrook_types::NodeId;
 
 use super::{Inner, Packet, Present, SimNet, What, pair};
@@ -84,7 +84,14 @@ impl Inner {
         let (kind, number, bytes): (u8, u64, &[u8]) = match &packet.what {
             What::Request(call, _, bytes) => (0, *call, bytes),
             What::Reply(call, Ok(bytes)) => (1, *call, bytes),
-            What::Reply(call, Err(cause)) => (2, *call, cause.as_bytes()),
+            What::Reply(
+                call,
+                Err(
+                    NodeRequestError::Invalid(cause)
+                    | NodeRequestError::Refused(cause)
+                    | NodeRequestError::Unavailable(cause),
+                ),
+            ) => (2, *call, cause.as_bytes()),
             What::Open(stream, _, bytes) => (3, *stream, bytes),
             What::Item(stream, bytes) => (4, *stream, bytes),
             What::End(stream) => (5, *stream, &[]),
@@ -220,7 +227,7 @@ impl SimNet {
         });
     }
 
-    fn answer(&self, call: u64, answer: Result<Bytes, String>) {
+    fn answer(&self, call: u64, answer: Result<Bytes, NodeRequestError>) {
         let Some(waiting) = self.inner.lock().calls.remove(&call) else {
             return;
         };
@@ -228,6 +235,9 @@ impl SimNet {
         // The caller may have given up.
         let _ = waiting
             .told
-            .send(answer.map_err(|cause| NodeCallError::Refused { to, cause }));
+            .send(answer.map_err(|error| NodeCallError::Refused {
+                to,
+                cause: error.to_string(),
+            }));
     }
 }

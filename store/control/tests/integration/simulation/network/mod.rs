@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_transport::{
     ClusterNetwork, HandshakePolicy, LinkRoute, LinkState, NodeCallError, NodeChannel,
-    RequestHandlers, TrafficClass,
+    NodeRequestError, RequestHandlers, TrafficClass,
 };
 use mailrook_types::NodeId;
 use parking_lot::Mutex;
@@ -108,7 +108,7 @@ struct Packet {
 
 enum What {
     Request(u64, TrafficClass, Bytes),
-    Reply(u64, Result<Bytes, String>),
+    Reply(u64, Result<Bytes, NodeRequestError>),
     Open(u64, TrafficClass, Bytes),
     Item(u64, Bytes),
     /// The sender has sent everything.

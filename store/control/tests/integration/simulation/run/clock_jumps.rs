@@ -12,6 +12,7 @@ use mailrook_store_client::ShardClient;
 use mailrook_types::ShardId;
 
 use super::{Evidence, RECOVERED_MAX_MS, Run, Scenario};
+use crate::simulation::failure::Failure;
 use crate::simulation::{
     front::{self, Retry},
     invariants,
@@ -25,7 +26,7 @@ const JUMP_MS: i64 = 300 * 86_400_000;
 const WRONG_FOR_MS: u64 = 35_000;
 
 /// Runs the simulation, and fails with the broken promise.
-pub fn run_clock_jumps(seed: u64) -> Result<(), String> {
+pub fn run_clock_jumps(seed: u64) -> Result<(), Failure> {
     // Three nodes, and one or two shards.
     let scenario = Scenario {
         seed: seed * 2,
@@ -36,14 +37,16 @@ pub fn run_clock_jumps(seed: u64) -> Result<(), String> {
 }
 
 impl Run {
-    fn run_clock_jumps(mut self) -> Result<Evidence, String> {
+    fn run_clock_jumps(mut self) -> Result<Evidence, Failure> {
         let accounts = self.make()?;
         let stop = Arc::new(AtomicBool::new(false));
         self.load(&accounts, &stop);
 
         self.set_clocks(JUMP_MS);
         if self.until(WRONG_FOR_MS, |run| run.logs_ahead() > 0) {
-            return Err("a log has followed a jump of running clocks".to_owned());
+            return Err(Failure::Safety(
+                "a log has followed a jump of running clocks".to_owned(),
+            ));
         }
 
         for id in self.world.ids() {
@@ -52,7 +55,9 @@ impl Run {
         if !self.until(RECOVERED_MAX_MS, |run| {
             run.is_whole() && run.logs_ahead() > 0
         }) {
-            return Err("no log has followed the clocks of a start".to_owned());
+            return Err(Failure::Liveness(
+                "no log has followed the clocks of a start".to_owned(),
+            ));
         }
 
         self.set_clocks(0);
@@ -61,7 +66,10 @@ impl Run {
         if !self.until(RECOVERED_MAX_MS, |run| {
             is_rewound.load(Ordering::Relaxed) && run.logs_ahead() == 0
         }) {
-            return Err(format!("not rewound {}", self.describe(true)));
+            return Err(Failure::Liveness(format!(
+                "not rewound {}",
+                self.describe(true)
+            )));
         }
         // From here on the time must not go back again. Other replicas take over, and replay the rewind.
         for id in self.world.ids() {
@@ -74,7 +82,10 @@ impl Run {
         self.watch = Watch::default();
         let mut recovered = self.recover(&accounts, &stop);
         if self.logs_ahead() > 0 {
-            recovered = Err(format!("ahead again {}", self.describe(true)));
+            recovered = Err(Failure::Safety(format!(
+                "ahead again {}",
+                self.describe(true)
+            )));
         }
         Ok(self.into_evidence(recovered))
     }

@@ -9,6 +9,7 @@ use mailrook_store_client::StoreClient;
 use mailrook_types::{AccountId, Flags, MailboxName, Timestamp};
 
 use super::{Run, Scenario};
+use crate::simulation::failure::Failure;
 use crate::simulation::{front::Retry, network::Traffic};
 
 /// Accounts for each node; sessions at two nodes watch each.
@@ -56,13 +57,13 @@ impl fmt::Display for NodeTraffic {
 }
 
 /// Measures a cluster with as many shards as nodes.
-pub fn measure_traffic(seed: u64, nodes: u64) -> Result<NodeTraffic, String> {
+pub fn measure_traffic(seed: u64, nodes: u64) -> Result<NodeTraffic, Failure> {
     let scenario = Scenario {
         seed,
         injected_fault: None,
         retry: Retry::Never,
     };
-    let shards = u32::try_from(nodes).map_err(|error| error.to_string())?;
+    let shards = u32::try_from(nodes).unwrap();
     let mut run = Run::with_size(scenario, (nodes, shards), ACCOUNTS_PER_NODE * nodes);
     let accounts = run.make()?;
     run.wait_until_spread()?;
@@ -81,7 +82,7 @@ pub fn measure_traffic(seed: u64, nodes: u64) -> Result<NodeTraffic, String> {
 
 impl Run {
     /// Waits until neither replicas nor leaders move.
-    pub(super) fn wait_until_spread(&mut self) -> Result<(), String> {
+    pub(super) fn wait_until_spread(&mut self) -> Result<(), Failure> {
         let (mut last, mut since_ms) = (Vec::new(), 0);
         let spread = self.until(SPREAD_MAX_MS, |run| {
             let now_ms = run.world.shared.now_ms();
@@ -95,7 +96,7 @@ impl Run {
         });
         match spread {
             true => Ok(()),
-            false => Err(self.describe(false)),
+            false => Err(Failure::Liveness(self.describe(false))),
         }
     }
 

@@ -9,6 +9,7 @@ use std::{
 use mailrook_types::NodeId;
 
 use super::{Evidence, RECOVERED_MAX_MS, Run, Scenario};
+use crate::simulation::failure::Failure;
 use crate::simulation::{chance::Chance, front::Retry, invariants};
 
 /// Beyond the end of the simulation.
@@ -21,7 +22,7 @@ const WATCHED_MS: u64 = 20_000;
 const SINCE: usize = 10;
 
 /// Runs the simulation, and fails with the broken promise.
-pub fn run_old_copy(seed: u64) -> Result<(), String> {
+pub fn run_old_copy(seed: u64) -> Result<(), Failure> {
     // Three nodes, and one or two shards.
     let scenario = Scenario {
         seed: seed * 2,
@@ -33,7 +34,7 @@ pub fn run_old_copy(seed: u64) -> Result<(), String> {
 }
 
 impl Run {
-    fn run_old_copy(mut self) -> Result<Evidence, String> {
+    fn run_old_copy(mut self) -> Result<Evidence, Failure> {
         let accounts = self.make()?;
         let stop = Arc::new(AtomicBool::new(false));
         self.load(&accounts, &stop);
@@ -63,7 +64,7 @@ impl Run {
     }
 
     /// Waits until all groups have a leader among the running nodes, and this many more appends are acknowledged.
-    fn until_served(&mut self, appends: usize) -> Result<(), String> {
+    fn until_served(&mut self, appends: usize) -> Result<(), Failure> {
         let before = self.ledger.lock().acknowledged_count();
         let served = self.until(RECOVERED_MAX_MS, |run| {
             let whole = appends > 0 || run.is_whole();
@@ -71,12 +72,12 @@ impl Run {
         });
         match served {
             true => Ok(()),
-            false => Err(self.describe(false)),
+            false => Err(Failure::Liveness(self.describe(false))),
         }
     }
 
     /// Checks that these nodes acknowledge nothing, and that the only incident is the rejection of one.
-    fn watch_old_copy(&mut self, nodes: &[NodeId]) -> Result<(), String> {
+    fn watch_old_copy(&mut self, nodes: &[NodeId]) -> Result<(), Failure> {
         let before = self.ledger.lock().acknowledged_count();
         nodes.iter().for_each(|id| self.world.start(*id));
         let end = self.world.shared.now_ms() + WATCHED_MS;
@@ -87,17 +88,17 @@ impl Run {
             for incident in mem::take(&mut *self.world.shared.incidents.lock()) {
                 match incident.contains("old copy") {
                     true => refused = true,
-                    false => return Err(incident),
+                    false => return Err(Failure::Safety(incident)),
                 }
             }
         }
         let after = self.ledger.lock().acknowledged_count();
         match refused && after == before {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(Failure::Safety(format!(
                 "refused: {refused}; {} appends were acknowledged by an old copy",
                 after - before
-            )),
+            ))),
         }
     }
 }

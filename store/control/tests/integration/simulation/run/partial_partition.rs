@@ -19,6 +19,7 @@ use mailrook_transport::{ClusterNetwork, LinkState};
 use mailrook_types::{AccountId, Flags, MailboxName, NodeId, ShardId, Timestamp};
 
 use super::{RECOVERED_MAX_MS, Run, Scenario};
+use crate::simulation::failure::Failure;
 use crate::simulation::{
     chance::Chance,
     front::{self, Retry},
@@ -95,7 +96,7 @@ struct Probe {
 }
 
 /// Runs the simulation, and fails with the broken promise.
-pub fn run_partial_partition(seed: u64, layout: &Layout) -> Result<(), String> {
+pub fn run_partial_partition(seed: u64, layout: &Layout) -> Result<(), Failure> {
     let scenario = Scenario {
         seed,
         injected_fault: None,
@@ -117,7 +118,7 @@ pub fn run_partial_partition(seed: u64, layout: &Layout) -> Result<(), String> {
 }
 
 impl Run {
-    fn configure(&mut self, layout: &Layout) -> Result<(), String> {
+    fn configure(&mut self, layout: &Layout) -> Result<(), Failure> {
         // A node that is cut off from the majority would rightly be replaced.
         let ms = match layout.served.len() == layout.nodes {
             true => HEAL_AFTER_MS,
@@ -156,7 +157,7 @@ impl Run {
             .collect()
     }
 
-    fn partition(&mut self, layout: &Layout, accounts: &[AccountId]) -> Result<(), String> {
+    fn partition(&mut self, layout: &Layout, accounts: &[AccountId]) -> Result<(), Failure> {
         let mut ids = self.world.ids();
         let meta_leader = self.leaders()[0];
         ids.sort_by_key(|id| Some(*id) != meta_leader);
@@ -181,20 +182,22 @@ impl Run {
         while self.world.shared.now_ms() < begun_ms + PARTITION_MS {
             self.until(super::LOOK_EVERY_MS, |_| false);
             if let Some(incident) = self.world.shared.incidents.lock().first() {
-                return Err(incident.clone());
+                return Err(Failure::Safety(incident.clone()));
             }
             let checked = self.check_liveness(&mut probes, &served, begun_ms);
             checked.map_err(|what| {
-                format!(
+                Failure::Liveness(format!(
                     "{what}; cut at {begun_ms} ms among {ids:?}; {}",
                     self.describe(false)
-                )
+                ))
             })?;
         }
         stop.store(true, Ordering::Relaxed);
         match self.voters() {
             now if now == voters => Ok(()),
-            now => Err(format!("replicas have moved: {voters:?} became {now:?}")),
+            now => Err(Failure::Safety(format!(
+                "replicas have moved: {voters:?} became {now:?}"
+            ))),
         }
     }
 
@@ -203,17 +206,17 @@ impl Run {
         probes: &mut [Probe],
         served: &[NodeId],
         begun_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let now_ms = self.world.shared.now_ms();
         for probe in probes {
             let successes = probe.successes.load(Ordering::Relaxed);
             if successes > probe.last.0 {
                 probe.last = (successes, now_ms);
             } else if now_ms > probe.last.1 + OUTAGE_MAX_MS {
-                return Err(format!(
+                return Err(Failure::Liveness(format!(
                     "{} has not been served since {} ms",
                     probe.name, probe.last.1
-                ));
+                )));
             }
         }
         if now_ms < begun_ms + OUTAGE_MAX_MS {
@@ -223,7 +226,9 @@ impl Run {
         for leader in self.leaders().into_iter().flatten() {
             for node in served.iter().filter(|node| **node != leader) {
                 if self.world.shared.net.network(*node).link_state(leader) != LinkState::Up {
-                    return Err(format!("{leader} leads, and {node} does not reach it"));
+                    return Err(Failure::Liveness(format!(
+                        "{leader} leads, and {node} does not reach it"
+                    )));
                 }
             }
         }

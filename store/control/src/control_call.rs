@@ -1,0 +1,101 @@
+//! Typed calls to another node's [`ControlService`](crate::ControlService).
+//!
+//! Control replies have no enum: the request alone determines how its reply is decoded. Each
+//! function here states that pairing once.
+
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use mailrook_kv::RecordError;
+use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
+use mailrook_types::NodeId;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+use tokio::time::Instant;
+
+use crate::{
+    address_book::AddressClaims,
+    credential_store::NodeCredentialStatus,
+    member_list_digest::MemberListDigest,
+    node_report::NodeReport,
+    wire::{self, ControlRequest, RemoteError},
+};
+
+/// A control request whose reply is a `T`.
+pub(crate) struct ControlCall<T> {
+    request: ControlRequest,
+    reply: PhantomData<fn() -> T>,
+}
+
+/// Error from a [`ControlCall`].
+#[derive(Debug, Error)]
+pub(crate) enum ControlCallError {
+    /// The node runs an older version that does not know the request.
+    #[error(transparent)]
+    Unsupported(NodeCallError),
+    #[error(transparent)]
+    Failed(NodeCallError),
+    #[error(transparent)]
+    MalformedReply(#[from] RecordError),
+}
+
+/// Requests a node's report. The controller also announces its `members`.
+pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<NodeReport> {
+    ControlCall::new(members.map_or(ControlRequest::Report, ControlRequest::ReportToController))
+}
+
+/// Requests the state of a node's credentials.
+pub(crate) fn credential_status() -> ControlCall<NodeCredentialStatus> {
+    ControlCall::new(ControlRequest::CredentialStatus)
+}
+
+/// Requests a certificate for this node and `public_key`, in PEM format.
+pub(crate) fn renew_certificate(public_key: Vec<u8>) -> ControlCall<String> {
+    ControlCall::new(ControlRequest::RenewCertificate(public_key))
+}
+
+/// Requests the addresses that `nodes` have advertised.
+pub(crate) fn addresses(nodes: Vec<NodeId>) -> ControlCall<AddressClaims> {
+    ControlCall::new(ControlRequest::Addresses(nodes))
+}
+
+/// Passes a request to a [`PeerService`](crate::PeerService).
+pub(crate) fn peer_service(request: Vec<u8>) -> ControlCall<Result<Vec<u8>, RemoteError>> {
+    ControlCall::new(ControlRequest::PeerService(request))
+}
+
+impl<T: DeserializeOwned> ControlCall<T> {
+    fn new(request: ControlRequest) -> ControlCall<T> {
+        let reply = PhantomData;
+        ControlCall { request, reply }
+    }
+
+    /// Sends the request, and waits for the reply until `deadline`.
+    pub(crate) async fn send(
+        self,
+        network: &dyn ClusterNetwork,
+        to: NodeId,
+        deadline: Instant,
+    ) -> Result<T, ControlCallError> {
+        let reply = send_request(network, to, &self.request, deadline).await?;
+        Ok(wire::decode_message(&reply)?)
+    }
+}
+
+/// Sends a request, and returns its reply undecoded.
+pub(crate) async fn send_request(
+    network: &dyn ClusterNetwork,
+    to: NodeId,
+    request: &ControlRequest,
+    deadline: Instant,
+) -> Result<Bytes, ControlCallError> {
+    let request = wire::encode_message(request);
+    let reply = network.call(to, TrafficClass::Control, request, deadline);
+    reply.await.map_err(|error| match &error {
+        // Refusals carry no code on the wire, so released versions can only be recognized by text.
+        NodeCallError::Refused { cause, .. } if wire::is_unsupported_request_error(cause) => {
+            ControlCallError::Unsupported(error)
+        }
+        _ => ControlCallError::Failed(error),
+    })
+}
