@@ -3,7 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{AccountDirectory, SharedTables};
-use tokio::{sync::oneshot, task::JoinSet, time::timeout};
+use mailrook_supervisor::supervise;
+use tokio::{
+    sync::{Mutex, oneshot},
+    task::JoinSet,
+    time::timeout,
+};
 use tracing::{error, warn};
 
 use crate::{AuditLog, Tracer, writer::TraceWriter};
@@ -29,7 +34,7 @@ impl Recorder {
         let (tracer, audit) = (Tracer::default(), AuditLog::new(node));
         // The writer reads the setting before it stores the first event.
         tracer.set_enabled(true);
-        let mut writer = TraceWriter::new(
+        let writer = TraceWriter::new(
             tracer.clone(),
             node.to_owned(),
             Arc::clone(&tables),
@@ -38,11 +43,14 @@ impl Recorder {
         let (stop, stopped) = oneshot::channel();
         let (mut task, log) = (JoinSet::new(), audit.clone());
         task.spawn(async move {
+            let writer = Mutex::new(writer);
+            let write_events = || async { writer.lock().await.run().await };
             tokio::select! {
-                () = writer.run() => {}
-                () = log.run(&*tables) => {}
+                () = supervise("trace-writer", write_events) => {}
+                () = supervise("audit-writer", || log.run(&*tables)) => {}
                 _ = stopped => {}
             }
+            let mut writer = writer.into_inner();
             let (traced, audited) = tokio::join!(
                 timeout(LAST_WRITE_TIMEOUT, writer.finish()),
                 timeout(LAST_WRITE_TIMEOUT, log.write(&*tables)),
