@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_those_of_the_world() {
+    fn message_sizes_follow_a_realistic_distribution() {
         let mut corpus = Corpus::new(1);
         let mut sizes: Vec<usize> = (0..1_500).map(|_| corpus.message().bytes.len()).collect();
         sizes.sort_unstable();
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_mail_with_clean_line_ends() {
+    fn same_seed_gives_the_same_messages_with_crlf_line_endings() {
         let (mut a, mut b) = (Corpus::new(7), Corpus::new(7));
         for _ in 0..200 {
             let (a, b) = (a.message(), b.message());

@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_once_and_unanswered_at_most_once() {
+    fn acknowledged_mail_must_exist_once_and_unacknowledged_at_most_once() {
         let mut l = ledger(&["x", "y", "z"]);
         l.arrived("x", Some(1));
         assert_eq!(complaints(&mut l, &[seen(&[(1, "x"), (2, "y")], 3)]), "");
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_doubles_strangers_and_changes_are_found() {
+    fn lost_duplicated_unsent_and_altered_messages_are_detected() {
         let mut l = ledger(&["x"]);
         l.arrived("x", None);
         assert!(complaints(&mut l.clone(), &[seen(&[], 1)]).contains("x is lost"));
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_and_its_original_do_not_stand_in_for_each_other() {
+    fn copied_message_and_original_are_checked_independently() {
         let mut l = ledger(&["x"]);
         l.arrived("x", Some(1));
         assert_eq!(l.copying("y", "Copies"), None);
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn one_command_is_all_or_nothing() {
+    fn partly_applied_command_is_detected() {
         let mut l = ledger(&["x", "y", "z"]);
         l.together(["x", "y", "z"].map(String::from).into());
         let all = [seen(&[(1, "x"), (2, "y"), (3, "z")], 4)];
@@ -614,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_wrong_in_itself_is_reported_once() {
+    fn changed_uidvalidity_in_a_reply_is_reported_once() {
         let mut l = ledger(&["x"]);
         l.arrived("x", Some(1));
         l.told_uid_validity("INBOX", 7);
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn uids_and_modseqs_never_go_back() {
+    fn reused_uid_changed_uidvalidity_and_lower_modseq_are_detected() {
         let mut l = ledger(&["x", "y"]);
         l.arrived("x", Some(1));
         l.arrived("y", Some(2));
@@ -644,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_store_of_the_present_flags_unsettles_a_message() {
+    fn unanswered_no_op_store_leaves_flags_uncertain_until_the_next_check() {
         let mut l = ledger(&["x"]);
         l.arrived("x", Some(1));
         l.flagging("x", Vec::new());
@@ -654,7 +654,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_is_in_one_place_and_flags_are_one_of_two() {
+    fn unanswered_move_or_store_allows_either_old_or_new_state() {
         let mut l = ledger(&["x"]);
         l.arrived("x", Some(1));
         l.moving("x", Some("Work".into()));

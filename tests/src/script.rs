@@ -386,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plays_two_connections_and_reports_a_departure() {
+    fn script_plays_two_connections_and_reports_an_unexpected_reply() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = thread::spawn(move || {

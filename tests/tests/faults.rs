@@ -181,13 +181,13 @@ fn strikes_the_leader(fault: fn(usize) -> Fault, lasts: Duration) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_that_hears_nobody() {
+fn cluster_survives_a_leader_whose_inbound_packets_are_dropped() {
     strikes_the_leader(Fault::Deafen, SILENT);
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_that_nobody_hears() {
+fn cluster_survives_a_leader_whose_outbound_packets_are_dropped() {
     strikes_the_leader(Fault::Mute, SILENT);
 }
 
@@ -213,7 +213,7 @@ fn assert_ready(cluster: &Cluster, node: usize) {
 
 #[test]
 #[ignore = "needs --system"]
-fn one_broken_link_stops_no_mail_and_is_named_at_every_node() {
+fn broken_link_is_bypassed_by_a_relay_and_reported_on_every_node() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
         let (leader, others) = leader_and_others(cluster);
@@ -252,7 +252,7 @@ fn takes_mail(cluster: &Cluster, node: usize) {
 
 #[test]
 #[ignore = "needs --system"]
-fn three_of_five_take_mail_while_their_leader_reaches_one_of_them() {
+fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
     let _alone = Shared::get_none();
     let options = ClusterOptions {
         nodes: 5,
@@ -311,7 +311,7 @@ fn without_relays_a_node_that_cannot_reach_a_leader_is_not_ready() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_with_a_slow_disk() {
+fn leader_with_a_slow_disk_loses_leadership() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
         let (leader, others) = leader_and_others(cluster);
@@ -327,7 +327,7 @@ fn a_leader_with_a_slow_disk() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_whose_clock_jumps_by_a_day() {
+fn cluster_survives_a_one_day_clock_jump_on_the_leader() {
     strikes_the_leader(
         |leader| Fault::Clock(leader, 86_400),
         Duration::from_secs(3),
@@ -340,7 +340,7 @@ fn a_leader_whose_clock_jumps_by_a_day() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_follower_that_is_paused() {
+fn cluster_survives_a_paused_follower() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
         let (leader, others) = leader_and_others(cluster);
@@ -355,7 +355,7 @@ fn a_follower_that_is_paused() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_whose_disk_is_full_says_so_and_comes_back() {
+fn leader_with_a_full_disk_reports_it_and_recovers() {
     let mut shared = Shared::get();
     under_load(shared.cluster(), |cluster| {
         let (leader, others) = leader_and_others(cluster);
@@ -379,7 +379,7 @@ fn a_leader_whose_disk_is_full_says_so_and_comes_back() {
 /// Equal nodes fill up together. Then no node can take over, and only removed mail frees space.
 #[test]
 #[ignore = "needs --system"]
-fn mail_is_removed_while_all_disks_are_full() {
+fn expunge_works_while_all_disks_are_full() {
     const MAIL: &[u8] = b"Subject: room\r\n\r\n";
     let mut shared = Shared::get();
     let cluster = shared.cluster();
@@ -419,7 +419,7 @@ fn mail_is_removed_while_all_disks_are_full() {
 /// The node misses more mail than fits into its reserve, and has no room for a copy of the mail that is kept.
 #[test]
 #[ignore = "needs --long"]
-fn a_full_node_recovers_by_itself_once_mail_is_deleted() {
+fn node_with_a_full_disk_recovers_once_mail_is_deleted() {
     const MESSAGE_BYTES: usize = 2 << 20;
     let _alone = Shared::get_none();
     let mut cluster = Cluster::start(ClusterOptions {
@@ -486,7 +486,7 @@ fn a_full_node_recovers_by_itself_once_mail_is_deleted() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_node_joins_and_one_leaves_while_another_dies() {
+fn membership_changes_complete_under_load_despite_a_node_kill() {
     // Not the shared cluster, as its nodes change.
     let _alone = Shared::get_none();
     let mut cluster = Cluster::start(options(3)).unwrap();
@@ -509,7 +509,7 @@ fn until(done: impl FnMut() -> bool) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_new_replica_catches_up_with_its_progress_in_every_status() {
+fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
     let mut cluster = Cluster::start(ClusterOptions {
         nodes: 1,
         accounts: 1,
@@ -550,7 +550,7 @@ fn a_new_replica_catches_up_with_its_progress_in_every_status() {
 
 #[test]
 #[ignore = "needs --long"]
-fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
+fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
     const MAIL_BYTES: u64 = 90 << 20;
     let options = ClusterOptions {
         accounts: 2,
@@ -585,7 +585,7 @@ fn a_node_beyond_the_reach_of_the_log_receives_only_what_it_missed() {
 /// Sends a burst of messages and kills the leader in between: none may be lost.
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_killed_in_a_burst_of_messages() {
+fn leader_killed_during_a_burst_loses_and_duplicates_no_mail() {
     let messages: usize = if is_long() { 2_000 } else { 600 };
     let mut shared = Shared::get();
     let cluster = shared.cluster();
@@ -681,27 +681,27 @@ fn is_new(reply: &Reply) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_paused_leader_that_goes_on_reads_nothing_stale() {
+fn paused_leader_serves_no_stale_reads_after_resuming() {
     // The order of events differs each time.
     (0..if is_long() { 10 } else { 1 }).for_each(|_| reads_nothing_stale(Fault::Pause));
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn a_leader_that_is_cut_off_reads_nothing_stale() {
+fn partitioned_leader_serves_no_stale_reads() {
     reads_nothing_stale(Fault::Isolate);
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn random_faults_lose_double_and_resurrect_nothing() {
+fn random_faults_never_lose_duplicate_or_resurrect_mail() {
     at_random(3, rounds_wanted(3));
 }
 
 /// Part of long runs only: five nodes are many for a small machine.
 #[test]
 #[ignore = "needs --long"]
-fn random_faults_on_five_nodes() {
+fn random_faults_on_five_nodes_never_lose_duplicate_or_resurrect_mail() {
     at_random(5, rounds_wanted(200) / 4);
 }
 
@@ -759,7 +759,7 @@ fn at_random(nodes: usize, rounds: u32) {
 /// power failure then loses the last changes.
 #[test]
 #[ignore = "needs --system"]
-fn a_planted_acknowledgement_before_fsync_is_caught() {
+fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const POWER_CUTS_MAX: usize = 5;
     let _alone = Shared::get_none();
     let mut options = options(3);

@@ -294,7 +294,7 @@ fn assert_says(told: &Value, expected: &Value, place: &str) {
 }
 
 #[test]
-fn the_directory_of_fa0d0e2_opens_whole() {
+fn data_directory_of_release_fa0d0e2_opens_intact() {
     let answers = FA0D0E2.answers();
     let server = Server::start(&FA0D0E2, Source::DataDirectory);
     assert_whole(&server, &answers);
@@ -303,14 +303,14 @@ fn the_directory_of_fa0d0e2_opens_whole() {
 }
 
 #[test]
-fn the_directory_of_f856f89_opens_whole() {
+fn data_directory_of_release_f856f89_opens_intact() {
     let server = Server::start(&F856F89, Source::DataDirectory);
     assert_whole(&server, &F856F89.answers());
     server.stop();
 }
 
 #[test]
-fn a_directory_of_f856f89_from_the_future_is_rewound() {
+fn rewind_time_repairs_future_timestamps_in_data_of_release_f856f89() {
     let earlier = Release {
         written_at: F856F89.written_at - 300 * 86_400,
         ..F856F89
@@ -331,21 +331,21 @@ fn a_directory_of_f856f89_from_the_future_is_rewound() {
 }
 
 #[test]
-fn the_backup_of_f856f89_restores_whole() {
+fn backup_of_release_f856f89_restores_intact() {
     let server = Server::start(&F856F89, Source::Backup);
     assert_whole(&server, &F856F89.answers());
     server.stop();
 }
 
 #[test]
-fn the_directory_of_0_2_0_opens_whole() {
+fn data_directory_of_release_0_2_0_opens_intact() {
     let server = Server::start(&V0_2_0, Source::DataDirectory);
     assert_whole(&server, &V0_2_0.answers());
     server.stop();
 }
 
 #[test]
-fn the_backup_of_0_2_0_restores_whole() {
+fn backup_of_release_0_2_0_restores_intact() {
     let server = Server::start(&V0_2_0, Source::Backup);
     assert_whole(&server, &V0_2_0.answers());
     server.stop();

@@ -39,7 +39,7 @@ fn logs_in(dev: &Dev, user: &str, password: &str) -> bool {
 }
 
 #[test]
-fn imported_hashes_log_in_and_a_second_import_undoes_nothing() {
+fn imported_password_hashes_log_in_and_reimport_keeps_later_changes() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let account = |user: &str| json_of(&dev, &["account", "show", user])["account"].clone();
     let offers_scram = || {
@@ -87,7 +87,7 @@ fn imported_hashes_log_in_and_a_second_import_undoes_nothing() {
 }
 
 #[test]
-fn an_alias_export_gives_aliases_forwarding_and_a_catch_all() {
+fn imported_alias_csv_creates_aliases_forwarding_and_catch_all() {
     let dev = Dev::start(&[], &[]);
     let accounts = "address,aliases\nann@example.test,info\nbob@example.test,ann\n";
     let (code, report) = import(&dev, accounts, &[]);
@@ -121,7 +121,7 @@ fn an_alias_export_gives_aliases_forwarding_and_a_catch_all() {
 }
 
 #[test]
-fn the_import_waits_for_its_feature_level() {
+fn account_import_is_refused_below_feature_level_13() {
     let dev = Dev::start(&[], &[("MAILROOK_FEATURE_LEVEL_MAX", "12")]);
     let (code, report, said) = dev.admin_with_input(&["account", "import", "-"], SAMPLES);
     assert_eq!((code, &*report), (1, ""));

@@ -5,7 +5,7 @@ use std::fs;
 use crate::{by_hand::Machines, harness::failing_dns};
 
 #[test]
-fn answers_come_from_the_directory_and_not_from_the_request() {
+fn alias_and_account_commands_report_their_actual_effects() {
     let mut machines = Machines::new(1);
     machines.nodes[0].configure(&failing_dns());
     machines.nodes[0].configure(

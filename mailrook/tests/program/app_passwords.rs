@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::harness::{Dev, Session};
 
 #[test]
-fn app_password_opens_its_protocols_until_it_is_removed() {
+fn app_password_works_for_its_protocols_until_removed() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let user = dev.info["accounts"][0]["user"].as_str().unwrap();
     let app_password = |arguments: &[&str]| {

@@ -223,7 +223,7 @@ fn damage(backup: &Path, seed: usize) -> String {
 
 #[test]
 #[ignore = "needs --system"]
-fn damage_to_one_file_is_named_survived_and_repaired() {
+fn damaged_backup_file_is_reported_spares_other_mail_and_is_repaired() {
     let is_long = env::var_os("MAILROOK_LONG").is_some();
     let seeds: Vec<usize> = match env::var("MAILROOK_SEED") {
         Ok(seed) => vec![seed.parse().expect("a number")],
@@ -289,7 +289,7 @@ fn damage_to_one_file_is_named_survived_and_repaired() {
 
 #[test]
 #[ignore = "needs --system"]
-fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
+fn backup_is_complete_again_after_lost_packs_new_disk_or_new_key() {
     let mut site = Site::start();
 
     // The server notices by itself.
@@ -331,7 +331,7 @@ fn backups_follow_lost_packs_a_new_disk_and_a_new_key() {
 
 #[test]
 #[ignore = "needs --system"]
-fn recorded_damage_is_in_the_next_status() {
+fn failed_backup_verification_shows_in_status_until_repaired() {
     let site = Site::start();
     let last = site.status()["last"].clone();
     for pack in files_below(&site.backup().join("packs")) {
@@ -368,7 +368,7 @@ fn recorded_damage_is_in_the_next_status() {
 }
 
 #[test]
-fn a_clean_stop_archives_the_last_mail() {
+fn clean_shutdown_archives_the_latest_mail_to_the_backup() {
     let mut site = Site::start();
     site.add_mail();
     site.machines.nodes[0].stop();

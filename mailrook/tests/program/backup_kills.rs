@@ -265,7 +265,7 @@ fn restore_from_killed_server(node: &mut Node, user: &str, restore: &[&str]) {
 
 #[test]
 #[ignore = "needs --system"]
-fn backups_and_restores_outlive_their_processes() {
+fn killed_backup_and_restore_complete_on_retry_without_losing_mail() {
     let count = match std::env::var_os("MAILROOK_LONG") {
         Some(_) => 3,
         None => 1,

@@ -31,7 +31,7 @@ fn cookie_of(response: &str) -> String {
 }
 
 #[test]
-fn password_change_and_session_kill_reach_browsers_and_mail_programs() {
+fn password_change_and_session_kill_end_browser_and_imap_sessions() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let text = |field: &str| dev.info["accounts"][0][field].as_str().unwrap();
     let (user, password) = (text("user"), text("password"));

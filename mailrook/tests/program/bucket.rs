@@ -29,7 +29,7 @@ fn letters(node: &Node) -> Vec<String> {
 
 #[test]
 #[ignore = "needs --system"]
-fn mail_comes_back_from_a_bucket() {
+fn account_and_cluster_are_restored_from_an_s3_bucket() {
     let server = SeaweedFs::start();
     let login = |secret: &'static str| {
         [

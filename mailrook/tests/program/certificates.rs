@@ -54,7 +54,7 @@ fn expired_certificate(folder: &Path, name: &str) -> String {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_server_gets_its_certificate_by_itself() {
+fn acme_certificate_is_obtained_renewed_and_kept_across_restart() {
     let authority = TestAuthority::start(Duration::from_secs(86_400));
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o755)).unwrap();

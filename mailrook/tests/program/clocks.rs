@@ -141,7 +141,7 @@ impl Site {
 
 #[test]
 #[ignore = "needs --system"]
-fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
+fn single_server_with_wrong_clock_bounces_no_mail_and_recovers() {
     let mut site = Site::start(1);
     site.first().done(&["domain", "add", "example.test"]);
     let added = site
@@ -174,7 +174,7 @@ fn one_server_bounces_nothing_by_a_wrong_clock_and_recovers() {
 
 #[test]
 #[ignore = "needs --system"]
-fn nodes_meet_with_expired_and_with_future_certificates() {
+fn nodes_connect_and_renew_expired_or_not_yet_valid_certificates() {
     let mut site = Site::start(3);
     // Eleven years on, the CA has expired as well. The third node returns after the others have renewed.
     site.restart(4_000, 2);

@@ -72,7 +72,7 @@ fn settled_leader(cluster: &Value, shard: &Value) -> Option<usize> {
 }
 
 #[test]
-fn a_leader_is_not_settled_while_a_transfer_is_due() {
+fn settled_leader_is_none_while_a_leadership_transfer_is_due() {
     let settled = |leaders: [Option<&str>; 3]| {
         let voters = ["node1", "node2", "node3"];
         let groups = [0, 1, 2_usize].map(|shard| {
@@ -88,7 +88,7 @@ fn a_leader_is_not_settled_while_a_transfer_is_due() {
 }
 
 #[test]
-fn nobody_notices_that_a_node_dies() {
+fn cluster_keeps_serving_mail_after_the_leader_is_killed() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     assert_eq!(dev.info["nodes"].as_array().unwrap().len(), 3);
     let account = &dev.info["accounts"][0];
@@ -137,7 +137,7 @@ fn nobody_notices_that_a_node_dies() {
 
 #[test]
 #[ignore = "needs --system"]
-fn copies_are_compared_while_mail_comes_in() {
+fn cluster_verify_finds_replicas_equal_during_delivery() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let users: Vec<_> = (0..2)
         .map(|at| dev.info["accounts"][at]["user"].as_str().unwrap())
@@ -202,7 +202,7 @@ fn until_all_reached(asked: &Node) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_data_directory_that_was_put_back_is_refused() {
+fn node_with_rolled_back_data_directory_is_refused() {
     let mut machines = Machines::new(3);
     machines.start(3);
     let data = machines.data("n3");
@@ -337,19 +337,19 @@ fn an_old_copy_finds_no_majority(end: fn(&mut Node)) {
 
 #[test]
 #[ignore = "needs --system"]
-fn an_old_copy_finds_no_majority_after_all_were_stopped() {
+fn rolled_back_node_gets_no_quorum_after_all_nodes_were_stopped() {
     an_old_copy_finds_no_majority(Node::stop);
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn an_old_copy_finds_no_majority_after_all_were_killed() {
+fn rolled_back_node_gets_no_quorum_after_all_nodes_were_killed() {
     an_old_copy_finds_no_majority(Node::kill);
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn an_old_copy_of_the_only_voter_serves_nothing() {
+fn sole_voter_with_rolled_back_data_directory_refuses_to_serve() {
     let mut machines = Machines::new(2);
     machines.start(1);
     machines.join(1, 0);

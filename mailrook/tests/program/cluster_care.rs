@@ -35,7 +35,7 @@ fn until_unreachable(asked: &Node, name: &str) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_lost_node_is_replaced_and_never_comes_back() {
+fn lost_node_is_replaced_and_cannot_rejoin() {
     let mut machines = Machines::new(4);
     machines.start(3);
     machines.join(3, 0);
@@ -69,7 +69,7 @@ fn a_lost_node_is_replaced_and_never_comes_back() {
 }
 
 #[test]
-fn the_ca_is_rotated_while_a_node_is_away() {
+fn cluster_ca_is_rotated_while_a_node_is_down() {
     let mut machines = Machines::new(4);
     machines.start(3);
     let nodes = &mut machines.nodes;
@@ -125,7 +125,7 @@ fn the_ca_is_rotated_while_a_node_is_away() {
 }
 
 #[test]
-fn a_version_is_used_once_all_nodes_run_it() {
+fn feature_level_rises_once_all_nodes_support_it_and_blocks_downgrade() {
     const OLDER: (&str, &str) = ("MAILROOK_FEATURE_LEVEL_MAX", "1");
     let mut machines = Machines::new(3);
     machines.nodes[0].environment.push(OLDER);
@@ -187,7 +187,7 @@ fn a_version_is_used_once_all_nodes_run_it() {
 
 #[test]
 #[ignore = "needs --system"]
-fn added_shards_get_their_slots_once_all_nodes_know_how() {
+fn slots_move_to_added_shards_once_the_feature_level_allows_it() {
     const MOVED: &str = "moved slots of the cluster-wide tables";
     let mut machines = Machines::new(1);
     let node = &mut machines.nodes[0];
@@ -254,7 +254,7 @@ fn uid_next(node: &Node) -> u64 {
 
 #[test]
 #[ignore = "needs --system"]
-fn what_lost_its_quorum_is_brought_back_from_one_copy() {
+fn cluster_recover_restores_lost_quorum_from_one_replica() {
     let mut machines = Machines::new(5);
     machines.start(3);
     let nodes = &mut machines.nodes;
@@ -369,7 +369,7 @@ fn until_copies_are_equal(asked: &Node) {
 
 #[test]
 #[ignore = "needs --system"]
-fn damage_is_mended_from_the_other_nodes() {
+fn damaged_node_data_is_quarantined_and_rebuilt_from_other_replicas() {
     let mut machines = Machines::new(3);
     machines.start(3);
     machines.nodes[0].done(&["domain", "add", "example.test"]);

@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[test]
-fn exit_status_tells_what_happened() {
+fn exit_status_distinguishes_refusal_usage_error_and_unreachable_server() {
     let dev = Dev::start(&[], &[]);
     assert_eq!(
         dev.admin(&["domain", "add", "b.test"]),
@@ -80,7 +80,7 @@ fn exit_status_tells_what_happened() {
 }
 
 #[test]
-fn the_configuration_is_checked_and_shown() {
+fn config_check_reports_errors_and_config_show_prints_defaults() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
     let (code, example, _) = outcome(&mailrook(&["config", "example"]).output().unwrap());
@@ -120,7 +120,7 @@ fn the_configuration_is_checked_and_shown() {
 }
 
 #[test]
-fn config_check_warns_of_a_missing_user_and_of_addresses_in_own_names() {
+fn config_check_warns_of_missing_user_and_of_ip_addresses_in_own_names() {
     let machines = Machines::new(1);
     let node = &machines.nodes[0];
     let warnings = || {
@@ -143,7 +143,7 @@ fn config_check_warns_of_a_missing_user_and_of_addresses_in_own_names() {
 /// After a mistake in the file, an administrator must still be able to inspect the server and to
 /// block a user.
 #[test]
-fn a_mistake_in_the_configuration_keeps_nobody_from_the_server() {
+fn admin_commands_reach_the_server_despite_a_config_error() {
     let dev = Dev::start(&[], &[]);
     let file = dev.config();
     let right = fs::read_to_string(&file).unwrap();
@@ -162,7 +162,7 @@ fn a_mistake_in_the_configuration_keeps_nobody_from_the_server() {
 }
 
 #[test]
-fn a_result_that_nobody_gets_is_no_success() {
+fn failed_write_to_stdout_exits_with_status_1() {
     let full = || OpenOptions::new().write(true).open("/dev/full").unwrap();
     let example = mailrook(&["config", "example"]).stdout(full()).output();
     let (code, _, said) = outcome(&example.unwrap());
@@ -184,7 +184,7 @@ fn a_result_that_nobody_gets_is_no_success() {
 }
 
 #[test]
-fn a_wrong_argument_is_answered_like_all_that_is_wrong() {
+fn unknown_argument_exits_with_status_2_in_the_usual_error_format() {
     let (code, _, said) = outcome(&mailrook(&["status", "--wach", "--json"]).output().unwrap());
     assert_eq!(code, 2);
     let said: serde_json::Value = serde_json::from_str(&said).unwrap();
@@ -195,7 +195,7 @@ fn a_wrong_argument_is_answered_like_all_that_is_wrong() {
 
 /// A missing store may be on a disk that is not mounted.
 #[test]
-fn a_server_that_may_not_begin_anew_needs_its_store() {
+fn missing_store_fails_startup_when_store_create_is_false() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("m.toml");
     let services = [

@@ -184,7 +184,7 @@ fn serve_archive(mut stream: &TcpStream, is_open: &AtomicBool) -> io::Result<()>
 }
 
 #[test]
-fn a_rejected_report_stays_queued_and_status_says_so() {
+fn rejected_journal_report_stays_queued_and_shows_in_status() {
     let (port, is_open) = archive();
     let machines = site(port);
     let node = &machines.nodes[0];

@@ -20,7 +20,7 @@ fn send_as_team(smtp: &mut Session, envelope_sender: &str) -> String {
 }
 
 #[test]
-fn joining_and_leaving_a_team_applies_to_open_sessions_at_other_nodes() {
+fn team_membership_changes_apply_to_open_sessions_on_other_nodes() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let admin = |line: &str| {
         let (code, said, error) = dev.admin(&line.split(' ').collect::<Vec<_>>());

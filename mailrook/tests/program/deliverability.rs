@@ -76,7 +76,7 @@ fn lines(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn received_reports_are_summarised_and_count_once() {
+fn received_dmarc_and_tls_reports_are_summarised_and_deduplicated() {
     let mut machines = start_server();
     let node = &mut machines.nodes[0];
     node.done(&["account", "add", "dmarc@example.test", "--generate"]);

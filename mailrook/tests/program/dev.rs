@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::harness::{Dev, HeldPorts, Session, hold, http, mailrook, outcome, wait};
 
 #[test]
-fn keeps_its_contract_and_leaves_nothing_behind() {
+fn dev_server_prints_ports_and_accounts_and_removes_its_data_on_exit() {
     let dev = Dev::start(&[], &[]);
     let info = &dev.info;
     assert_eq!(info["domain"], "example.test");
@@ -79,7 +79,7 @@ fn keeps_its_contract_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_second_start_finds_everything_also_after_a_kill() {
+fn dev_server_keeps_accounts_and_aliases_across_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     // A folder that does not exist yet, given as a relative path.
     let data = folder.path().join("data");
@@ -125,7 +125,7 @@ fn a_second_start_finds_everything_also_after_a_kill() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
+fn restarted_dev_cluster_keeps_its_node_addresses_and_accounts() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     let first = Dev::start(&["--nodes", "3", "--data", data], &[]);
@@ -165,7 +165,7 @@ fn a_cluster_is_found_again_where_its_nodes_know_each_other() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_node_that_is_killed_comes_back() {
+fn dev_cluster_restarts_a_killed_node() {
     let mut command = mailrook(&["dev", "--nodes", "2"]);
     let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let printed = BufReader::new(child.stdout.take().unwrap());
@@ -195,7 +195,7 @@ fn a_node_that_is_killed_comes_back() {
 
 #[test]
 #[ignore = "needs --system"]
-fn nodes_that_were_started_by_hand_belong_to_it() {
+fn dev_cluster_shutdown_also_stops_manually_started_nodes() {
     let dev = Dev::start(&["--nodes", "3"], &[]);
     let begun = Instant::now();
     let until = |done: &dyn Fn() -> bool| {
@@ -224,7 +224,7 @@ fn nodes_that_were_started_by_hand_belong_to_it() {
 }
 
 #[test]
-fn says_what_it_cannot_do() {
+fn dev_rejects_too_many_nodes_unknown_fault_and_foreign_data_directory() {
     let (code, _, said) = outcome(&mailrook(&["dev", "--nodes", "10"]).output().unwrap());
     assert_eq!(code, 2);
     assert!(
@@ -252,7 +252,7 @@ fn says_what_it_cannot_do() {
 }
 
 #[test]
-fn listens_on_this_machine_alone() {
+fn dev_server_listens_on_loopback_only() {
     for arguments in [&["--plaintext"][..], &[]] {
         let dev = Dev::start(arguments, &[]);
         let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", dev.pid())).unwrap();
@@ -272,7 +272,7 @@ fn listens_on_this_machine_alone() {
 }
 
 #[test]
-fn mail_programs_find_their_settings() {
+fn autoconfig_serves_the_imaps_port_and_dns_records_include_mta_sts() {
     let dev = Dev::start(&[], &[]);
     let port = dev.port("https");
     let url =

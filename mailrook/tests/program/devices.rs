@@ -70,7 +70,7 @@ fn wait_for_mailq(dev: &Dev, is_expected: impl Fn(&str) -> bool) -> String {
 }
 
 #[test]
-fn refused_mail_comes_back_whole_or_is_kept() {
+fn rejected_sendmail_message_is_bounced_in_full_or_kept_in_the_spool() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let admin = dev.info["accounts"][0]["user"].as_str().unwrap();
     assert_eq!(
@@ -161,7 +161,7 @@ fn refused_mail_comes_back_whole_or_is_kept() {
 }
 
 #[test]
-fn late_bounce_of_a_program_reaches_the_postmaster() {
+fn bounce_to_a_local_system_sender_goes_to_postmaster() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let admin = dev.info["accounts"][0]["user"].as_str().unwrap();
     let (code, _, error) = dev.admin(&["alias", "add", "postmaster@example.test", admin]);
@@ -182,7 +182,7 @@ fn late_bounce_of_a_program_reaches_the_postmaster() {
 
 #[test]
 #[ignore = "needs --system"]
-fn mail_with_a_remote_bounce_is_kept_and_shown_in_status() {
+fn sendmail_message_bounced_to_a_remote_address_is_kept_and_shown_in_status() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let sender = "shop@example.test";
     let (code, _, error) = dev.admin(&["alias", "add", sender, "owner@far.test"]);
@@ -253,7 +253,7 @@ fn failed_tls_handshakes_are_logged_with_the_client() {
 
 #[test]
 #[ignore = "needs --system"]
-fn cron_and_php_send_while_the_server_is_away() {
+fn sendmail_spools_cron_and_php_mail_while_the_server_is_unresponsive() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let user = dev.info["accounts"][1]["user"].as_str().unwrap();
     let admin = dev.info["accounts"][0]["user"].as_str().unwrap();
@@ -345,7 +345,7 @@ impl Spooled {
 
 #[test]
 #[ignore = "needs --system"]
-fn one_who_sends_much_holds_up_nobody() {
+fn spool_backlog_of_one_user_does_not_delay_other_users() {
     assert!(rustix::process::geteuid().is_root(), "[skip: needs root]");
     let dev = Dev::start(&["--plaintext"], &[]);
     let to = dev.info["accounts"][0]["user"].as_str().unwrap();

@@ -18,7 +18,7 @@ fn connect(node: &Node) -> (Session, Session) {
 }
 
 #[test]
-fn sessions_of_a_drained_node_end_when_their_time_is_up() {
+fn sessions_of_a_drained_node_are_closed_after_the_grace_period() {
     let mut machines = Machines::new(2);
     let nodes = &mut machines.nodes;
     nodes[0].done(&["cluster", "init"]);

@@ -45,7 +45,7 @@ fn has_marker(machines: &Machines, node: &str, marker: &str) -> bool {
 
 #[test]
 #[ignore = "needs --system"]
-fn deleted_mail_is_in_no_file_once_the_command_succeeds() {
+fn erased_mail_remains_in_no_file_on_any_node() {
     let mut machines = Machines::new(3);
     for node in &mut machines.nodes {
         // A node with any variable keeps its user, so its files have one owner with and without `faketime`.

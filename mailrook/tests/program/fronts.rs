@@ -53,7 +53,7 @@ fn until_exists(imap: &mut Session, count: usize) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_node_without_a_store_serves_all_mail_whoever_dies() {
+fn front_end_node_keeps_serving_mail_when_a_store_node_dies() {
     let dev = cluster();
     let (user, password) = user_of(&dev);
     deliver(dev.port_of(FRONT, "smtp"), user, "through it");
@@ -89,7 +89,7 @@ fn a_node_without_a_store_serves_all_mail_whoever_dies() {
 }
 
 #[test]
-fn every_node_knows_a_change_of_the_directory_once_it_has_returned() {
+fn alias_change_is_visible_on_every_node_when_the_command_returns() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
     let (user, _) = user_of(&dev);
     let alias = format!("sales@{}", user.split_once('@').unwrap().1);
@@ -127,7 +127,7 @@ fn shown(dev: &Dev, asked: usize, name: &str) -> Result<(Value, u64), String> {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_store_is_taken_up_and_given_up_again() {
+fn node_gains_and_drops_the_store_role_without_losing_mail() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     let start = |nodes: &str, fronts: &str| {
@@ -171,7 +171,7 @@ fn a_store_is_taken_up_and_given_up_again() {
 
 #[test]
 #[ignore = "needs --system"]
-fn it_has_no_copies_and_is_removed_at_once() {
+fn front_end_node_holds_no_replicas_and_is_removed_immediately() {
     let dev = cluster();
     let (user, password) = user_of(&dev);
     let (code, listed, said) = dev.admin_of(FRONT, &["node", "list", "--json"]);
@@ -218,7 +218,7 @@ fn it_has_no_copies_and_is_removed_at_once() {
 }
 
 #[test]
-fn what_cannot_be_says_why() {
+fn front_end_role_is_refused_for_first_node_old_cluster_or_node_with_replicas() {
     const WITHOUT: &str = "roles = [\"front\", \"proxy\"]\n";
     let mut machines = Machines::new(2);
     let nodes = &mut machines.nodes;

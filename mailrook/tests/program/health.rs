@@ -279,7 +279,7 @@ fn unblock(cluster: &Cluster, name: &str) {
 
 #[test]
 #[ignore = "needs --system"]
-fn each_failure_of_backups_shows_everywhere() {
+fn backup_failures_show_in_every_health_report() {
     let mut cluster = Cluster::start(|folder| {
         let key = mailrook_backup::Identity::generate().unwrap().recipient();
         let to = folder.join("backup");
@@ -325,7 +325,7 @@ fn each_failure_of_backups_shows_everywhere() {
 
 /// A logged error would be reported for a day after space was freed.
 #[test]
-fn a_full_disk_is_not_also_a_logged_error() {
+fn full_disk_is_not_also_reported_as_a_logged_error() {
     let mut machines = Machines::new(1);
     machines.start(1);
     let node = &mut machines.nodes[0];
@@ -351,7 +351,7 @@ fn the_shipped_alert_rules_pass_their_tests() {
 
 #[test]
 #[ignore = "needs --system"]
-fn each_failure_of_a_node_shows_everywhere() {
+fn node_failures_show_in_every_health_report() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {
             subsystem: "replica",
@@ -433,7 +433,7 @@ fn each_failure_of_a_node_shows_everywhere() {
 
 #[test]
 #[ignore = "needs --system"]
-fn an_automatic_hold_shows_everywhere() {
+fn automatic_outbound_hold_shows_in_every_health_report() {
     Cluster::start(|_| String::new()).break_each(&[Failure {
         subsystem: "sending",
         says: "Outbound mail of a@example.test is on hold",
@@ -453,7 +453,7 @@ fn an_automatic_hold_shows_everywhere() {
 
 #[test]
 #[ignore = "needs --system"]
-fn each_failure_of_mail_intake_shows_everywhere() {
+fn filter_and_spool_failures_show_in_every_health_report() {
     Cluster::start(|_| String::new()).break_each(&[
         Failure {
             subsystem: "filter",
@@ -505,7 +505,7 @@ fn each_failure_of_mail_intake_shows_everywhere() {
 
 #[test]
 #[ignore = "needs --system"]
-fn an_unusable_ldap_server_and_a_failed_sync_show_everywhere() {
+fn ldap_outage_and_failed_sync_show_in_every_health_report() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap();
     // It hangs up on every client.

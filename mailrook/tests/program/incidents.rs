@@ -95,7 +95,7 @@ fn expect_json(node: &Node, command: &str, pointer: &str, expected: Value) {
 }
 
 #[test]
-fn a_spike_is_held_and_released_and_senders_have_limits_and_relay_hosts() {
+fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     let (default, own) = (Sink::start(), Sink::start());
     let mut machines = Machines::new(1);
     machines.nodes[0].configure(&failing_dns());

@@ -55,7 +55,7 @@ fn log_in(node: &Node, user: &str) -> Option<Session> {
 }
 
 #[test]
-fn old_names_keep_working_and_a_leavers_mail_is_passed_on() {
+fn renamed_addresses_still_receive_mail_and_offboarding_forwards_it() {
     let mut machines = Machines::new(1);
     start(&mut machines);
     let node = &machines.nodes[0];
@@ -115,7 +115,7 @@ fn back_up(machines: &Machines) -> [String; 6] {
 
 #[test]
 #[ignore = "needs --system"]
-fn restore_follows_a_renamed_domain() {
+fn restore_uses_the_new_name_of_a_renamed_domain() {
     let mut machines = Machines::new(1);
     start(&mut machines);
     let node = &machines.nodes[0];

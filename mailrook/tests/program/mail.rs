@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use crate::harness::{Dev, Session};
 
 #[test]
-fn mail_goes_in_and_comes_out() {
+fn mail_accepted_over_smtp_is_served_over_imap_and_pop3() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let account = &dev.info["accounts"][0];
     let (user, password) = (

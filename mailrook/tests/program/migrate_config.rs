@@ -21,7 +21,7 @@ virtual_alias_maps = hash:/etc/postfix/virtual
 
 #[test]
 #[ignore = "needs --system"]
-fn translation_of_debians_files_runs_against_a_server() {
+fn script_migrated_from_debian_postfix_and_dovecot_config_runs_on_a_server() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     let mut copy = Command::new("cp");
@@ -89,7 +89,7 @@ fn translation_of_debians_files_runs_against_a_server() {
 
 /// The translator has its own copy of the limit, because it does not depend on the store.
 #[test]
-fn translation_adds_as_many_alias_domains_as_the_directory_allows() {
+fn migrated_config_adds_alias_domains_up_to_the_limit() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     let entries: String = (0..=DOMAIN_ALIASES_MAX)

@@ -148,7 +148,7 @@ impl Site {
 
 #[test]
 #[ignore = "needs --system"]
-fn thirty_recipes_work_on_three_nodes_and_outlast_a_kill() {
+fn documented_recipes_work_on_three_nodes_and_survive_a_node_kill() {
     let mut site = Site::start(3, &["alice", "bob", "carol", "dave", "erin"]);
     assert_eq!(site.recipes.len(), 30);
     site.run("mailrook alias add all@example.org alice@example.org bob@example.org");
@@ -298,7 +298,7 @@ fn compliance_and_deliverability(site: &mut Site) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_restore_brings_back_only_what_went_with_the_account() {
+fn account_restore_recreates_only_rules_and_grants_removed_with_the_account() {
     let site = Site::start(1, &["alice", "bob", "carol"]);
     let backup = site.machines.data("backup").display().to_string();
     let key = site.machines.data("key").display().to_string();

@@ -54,7 +54,7 @@ fn get(dev: &Dev, route: &str) -> String {
 }
 
 #[test]
-fn programs_find_what_they_found_before() {
+fn json_fields_metrics_and_routes_of_earlier_releases_still_exist() {
     let dev = Dev::start(&[], &[]);
     let user = "user1@example.test";
     for command in [

@@ -13,7 +13,7 @@ fn edit(dev: &Dev, from: &str, to: &str) {
 }
 
 #[test]
-fn sessions_stay_and_new_ones_see_the_change() {
+fn reload_applies_to_new_sessions_and_keeps_existing_ones() {
     let dev = Dev::start(&[], &[]);
     let (mut session, _) = Session::open(dev.port("smtp"));
     assert!(session.ask("EHLO a.test").starts_with("250 "));
@@ -58,7 +58,7 @@ fn sessions_stay_and_new_ones_see_the_change() {
 /// A reload builds the new front end from the settings in force, and not from all that the file
 /// has.
 #[test]
-fn what_needs_a_restart_does_not_come_with_what_is_live() {
+fn reload_applies_live_settings_but_not_those_that_need_a_restart() {
     let dev = Dev::start(&[], &[]);
     let (mut before, greeting) = Session::open(dev.port("smtp"));
     let text = std::fs::read_to_string(dev.config()).unwrap();
@@ -90,7 +90,7 @@ fn what_needs_a_restart_does_not_come_with_what_is_live() {
 }
 
 #[test]
-fn a_mistake_changes_nothing() {
+fn reload_of_invalid_config_changes_nothing() {
     let dev = Dev::start(&[], &[]);
     edit(
         &dev,

@@ -17,7 +17,7 @@ fn expect(command: &mut Command, status: i32, text: &str) -> String {
 }
 
 #[test]
-fn token_acts_within_its_role_until_it_is_revoked() {
+fn admin_token_is_limited_to_its_role_until_revoked() {
     let dev = Dev::start(&[], &[]);
     let folder = tempfile::tempdir().unwrap();
     let token_file = folder.path().join("laptop.token");
@@ -77,7 +77,7 @@ fn token_acts_within_its_role_until_it_is_revoked() {
 }
 
 #[test]
-fn no_command_falls_back_to_the_local_server() {
+fn remote_commands_never_fall_back_to_the_local_server() {
     let folder = tempfile::tempdir().unwrap();
     let command = |line: &str| {
         let mut command = mailrook(&line.split(' ').collect::<Vec<_>>());

@@ -31,7 +31,7 @@ fn send(node: &Node, to: &str) {
 }
 
 #[test]
-fn removals_name_what_goes_with_them() {
+fn remove_commands_list_dependent_rules_grants_and_forwards() {
     let machines = start_server();
     let node = &machines.nodes[0];
     let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
@@ -87,7 +87,7 @@ fn removals_name_what_goes_with_them() {
 }
 
 #[test]
-fn renames_name_what_stays_behind_and_old_names_are_found() {
+fn rename_lists_settings_left_on_the_old_address_and_old_names_stay_searchable() {
     let machines = start_server();
     let node = &machines.nodes[0];
     let says = |line: &str, texts: &[&str]| check(node, line, 0, texts).unwrap();
@@ -138,7 +138,7 @@ fn renames_name_what_stays_behind_and_old_names_are_found() {
 }
 
 #[test]
-fn removal_of_an_account_names_its_held_mail() {
+fn account_removal_lists_its_held_mail() {
     let machines = start_server();
     let node = &machines.nodes[0];
     let add = ["account", "add", "ann@example.test", "--password-stdin"];

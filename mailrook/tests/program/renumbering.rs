@@ -60,7 +60,7 @@ fn assert_mail_flows(from: &Node, to: &Node, count: usize) {
 }
 
 #[test]
-fn two_of_three_nodes_move_and_then_swap_without_seeds() {
+fn two_of_three_nodes_change_and_swap_addresses_without_seeds() {
     let mut machines = Machines::new(3);
     machines.start(3);
     let nodes = &mut machines.nodes;
@@ -101,7 +101,7 @@ fn until_saved(machines: &Machines, name: &str, port: u16) {
 
 #[test]
 #[ignore = "needs --system"]
-fn all_nodes_move_and_one_seed_each_is_enough() {
+fn cluster_reforms_from_one_seed_per_node_after_all_addresses_change() {
     let mut machines = Machines::new(5);
     machines.start(3);
     machines.nodes[3].configure_first("roles = [\"front\", \"proxy\"]\n");

@@ -135,7 +135,7 @@ fn sync(node: &Node, folder: &Path) -> BTreeSet<String> {
 
 #[test]
 #[ignore = "needs --system"]
-fn mail_comes_back_with_its_numbers() {
+fn restore_preserves_uids_and_uidls_so_clients_download_nothing_again() {
     let mut machines = Machines::new(2);
     let backup = machines.data("backup").display().to_string();
     let key = machines.data("backup.key").display().to_string();
@@ -307,7 +307,7 @@ fn imported_uids_and_uidls_are_served_and_restored() {
 }
 
 #[test]
-fn a_domain_or_some_messages_come_back_and_mistakes_are_explained() {
+fn domain_or_selected_messages_are_restored_and_bad_arguments_explained() {
     let mut machines = Machines::new(1);
     let [backup, key, other_key] =
         ["backup", "backup.key", "other.key"].map(|name| machines.data(name).display().to_string());
@@ -400,7 +400,7 @@ fn message_count(node: &Node, user: &str, mailbox: &str) -> u64 {
 }
 
 #[test]
-fn restore_follows_the_account_and_brings_back_its_aliases() {
+fn restore_finds_a_renamed_account_and_recreates_its_aliases() {
     const RENAMED: &str = "alice.smith@example.test";
     const BOB: &str = "bob@example.test";
     let mut machines = Machines::new(1);
@@ -502,7 +502,7 @@ fn restore_follows_the_account_and_brings_back_its_aliases() {
 
 #[test]
 #[ignore = "needs --system"]
-fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
+fn empty_restore_suggests_the_deleted_since_option() {
     let mut machines = Machines::new(1);
     let [backup, key] =
         ["backup", "backup.key"].map(|name| machines.data(name).display().to_string());
@@ -546,7 +546,7 @@ fn restore_of_nothing_names_the_option_that_finds_deleted_mail() {
 }
 
 #[test]
-fn restore_names_removed_accounts_and_explains_a_wrong_place_or_key() {
+fn restore_lists_removed_accounts_and_explains_wrong_repository_or_key() {
     let mut machines = Machines::new(1);
     let [backup, key, new_key, typo] = ["backup", "backup.key", "new.key", "typo"]
         .map(|name| machines.data(name).display().to_string());

@@ -44,7 +44,7 @@ fn until_output(dev: &Dev, line: &str, is_wanted: impl Fn(&Value) -> bool) {
 }
 
 #[test]
-fn a_rule_decides_until_it_is_removed() {
+fn mail_rule_rejects_or_holds_mail_until_removed() {
     let dev = Dev::start(&["--plaintext"], &[]);
     let user = dev.info["accounts"][0]["user"].as_str().unwrap();
     let add = "rule add --sender Spam.Example. --action reject --message Go-away";
@@ -87,7 +87,7 @@ fn a_rule_decides_until_it_is_removed() {
 }
 
 #[test]
-fn an_alias_keeps_its_senders() {
+fn restricted_alias_accepts_only_permitted_senders_even_after_a_rename() {
     let dev = Dev::start(&["--plaintext"], &[]);
     for line in [
         "domain add a.test",

@@ -75,7 +75,7 @@ fn until_status_says(node: &Node, words: &str) -> String {
 
 #[test]
 #[ignore = "needs --system"]
-fn scrub_repairs_a_wrong_bit_from_the_other_nodes() {
+fn scrub_repairs_a_flipped_bit_from_other_replicas() {
     let machines = start_with_damage(3);
     let (first, damaged) = (&machines.nodes[0], &machines.nodes[2]);
     until_status_says(first, "the scrub repaired damaged mail");

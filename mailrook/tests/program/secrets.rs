@@ -11,7 +11,7 @@ const PASSWORD: &str = "correct-horse-battery-staple";
 const PLAIN: &str = "AHVzZXI5QGV4YW1wbGUudGVzdABjb3JyZWN0LWhvcnNlLWJhdHRlcnktc3RhcGxl";
 
 #[test]
-fn a_password_is_nowhere() {
+fn passwords_appear_in_no_log_or_data_file() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     // Log everything.

@@ -67,7 +67,7 @@ fn wait_until_it_answers(child: &mut Child, config: &Path) {
 
 #[test]
 #[ignore = "needs --system"]
-fn root_is_given_up() {
+fn server_drops_root_privileges() {
     assert!(is_root(), "[skip: needs root]");
     // The user `nobody` must be able to enter it.
     let folder = tempfile::Builder::new()
@@ -133,7 +133,7 @@ fn root_is_given_up() {
 /// with.
 #[test]
 #[ignore = "needs --system"]
-fn a_unix_socket_belongs_to_the_user_that_root_becomes() {
+fn unix_socket_is_owned_by_the_unprivileged_user() {
     assert!(is_root(), "[skip: needs root]");
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
@@ -173,7 +173,7 @@ fn a_unix_socket_belongs_to_the_user_that_root_becomes() {
 
 /// Notified as systemd expects: when the server is ready, and when it stops.
 #[test]
-fn systemd_is_told() {
+fn sd_notify_reports_ready_reloading_and_stopping() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
         folder.path(),
@@ -215,7 +215,7 @@ fn systemd_is_told() {
 /// A socket that systemd opened is used without changes.
 #[test]
 #[ignore = "needs --system"]
-fn sockets_come_from_systemd() {
+fn systemd_socket_activation_serves_smtp() {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(
         folder.path(),
@@ -263,7 +263,7 @@ fn sockets_come_from_systemd() {
 }
 
 #[test]
-fn a_port_in_use_is_said_before_anything_starts() {
+fn port_in_use_fails_startup_before_data_is_created() {
     let folder = tempfile::tempdir().unwrap();
     let user = if is_root() { "user = \"nobody\"" } else { "" };
     let (config, held) = write_config(folder.path(), user);

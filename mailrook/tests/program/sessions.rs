@@ -45,7 +45,7 @@ fn logged_in(dev: &Dev, node: usize, account: &Value) -> Session {
 
 #[test]
 #[ignore = "needs --system"]
-fn sessions_are_seen_survive_and_end_wherever_they_are() {
+fn session_survives_failover_and_is_listed_and_killed_from_any_node() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3", "--fronts", "1"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);
     let (owner, other) = (
@@ -126,7 +126,7 @@ fn sessions_are_seen_survive_and_end_wherever_they_are() {
 
 #[test]
 #[ignore = "needs --system"]
-fn revoked_access_ends_on_another_node() {
+fn revoking_access_closes_sessions_on_other_nodes() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let (first, second) = (&dev.info["accounts"][0], &dev.info["accounts"][1]);
     let text = |account: &Value, field: &str| account[field].as_str().unwrap().to_owned();
@@ -192,7 +192,7 @@ fn revoked_access_ends_on_another_node() {
 }
 
 #[test]
-fn admin_commands_do_not_pass_mistakes_off_as_success() {
+fn admin_commands_reject_or_warn_of_mistaken_input() {
     let mut machines = crate::by_hand::Machines::new(1);
     machines.start(1);
     let (node, user) = (&machines.nodes[0], "a@example.test");

@@ -145,7 +145,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_machine_takes_mail_and_is_set_up_once() {
+async fn setup_yields_a_working_server_and_is_idempotent() {
     let dns = TestDnsServer::start().await.unwrap();
     let machine = Machine::new(&dns);
     let planned = typed(
@@ -242,7 +242,7 @@ async fn a_new_machine_takes_mail_and_is_set_up_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_setup_that_was_killed_goes_on() {
+async fn killed_setup_resumes_without_duplicating_keys_or_accounts() {
     let dns = TestDnsServer::start().await.unwrap();
     let machine = Machine::new(&dns);
     for after_ms in [20, 100, 300, 700, 1_500, 3_000] {
@@ -264,7 +264,7 @@ async fn a_setup_that_was_killed_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_becomes_the_first_of_a_cluster() {
+async fn setup_turns_a_single_server_into_a_cluster_that_a_second_node_joins() {
     let dns = TestDnsServer::start().await.unwrap();
     let (first, second) = (Machine::new(&dns), Machine::new(&dns));
     let address = |machine: &Machine| format!("127.0.0.1:{}", machine.port("cluster"));
@@ -335,7 +335,7 @@ async fn a_server_becomes_the_first_of_a_cluster() {
 }
 
 #[test]
-fn what_is_wrong_is_said_in_a_sentence() {
+fn setup_explains_invalid_arguments_and_writes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let refused = |arguments: &[&str], wanted: &str| {
         let mut command = mailrook(&["--config"]);

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::by_hand::Machines;
 
 #[test]
-fn scripts_vacation_and_forwarding_are_managed_without_false_success() {
+fn sieve_vacation_and_forward_commands_apply_changes_or_explain_refusal() {
     let mut machines = Machines::new(1);
     machines.nodes[0].configure("[sieve]\nremote_forwarding = false\n");
     machines.start(1);

@@ -66,7 +66,7 @@ impl Files {
 }
 
 #[test]
-fn prints_actions_and_reasons_and_writes_the_messages() {
+fn dry_run_prints_actions_with_line_numbers_and_writes_the_messages() {
     let files = Files::new(RULES, MESSAGE);
     let (status, text, errors) = files.run("--now 2030-01-01 --out out");
     assert_eq!((status, errors.as_str()), (0, ""));
@@ -97,7 +97,7 @@ fn prints_actions_and_reasons_and_writes_the_messages() {
 }
 
 #[test]
-fn says_why_no_vacation_reply_is_sent() {
+fn dry_run_explains_a_suppressed_vacation_reply() {
     let files = Files::new(RULES, format!("List-Id: <news.example.net>\n{MESSAGE}"));
     let vacation = &files.json("--now 2030-01-01").1["actions"][1];
     assert_eq!(vacation["sent"], false);
@@ -106,7 +106,7 @@ fn says_why_no_vacation_reply_is_sent() {
 }
 
 #[test]
-fn mailboxes_are_chosen_as_in_delivery() {
+fn dry_run_picks_the_same_mailbox_as_delivery() {
     for (command, options, mailbox) in [
         ("fileinto \"A\"", "", "A"),
         ("fileinto \"A\"", "--mailbox A/B", "A"),
@@ -154,7 +154,7 @@ fn includes_come_from_the_scripts_directory() {
 }
 
 #[test]
-fn a_compile_error_has_its_phase_and_line() {
+fn compile_error_reports_its_phase_and_line() {
     let files = Files::new("keep;\nfileinto \"A\";\n", MESSAGE);
     let (status, report) = files.json("");
     assert_eq!((status, &report["phase"]), (1, &json!("compile")));
@@ -165,7 +165,7 @@ fn a_compile_error_has_its_phase_and_line() {
 }
 
 #[test]
-fn files_are_read_as_editors_save_them() {
+fn dry_run_accepts_bom_crlf_and_mbox_input_and_rejects_utf16() {
     let expected = Files::new(RULES, MESSAGE).json("");
     let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let mbox = format!("From bob@example.net Thu Dec 24 10:00:00 2026\n{MESSAGE}");
@@ -210,7 +210,7 @@ fn loops_and_spam_are_kept_instead_of_redirected() {
 }
 
 #[test]
-fn spamtest_reads_the_status_field() {
+fn spamtest_reads_the_x_spam_status_header() {
     let script = r#"require "spamtestplus"; if spamtest :percent "50" { discard; }"#;
     let message = format!("X-Spam-Status: No, score=2.5 required=5.0\n{MESSAGE}");
     let (_, report) = Files::new(script, message).json("");

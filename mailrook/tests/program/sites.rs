@@ -89,7 +89,7 @@ fn two_sites_with_a_witness_fail_over_and_back() {
 }
 
 #[test]
-fn status_and_doctor_name_the_zone_with_a_majority() {
+fn status_and_doctor_warn_when_one_zone_holds_the_quorum() {
     let mut machines = machines_in(&["east", "east", "west"]);
     machines.start(3);
     let node = &machines.nodes[2];
@@ -103,7 +103,7 @@ fn status_and_doctor_name_the_zone_with_a_majority() {
 
 #[test]
 #[ignore = "needs --system"]
-fn accounts_move_by_themselves_unless_they_are_pinned() {
+fn auto_rebalance_moves_accounts_unless_pinned() {
     let mut machines = machines_in(&[""]);
     machines.start(1);
     let node = &machines.nodes[0];

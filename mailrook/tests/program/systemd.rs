@@ -7,7 +7,7 @@ const EXPOSURE_MAX: f64 = 2.5;
 
 #[test]
 #[ignore = "needs --system"]
-fn the_unit_exposes_little() {
+fn systemd_unit_stays_within_its_security_exposure_limit() {
     // Relative to the folder where cargo runs tests.
     let unit = Path::new("dist/mailrook.service");
     let analysed = Command::new("systemd-analyze")

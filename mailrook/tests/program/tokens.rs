@@ -105,7 +105,7 @@ fn conclude(session: &mut Session, command: &str, goes_on: &str) -> (Option<Valu
 }
 
 #[test]
-fn a_token_lets_in_its_user_and_nobody_else() {
+fn oauth_token_logs_in_only_its_own_user() {
     let key = TestSigningKey::es256("a");
     let machines = start(&key);
     let node = &machines.nodes[0];

@@ -41,7 +41,7 @@ fn first_account(dev: &Dev) -> (&str, &str) {
 
 #[test]
 #[ignore = "needs --system"]
-fn trace_logins_and_audit_outlive_their_node() {
+fn message_trace_login_history_and_audit_log_survive_node_loss() {
     let dev = Dev::start(&["--plaintext", "--nodes", "3"], &[]);
     let (user, password) = first_account(&dev);
     let nobody = format!("no{user}");

@@ -64,7 +64,7 @@ fn greeting(node: &Node, service: &str) -> String {
 /// After a power failure, one of three nodes is up.
 #[test]
 #[ignore = "needs --system"]
-fn a_node_that_waits_for_the_others_says_so() {
+fn node_starting_without_quorum_is_live_but_not_ready() {
     let mut machines = Machines::new(3);
     machines.start(3);
     let nodes = &mut machines.nodes;
@@ -117,7 +117,7 @@ fn a_node_that_waits_for_the_others_says_so() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_node_that_waits_can_be_stopped() {
+fn node_waiting_for_quorum_can_be_stopped() {
     let mut machines = Machines::new(2);
     machines.nodes[0].done(&["cluster", "init"]);
     machines.nodes[0].serve();
@@ -135,7 +135,7 @@ fn a_node_that_waits_can_be_stopped() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_node_that_is_cut_off_shows_what_it_knows() {
+fn node_without_quorum_answers_status_from_local_state() {
     let mut machines = Machines::new(3);
     machines.start(3);
     let nodes = &mut machines.nodes;
@@ -161,7 +161,7 @@ fn a_node_that_is_cut_off_shows_what_it_knows() {
 /// A load balancer should avoid a node that could only reply "try later".
 #[test]
 #[ignore = "needs --system"]
-fn a_node_without_copies_says_that_it_is_cut_off() {
+fn node_without_replicas_reports_an_unreachable_directory_as_not_ready() {
     // Said only if nothing worse is to be said.
     const DRAINING: &str = "draining";
     let mut machines = Machines::new(4);
@@ -188,7 +188,7 @@ fn a_node_without_copies_says_that_it_is_cut_off() {
 /// A load balancer must notice the stop before clients do.
 #[test]
 #[ignore = "needs --system"]
-fn a_node_that_stops_says_so_first() {
+fn stopping_node_fails_readiness_before_it_closes_listeners() {
     const SHORT_PAUSE: Duration = Duration::from_secs(2);
     let mut machines = Machines::new(3);
     machines.nodes[0].configure("stop_pause = \"10m\"\n");

@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_count_from_the_loss() {
+    fn longest_gap_is_measured_from_the_front_end_loss() {
         let since = SystemTime::now();
         let at = |seconds: u64| since + Duration::from_secs(seconds);
         let gap = |successes: &[u64], until: u64| {
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_does_not_come_back_shows_in_the_table() {
+    fn table_shows_a_client_that_never_reconnects() {
         let seconds = vec![
             (FrontEndLoss::Kill, Some(0.5)),
             (FrontEndLoss::Kill, Some(0.75)),

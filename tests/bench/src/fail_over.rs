@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_what_was_measured() {
+    fn percentiles_are_computed_from_the_measured_gaps() {
         let mut one = Interruptions::new(Event::Kill, Service::Smtp);
         assert!(one.percentile_ms(50).is_nan());
         one.gaps_ms = (1..=200).rev().map(f64::from).collect();

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tables_say_what_was_measured() {
+    fn proxy_tables_show_measured_rates_and_idle_memory() {
         let figure = |place, rate| Figure {
             place,
             what: What::OneReads,

@@ -559,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_is_what_is_waited_from_the_event_on() {
+    fn stall_is_the_longest_wait_after_the_event() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let waits = [(0, 900), (1_000, 1_010), (2_000, 2_350), (3_000, 3_005)];
@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn each_event_has_its_rows() {
+    fn survival_table_has_rows_for_each_event() {
         let mut measured = Vec::new();
         let now = Instant::now();
         let seen = |failed: Option<&str>| Seen {

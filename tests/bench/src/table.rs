@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn baseline_is_compared_with_the_peer_and_never_counts_as_one() {
+    fn baseline_is_compared_with_the_peer_but_is_not_itself_a_peer() {
         let metric = Metric {
             name: "SELECT",
             unit: "ms",

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_the_end_of_a_response() {
+    fn response_len_finds_the_end_of_an_imap_response() {
         for whole in [
             "* 1 FETCH (BODY[HEADER.FIELDS (\"a\")]<0> {5}\r\n)\"(\r\n X NIL \"\\\"(\")\r\n",
             "a1 OK [ALERT] it's (so :\r\n",

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dots_are_doubled_at_line_starts_only() {
+    fn dot_stuffing_doubles_only_leading_dots() {
         assert_eq!(
             dot_stuffed(b".a\r\nb.c\r\n..d"),
             b"..a\r\nb.c\r\n...d\r\n.\r\n"

@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn fills_up_and_empties() {
+    fn small_disk_returns_enospc_when_filled_and_recovers_when_emptied() {
         let folder = tempfile::tempdir().unwrap();
         let (image, at) = (folder.path().join("image"), folder.path().join("disk"));
         fs::create_dir(&at).unwrap();

@@ -43,7 +43,7 @@ mod tests {
     use crate::client::wire_error;
 
     #[test]
-    fn not_now_is_excused_and_no_is_not() {
+    fn temporary_failures_are_tolerated_and_permanent_ones_are_not() {
         for said in [
             "t3 NO [UNAVAILABLE] not now",
             "-ERR [SYS/TEMP] not now",

@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn cuts_are_silent_one_way_or_both_and_heal() {
+    fn partition_drops_packets_in_one_or_both_directions_until_healed() {
         let network = Network::new(3).unwrap();
         (0..3).for_each(|node| echo(&network, node));
         let mut standing = connect_within(LONG, &network, 0, 1).unwrap();

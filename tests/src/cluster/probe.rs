@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_gap_counts_from_the_fault_and_up_to_the_end() {
+    fn longest_gap_is_measured_from_the_fault_to_the_end_of_the_run() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let seen = Seen {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wall_clock_jumps_and_syncs_are_slow() {
+    fn shim_shifts_the_wall_clock_and_delays_fsync() {
         let folder = tempfile::tempdir().unwrap();
         let shim = Shim::build(folder.path()).unwrap();
         let control = shim.control(&folder.path().join("control")).unwrap();

@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn each_has_a_loopback_of_its_own() {
+    fn each_namespace_has_its_own_loopback() {
         let (one, two) = (Space::new().unwrap(), Space::new().unwrap());
         let listen = || TcpListener::bind("127.0.0.1:143").unwrap();
         let (first, _second) = (one.within(listen).unwrap(), two.within(listen).unwrap());
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn a_mount_stays_inside() {
+    fn mount_is_invisible_outside_its_namespace() {
         let (space, folder) = (Space::new().unwrap(), tempfile::tempdir().unwrap());
         let at = folder.path().to_str().unwrap();
         space.run(&["mount", "-t", "tmpfs", "none", at]).unwrap();

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn kills_what_lives_and_leaves_what_was_taken_back() {
+    fn sweeper_kills_registered_processes_and_spares_unregistered_ones() {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("it");
         fs::create_dir(&folder).unwrap();

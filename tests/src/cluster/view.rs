@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn says_what_is_missing_and_who_leads() {
+    fn view_reports_missing_replicas_and_shard_leaders() {
         let mut status = json!({"cluster": {
             "nodes": [{"name": "node1"}, {"name": "node2", "disk_full": true}],
             "groups": [

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_itself() {
+    fn process_tree_includes_its_root_process() {
         let tree = ProcessTree::new(vec![std::process::id()]);
         assert!(tree.pids().contains(&std::process::id()));
         assert!(tree.pss_kib() > 100);

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_listens_after_the_end() {
+    fn dropped_listener_refuses_connections_and_frees_its_port() {
         let any = "127.0.0.1:0".parse().unwrap();
         let listener = Listener::start(any, None, |_, _| {}).unwrap();
         let address = listener.address().unwrap();

@@ -112,7 +112,7 @@ mod tests {
     /// signature with the DNS.
     #[test]
     #[ignore = "needs --system"]
-    fn postfix_signs_and_verifies() {
+    fn postfix_fixture_signs_and_verifies_dkim() {
         let folder = tempfile::tempdir().unwrap();
         let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(folder.path(), open).unwrap();

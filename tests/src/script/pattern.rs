@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_names_and_lists() {
+    fn pattern_matches_wildcards_variables_and_unordered_lists() {
         assert!(fits(
             "* OK [UIDVALIDITY <<v>>] ...",
             "* OK [UIDVALIDITY 17] fine"
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_keeps_its_value() {
+    fn captured_variable_must_match_the_same_value_again() {
         let mut variables = HashMap::new();
         assert!(matches("* <<n>> EXISTS", "* 12 EXISTS", &mut variables));
         assert_eq!(variables["n"], "12");

@@ -81,7 +81,7 @@ fn await_logins(old: &OldServer, service: &str, count: usize) {
 
 #[test]
 #[ignore = "needs --system"]
-fn dovecot_serves_its_users_through_the_proxy() {
+fn users_on_a_dovecot_backend_are_served_through_the_proxy() {
     let (user, password) = ("ann@old.test", "secret-1");
     let account = Account {
         user: user.to_owned(),
@@ -174,7 +174,7 @@ fn dovecot_serves_its_users_through_the_proxy() {
 
 #[test]
 #[ignore = "needs --system"]
-fn passwords_are_learned_from_dovecot() {
+fn passwords_verified_by_dovecot_still_log_in_when_it_is_down() {
     let mut old = OldServer::start(OldServerOptions {
         accounts: Vec::from(["ann", "bob", "eve", "max"].map(|name| Account {
             user: format!("{name}@old.test"),

@@ -99,7 +99,7 @@ fn send(port: u16, user: &str, count: &AtomicUsize, stop: &AtomicBool) -> usize 
 }
 
 #[test]
-fn the_first_backup_is_made_as_the_manual_says() {
+fn documented_first_backup_is_created_listed_and_verified() {
     let node = Node::start(2).unwrap();
     let account = node.account(0).clone();
     fill(node.ports().imap, &account, 0..MESSAGES);
@@ -160,7 +160,7 @@ fn the_first_backup_is_made_as_the_manual_says() {
 }
 
 #[test]
-fn mistakes_are_answered_with_what_would_be_right() {
+fn backup_commands_explain_bad_arguments_without_leaking_the_secret_key() {
     let node = Node::start(1).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
@@ -288,7 +288,7 @@ fn serve_restored(node: &mut Node, folder: &Path, from: &str, key: &str) -> Rest
 }
 
 #[test]
-fn a_restored_server_has_what_was_acknowledged() {
+fn restored_server_has_all_mail_acknowledged_before_the_backup() {
     let mut node = Node::start(2).unwrap();
     let account = node.account(0).clone();
     fill(node.ports().imap, &account, 0..MESSAGES);
@@ -380,7 +380,7 @@ fn backup_status(node: &Node) -> Value {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_cluster_backs_itself_up_whichever_nodes_live() {
+fn cluster_backups_continue_after_a_node_kill_and_a_missing_backup_disk() {
     let node = Node::start_with(NodeOptions {
         nodes: 3,
         accounts: 2,

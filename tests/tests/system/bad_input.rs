@@ -139,7 +139,7 @@ fn text_ports(ports: Ports) -> [(&'static str, u16); 5] {
 }
 
 #[test]
-fn overlong_lines_before_login() {
+fn overlong_line_before_login_costs_bounded_cpu_and_memory() {
     for (name, port) in text_ports(Shared::get().ports())
         .into_iter()
         .filter(|(_, port)| *port != 0)
@@ -162,7 +162,7 @@ fn overlong_lines_before_login() {
 }
 
 #[test]
-fn overlong_line_then_a_good_command() {
+fn overlong_line_is_refused_by_imap_smtp_and_pop3() {
     // A long line that ends is refused, and the connection continues or is closed: both are
     // correct.
     let watch = Watch::begin();
@@ -196,7 +196,7 @@ fn overlong_line_then_a_good_command() {
 }
 
 #[test]
-fn huge_literals() {
+fn huge_imap_literals_are_refused() {
     let watch = Watch::begin();
     for command in [
         "a1 LOGIN {1073741824}\r\n",
@@ -237,7 +237,7 @@ fn huge_literals() {
 }
 
 #[test]
-fn bad_utf8_nul_and_base64() {
+fn invalid_utf8_nul_and_bad_base64_are_refused() {
     let watch = Watch::begin();
     let ports = watch.ports();
     for bytes in [
@@ -279,7 +279,7 @@ fn bad_utf8_nul_and_base64() {
 }
 
 #[test]
-fn nested_and_repeated_search_syntax() {
+fn deeply_nested_or_repeated_imap_arguments_cost_bounded_cpu() {
     let watch = Watch::begin();
     let mut imap = watch.fixture.client().unwrap();
     imap.ok("SELECT INBOX").unwrap();
@@ -319,7 +319,7 @@ fn a_list_pattern_does_not_backtrack_forever() {
 
 /// Messages that are expensive to parse are accepted or refused, and then listed, in bounded time.
 #[test]
-fn bombs_in_mail() {
+fn mime_and_header_bombs_cost_bounded_cpu_and_memory() {
     let head = "From: a@x.example\r\nMIME-Version: 1.0\r\n";
     let parts = format!(
         "{head}Content-Type: multipart/mixed; boundary=b\r\n\r\n{}--b--\r\n",
@@ -391,7 +391,7 @@ fn bombs_in_mail() {
 }
 
 #[test]
-fn a_client_that_stops_reading() {
+fn client_that_stops_reading_costs_bounded_memory() {
     let watch = Watch::begin();
     let big = format!(
         "{}{}",
@@ -423,7 +423,7 @@ fn a_client_that_stops_reading() {
 }
 
 #[test]
-fn a_thousand_bad_connections_at_once() {
+fn thousand_bad_connections_do_not_disturb_other_clients() {
     raise_file_limit().unwrap();
     let watch = Watch::begin();
     let ports = text_ports(watch.ports());
@@ -455,7 +455,7 @@ fn a_thousand_bad_connections_at_once() {
 }
 
 #[test]
-fn pipelined_garbage_ends_in_time() {
+fn client_that_pipelines_garbage_is_disconnected() {
     // A client with repeated errors is disconnected: RFC 5321 §3.8 allows 421, and IMAP a BYE.
     let watch = Watch::begin();
     for (name, port) in text_ports(watch.ports())
@@ -471,7 +471,7 @@ fn pipelined_garbage_ends_in_time() {
 }
 
 #[test]
-fn a_connection_that_ends_in_the_middle_of_anything() {
+fn eof_in_the_middle_of_a_command_closes_the_connection() {
     let watch = Watch::begin();
     let ports = watch.ports();
     let imap = b"a1 LOGIN {5}\r\nab";

@@ -35,7 +35,7 @@ fn plan() -> Plan {
 
 #[test]
 #[ignore = "needs --long"]
-fn dovecot_keeps_what_it_acknowledged() {
+fn durability_checker_finds_no_violation_in_dovecot() {
     assert!(geteuid().is_root(), "[skip: needs root]");
     install().unwrap();
     let folder = folder("checker-");
@@ -90,7 +90,7 @@ fn first_message(folder: &Path) -> Option<PathBuf> {
 
 #[test]
 #[ignore = "needs --long"]
-fn one_message_lost_is_found() {
+fn durability_checker_detects_one_lost_message() {
     assert!(geteuid().is_root(), "[skip: needs root]");
     install().unwrap();
     let folder = folder("careless-");

@@ -47,7 +47,7 @@ const THUNDERBIRD: MailProgram = MailProgram {
 
 #[test]
 #[ignore = "needs --system"]
-fn programs_go_on_at_another_node_and_miss_nothing() {
+fn clients_reconnect_to_another_node_and_miss_no_mail() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 3,
         settings: format!("[web]\nmail_host = \"{MAIL_HOST}\"\n"),

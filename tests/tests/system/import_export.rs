@@ -137,7 +137,7 @@ fn unpack(sample: &str, into: &Path) -> String {
 }
 
 #[test]
-fn an_import_names_what_fails_and_a_second_run_adds_only_what_is_missing() {
+fn import_reports_failures_and_rerun_adds_only_missing_messages() {
     let (node, home) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
     let (account, other) = (node.account(0), node.add_account("other").unwrap());
     let source = unpack("dovecot", home.path());
@@ -231,7 +231,7 @@ fn an_import_names_what_fails_and_a_second_run_adds_only_what_is_missing() {
 }
 
 #[test]
-fn mbox_files_go_to_their_folders_or_labels_and_a_bad_file_stops_no_other() {
+fn mbox_import_maps_files_and_gmail_labels_to_folders_and_skips_bad_files() {
     let (node, directory) = (Node::start(1).unwrap(), tempfile::tempdir().unwrap());
     let account = node.account(0);
     let takeout = ["Inbox,Work/2020,Unread", "Gesendet", "Archived"].map(|labels| {
@@ -423,7 +423,7 @@ fn export_then_import_changes_nothing() {
 
 #[test]
 #[ignore = "needs --system"]
-fn dovecot_reads_an_exported_maildir_and_takes_an_export_over_imap() {
+fn export_to_maildir_or_over_imap_is_readable_in_dovecot() {
     let mut options = OldServerOptions::new(Software::Dovecot, 2);
     options.more = "import_environment = TZ=UTC\n".to_owned();
     let (old, node) = (OldServer::start(options).unwrap(), Node::start(1).unwrap());

@@ -29,7 +29,7 @@ fn plan(rounds: u64) -> Plan {
 
 #[test]
 #[ignore = "needs --system"]
-fn nothing_acknowledged_is_lost_or_doubled() {
+fn acknowledged_mail_is_neither_lost_nor_duplicated_by_kill_9() {
     let plan = plan(4);
     let mut node = Node::start(30).unwrap();
     let report = run(&mut node, &plan)
@@ -53,7 +53,7 @@ fn nothing_acknowledged_is_lost_or_doubled() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_planted_acknowledgement_before_fsync_is_caught() {
+fn planted_bug_that_acknowledges_before_fsync_is_detected() {
     const NODES_MAX: u64 = 5;
     let mut options = NodeOptions {
         accounts: 30,

@@ -163,7 +163,7 @@ fn send(node: &Node, user: &str, begun: &AtomicUsize, stop: &AtomicBool) -> usiz
 }
 
 #[test]
-fn a_mailbox_moves_under_its_clients() {
+fn mailbox_move_between_shards_keeps_sessions_uids_and_mail() {
     let node = cluster();
     let account = node.account(0).clone();
     let user = account.user.as_str();
@@ -384,7 +384,7 @@ fn moves_are_planned_paused_shown_and_cancelled() {
 
 #[test]
 #[ignore = "needs --system"]
-fn what_makes_no_sense_is_refused_in_words() {
+fn invalid_move_requests_are_refused_with_a_reason() {
     let node = cluster();
     let user = node.account(0).user.clone();
     let file = tempfile::NamedTempFile::new().unwrap();

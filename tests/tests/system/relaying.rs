@@ -50,7 +50,7 @@ fn headers(mut imap: Imap, count: u32) -> Vec<String> {
 
 #[test]
 #[ignore = "needs --system"]
-fn every_way_in_reaches_dovecot_and_queued_mail_follows_the_home() {
+fn mail_from_every_source_reaches_dovecot_and_queued_mail_follows_reassignment() {
     let accounts = [ANN, BOB].map(|user| Account {
         user: user.to_owned(),
         password: "old-secret".to_owned(),

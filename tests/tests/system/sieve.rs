@@ -125,7 +125,7 @@ fn is_empty(queue: &Value) -> bool {
 
 #[test]
 #[ignore = "needs --system"]
-fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
+fn node_kills_neither_lose_nor_repeat_fileinto_redirect_or_vacation() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: 2,
         shards: 2,
@@ -223,7 +223,7 @@ fn kills_neither_repeat_nor_lose_a_filing_forward_or_reply() {
 
 #[test]
 #[ignore = "needs --system"]
-fn users_who_are_both_away_or_forward_to_each_other_cause_no_loop() {
+fn mutual_vacation_replies_and_forwards_do_not_loop() {
     let node = Node::start(4).unwrap();
     let admin = |arguments: &[&str]| {
         let output = node.command(arguments).unwrap();

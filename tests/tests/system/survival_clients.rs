@@ -86,7 +86,7 @@ const PROGRAMS: [Program; 6] = [
 
 #[test]
 #[ignore = "needs --system"]
-fn clients_do_not_notice_that_back_ends_die() {
+fn real_clients_see_no_errors_while_back_ends_are_killed() {
     let mut cluster = Cluster::start(ClusterOptions {
         accounts: PROGRAMS.len(),
         ..ClusterOptions::default()

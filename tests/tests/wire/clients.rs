@@ -205,7 +205,7 @@ both!(
 
 #[test]
 #[ignore = "needs --system"]
-fn sieve_connect() {
+fn sieve_connect_client_works_over_managesieve() {
     let work = Work::new(true);
     work.run("sieve-connect", "sieve-connect.sh");
 }
@@ -402,7 +402,7 @@ fn imapclient(tls: bool) {
 
 #[test]
 #[ignore = "needs --system"]
-fn jmapc() {
+fn jmapc_client_works_over_jmap() {
     let work = Work::with_mail(true, 10);
     // Other mail servers of the same tests have no JMAP.
     if !work.fixture.server.is_peer() {
@@ -425,7 +425,7 @@ fn imapflow(tls: bool) {
 
 #[test]
 #[ignore = "needs --system"]
-fn jmap_jam() {
+fn jmap_jam_client_works_over_jmap() {
     let work = Work::with_mail(true, 10);
     // Other mail servers of the same tests have no JMAP.
     if !work.fixture.server.is_peer() {

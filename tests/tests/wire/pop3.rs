@@ -23,7 +23,7 @@ fn logged_in(count: usize) -> (Fixture, Script) {
 }
 
 #[test]
-fn capa_names_everything() {
+fn capa_lists_all_supported_capabilities() {
     // RFC 2449 §6.
     let mut pop3 = Pop3::connect(Shared::get().ports().pop3).unwrap();
     let lines: Vec<String> = pop3
@@ -54,7 +54,7 @@ fn capa_names_everything() {
 }
 
 #[test]
-fn the_example_session() {
+fn rfc_1939_example_session_succeeds() {
     // RFC 1939 §10.
     let (_, mut script) = logged_in(2);
     let octets = 2 * mail(1).len();
@@ -97,7 +97,7 @@ fn the_example_session() {
 }
 
 #[test]
-fn deletions_are_done_at_quit_only() {
+fn dele_takes_effect_only_at_quit() {
     let (fixture, mut script) = logged_in(3);
     script.play("C: DELE 2\nS: +OK...");
     drop(script);
@@ -131,7 +131,7 @@ fn login_when_free(fixture: &Fixture) -> Pop3 {
 }
 
 #[test]
-fn uidl_never_changes() {
+fn uidl_is_stable_across_sessions_and_deletions() {
     // Unique IDs do not change; RFC 1939 §7.
     let fixture = with_mail(3);
     let list = || {
@@ -161,7 +161,7 @@ fn uidl_never_changes() {
 }
 
 #[test]
-fn top() {
+fn top_returns_headers_and_the_requested_body_lines() {
     let (_, mut script) = logged_in(1);
     script.play(
         "C: TOP 1 0
@@ -185,7 +185,7 @@ fn top() {
 }
 
 #[test]
-fn messages_come_octet_for_octet_and_dots_are_stuffed() {
+fn retr_returns_messages_byte_for_byte_with_dot_stuffing() {
     let fixture = Shared::get().fixture();
     let dotted = format!("{}.\r\n..\r\n.x\r\nend\r\n", mail(1));
     let mut imap = fixture.client().unwrap();
@@ -208,7 +208,7 @@ fn messages_come_octet_for_octet_and_dots_are_stuffed() {
 }
 
 #[test]
-fn pipelining() {
+fn pipelined_commands_are_answered_in_order() {
     let (_, mut script) = logged_in(1);
     script.play(
         "C- STAT\\r\\nLIST 1\\r\\nNOOP\\r\\nQUIT\\r\\n
@@ -221,7 +221,7 @@ fn pipelining() {
 }
 
 #[test]
-fn wrong_passwords_carry_a_response_code() {
+fn failed_login_returns_the_auth_response_code() {
     // RFC 3206 §4.
     let fixture = with_mail(0);
     script(&fixture).play(
@@ -254,7 +254,7 @@ fn sasl_plain() {
 }
 
 #[test]
-fn stls_and_nothing_before_it_survives() {
+fn stls_allows_login_and_discards_pipelined_plaintext() {
     // RFC 2595 §4.
     let fixture = with_mail(1);
     script(&fixture).play(
@@ -278,7 +278,7 @@ fn stls_and_nothing_before_it_survives() {
 }
 
 #[test]
-fn commands_in_the_wrong_state() {
+fn out_of_state_and_malformed_commands_get_err() {
     let fixture = with_mail(1);
     script(&fixture).play(
         "S: +OK ...
@@ -312,7 +312,7 @@ fn commands_in_the_wrong_state() {
 }
 
 #[test]
-fn the_maildrop_is_locked() {
+fn second_login_to_a_locked_maildrop_gets_in_use() {
     // RFC 1939 §8; RFC 2449 §8.1.2. Dovecot locks the maildrop only if configured.
     let (_, mut script) = logged_in(1);
     script.play(
@@ -327,7 +327,7 @@ fn the_maildrop_is_locked() {
 }
 
 #[test]
-fn mail_that_comes_during_a_session_does_not_shift_numbers() {
+fn mail_delivered_during_a_session_is_not_listed_in_it() {
     let (fixture, mut script) = logged_in(1);
     fixture.fill(1).unwrap();
     script.play("C: STAT\nS: +OK 1 <<size1>>\nC: LIST 2\nS: -ERR ...");

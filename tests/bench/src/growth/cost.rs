@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_are_read_in_both_directions() {
+    fn interface_counters_sum_received_and_transmitted_traffic() {
         let dev = "Inter-|   Receive                 |  Transmit\n \
                    face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs\n    \
                    lo:     999      99    0    0    0     0          0         0      999      99    0\n  \

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_beyond_the_limit_is_marked_unless_the_answer_grows() {
+    fn excess_growth_is_highlighted_unless_the_response_also_grows() {
         let mut rows = Rows::default();
         for ms in [1.0, 2.0, 4.0] {
             rows.add("SELECT", Answer::Same, cost(ms));

@@ -6,7 +6,7 @@ use std::{fs, path::Path};
 use mailrook_fuzz::{TARGETS, driver};
 
 #[test]
-fn seeds_pass() {
+fn every_fuzz_target_passes_its_seed_inputs() {
     for target in &TARGETS {
         driver::run(target, 1, 0);
     }
@@ -14,7 +14,7 @@ fn seeds_pass() {
 
 #[test]
 #[ignore = "a tool: writes the corpus for libFuzzer"]
-fn seeds_are_written() {
+fn seed_inputs_are_written_to_the_corpus_directory() {
     let directory = std::env::var("MAILROOK_FUZZ_SEEDS").expect("MAILROOK_FUZZ_SEEDS=DIR");
     // A test runs in its crate's folder, and the variable is relative to the workspace.
     let workspace = Path::new("../..");

@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_names() {
+    fn reverse_name_maps_addresses_to_arpa_names() {
         let name = |address: &str| reverse_name(address.parse().unwrap());
         assert_eq!(name("192.0.2.1"), "1.2.0.192.in-addr.arpa");
         let long = name("2001:db8::1");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_when_it_is_dropped() {
+    fn dropped_dns_server_frees_its_port() {
         let dns = Dns::start("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = dns.address().unwrap();
         drop(dns);

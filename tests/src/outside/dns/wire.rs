@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_it_knows_and_how_it_does_not() {
+    fn dns_server_answers_records_nodata_nxdomain_and_servfail() {
         let dns = Dns::start("127.0.0.1:0".parse().unwrap()).unwrap();
         dns.add("example.test MX 10 mx.example.test\nmx.example.test A 192.0.2.7")
             .unwrap();

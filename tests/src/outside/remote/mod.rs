@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_mail_and_answers_as_told() {
+    fn mock_mx_records_mail_and_gives_scripted_replies() {
         let (remote, port) = remote();
         let mut smtp = Smtp::connect(port).unwrap();
         let text = b"Subject: a\r\n b\r\n\r\n..x\r\n.\r\n";
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn stops_once_where_it_is_told() {
+    fn mock_mx_pauses_one_session_at_the_chosen_step() {
         let (remote, port) = remote();
         let hold = remote.hold(Step::Dot);
         let send = move || -> io::Result<()> {

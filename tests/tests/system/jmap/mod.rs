@@ -16,13 +16,13 @@ use nodes::Nodes;
 
 /// One test, as the start of a cluster takes longer than each part.
 #[test]
-fn clients_read_write_and_follow_mail() {
+fn jmap_clients_read_write_and_sync_mail() {
     read_write_and_follow_mail();
 }
 
 #[test]
 #[ignore = "needs --system"]
-fn clients_read_write_and_follow_mail_whichever_node_dies() {
+fn jmap_clients_read_write_and_sync_mail_despite_node_kills() {
     nodes_die::between_all_calls(&mut read_write_and_follow_mail());
 }
 

@@ -15,7 +15,7 @@ const LOCKOUT_THRESHOLD: usize = 3;
 
 #[test]
 #[ignore = "needs --system"]
-fn active_directory_page_works_and_an_old_password_locks_nobody_out() {
+fn active_directory_guide_works_and_old_password_causes_no_lockout() {
     Samba::with(|samba| {
         let tools = samba.tools();
         tools.modify(&entries()).unwrap();

@@ -14,7 +14,7 @@ const KILLED: usize = 1;
 
 #[test]
 #[ignore = "needs --system"]
-fn another_node_completes_the_sync_of_a_killed_one() {
+fn ldap_sync_of_a_killed_node_is_completed_by_another_node() {
     let person = |n: usize| {
         let alias = format!("mail: alias{n}@example.test\n");
         Slapd::person(&format!("p{n}"), &format!("p{n}@example.test"), &alias)

@@ -17,7 +17,7 @@ const REFUSED: &str = "AUTHENTICATIONFAILED";
 
 #[test]
 #[ignore = "needs --system"]
-fn slapd_decides_logins_on_every_protocol() {
+fn logins_on_every_protocol_are_verified_against_slapd() {
     let entries = people(&["alice", "bob"]) + &Slapd::person("pat(ops)", "pat@example.test", "");
     let slapd = Slapd::start(SlapdOptions {
         global: "allow bind_anon_dn",

@@ -72,7 +72,7 @@ fn block(text: &str) -> (&str, &str) {
 
 #[test]
 #[ignore = "needs --system"]
-fn openldap_page_works_word_for_word() {
+fn openldap_guide_works_as_written() {
     // More than the 500 entries at which Debian's slapd ends a search.
     let uids = (0..510)
         .map(|n| format!("p{n}"))

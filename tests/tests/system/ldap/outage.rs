@@ -8,7 +8,7 @@ use crate::ldap::site::{LOCAL, LONG, Site, people};
 
 #[test]
 #[ignore = "needs --system"]
-fn mail_and_known_logins_go_on_while_ldap_hangs() {
+fn delivery_and_cached_logins_continue_while_ldap_hangs() {
     let first = Slapd::start(SlapdOptions {
         entries: &people(&["alice", "bob", "carol"]),
         ..SlapdOptions::default()

@@ -11,7 +11,7 @@ use crate::ldap::site::{LOCAL, Site, people, settings, subjects};
 
 #[test]
 #[ignore = "needs --system"]
-fn accounts_and_groups_follow_slapd() {
+fn accounts_and_groups_are_synced_from_slapd() {
     let referred_to = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = referred_to.local_addr().unwrap();
     let staff = [Slapd::person_dn("alice"), Slapd::group_dn("team")];
@@ -178,7 +178,7 @@ objectclass ( 1.3.6.1.4.1.32473.2.3 NAME 'ipaUserGroup' AUXILIARY )";
 /// FreeIPA itself does not run here: this checks the preset and its page against its layout.
 #[test]
 #[ignore = "needs --system"]
-fn freeipa_page_works_on_a_slapd_tree_shaped_like_freeipa() {
+fn freeipa_guide_works_against_slapd_with_the_freeipa_layout() {
     let container = |name: &str, parent: &str| {
         format!("dn: cn={name},{parent}dc=example,dc=org\nobjectClass: nsContainer\n\n")
     };

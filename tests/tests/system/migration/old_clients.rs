@@ -131,7 +131,7 @@ fn mbsync_and_mpop_download_nothing_again_and_keep_their_passwords() {
 
 #[test]
 #[ignore = "needs --system"]
-fn cancelled_migration_can_start_again_or_leave_the_account_here() {
+fn cancelled_migration_can_be_restarted_or_leave_the_account_local() {
     let site = Site::start(Software::Dovecot, 1, 1);
     let account = site.old.accounts()[0].clone();
     let mut imap = site.old.imap(&account).unwrap();

@@ -12,7 +12,7 @@ const OTHER: &str = "friend@postfix.example";
 
 #[test]
 #[ignore = "needs --system"]
-fn mail_flows_both_ways_over_tls_signed_and_verified() {
+fn mail_to_and_from_postfix_uses_tls_and_passes_dkim() {
     let mut shared = Shared::get();
     let world = shared.world();
     let asked = world.cluster.anyone().unwrap();

@@ -171,7 +171,7 @@ fn rounds(blows: &[Blow], seed: u64) {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_front_end_lost_at_every_step_loses_nothing() {
+fn front_end_failure_at_any_delivery_step_loses_no_mail() {
     let number = |name| std::env::var(name).ok().map(|n| n.parse::<u64>().unwrap());
     let seed = number("MAILROOK_OUTGOING_SEED").unwrap_or_else(|| match is_long() {
         true => rand::random::<u32>().into(),
@@ -187,7 +187,7 @@ fn a_front_end_lost_at_every_step_loses_nothing() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_stop_waits_for_the_final_reply_of_a_slow_remote() {
+fn shutdown_waits_for_the_final_reply_of_a_slow_remote_mx() {
     // Longer than the drain timeout and the time to store results, together.
     const REPLY_DELAY: Duration = Duration::from_secs(20);
     let mut shared = Shared::get();

@@ -6,7 +6,7 @@ use crate::outgoing::Shared;
 
 #[test]
 #[ignore = "needs --system"]
-fn a_refusal_comes_back_to_the_sender() {
+fn remote_550_bounces_to_the_sender_as_a_dsn() {
     let mut shared = Shared::get();
     let world = shared.world();
     let remote = world.outside.remote("refusing.example").unwrap();
@@ -31,7 +31,7 @@ fn a_refusal_comes_back_to_the_sender() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_domain_that_does_not_exist_is_said_at_once() {
+fn mail_to_a_nonexistent_domain_bounces_immediately() {
     let mut shared = Shared::get();
     let world = shared.world();
     let to = "someone@no-such-domain.example";

@@ -16,7 +16,7 @@ const ITS_TIME: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs --system"]
-fn the_largest_message_leaves_whole() {
+fn maximum_size_message_is_relayed_intact() {
     let mut shared = Shared::get();
     let world = shared.world();
     let remote = world.outside.remote("roomy.example").unwrap();
@@ -41,7 +41,7 @@ fn the_largest_message_leaves_whole() {
 /// behind.
 #[test]
 #[ignore = "needs --system"]
-fn mail_leaves_while_all_disks_are_full() {
+fn queued_mail_is_delivered_while_all_disks_are_full() {
     const QUEUED: usize = 20;
     let mut shared = Shared::get();
     let world = shared.world();

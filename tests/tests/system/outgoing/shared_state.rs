@@ -104,7 +104,7 @@ fn begin_messages(world: &World, node: usize, count: usize) -> usize {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_client_may_send_no_more_to_two_front_ends_than_to_one() {
+fn client_rate_limit_is_shared_between_front_ends() {
     let mut shared = Shared::get();
     let world = shared.world();
     let [first, second] = FRONTS;
@@ -143,7 +143,7 @@ fn a_client_may_send_no_more_to_two_front_ends_than_to_one() {
 
 #[test]
 #[ignore = "needs --system"]
-fn a_front_end_knows_what_one_that_is_gone_has_learnt() {
+fn greylist_login_failures_and_bayes_data_survive_the_loss_of_a_front_end() {
     let mut shared = Shared::get();
     let world = shared.world();
     let [first, second] = FRONTS;

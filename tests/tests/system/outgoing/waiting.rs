@@ -19,7 +19,7 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(180);
 
 #[test]
 #[ignore = "needs --system"]
-fn what_is_refused_for_now_is_sent_again_and_once() {
+fn deferred_mail_is_retried_and_delivered_once() {
     let mut shared = Shared::get();
     let world = shared.world();
     let remote = world.outside.remote("greylisting.example").unwrap();
@@ -38,7 +38,7 @@ fn what_is_refused_for_now_is_sent_again_and_once() {
 
 #[test]
 #[ignore = "needs --system"]
-fn an_unknown_is_no_no_when_the_dns_fails() {
+fn dns_failure_defers_mail_instead_of_bouncing_it() {
     let mut shared = Shared::get();
     let world = shared.world();
     let remote = world.outside.remote("unsure.example").unwrap();
@@ -58,7 +58,7 @@ fn an_unknown_is_no_no_when_the_dns_fails() {
 /// Messages for two domains, one of which returns slowly: neither waits for the other.
 #[test]
 #[ignore = "needs --system"]
-fn what_piled_up_while_a_remote_was_away_is_delivered_quickly_and_fairly() {
+fn backlog_for_one_domain_drains_quickly_without_starving_others() {
     let queued: usize = if is_long() { 2_000 } else { 1_000 };
     let mut shared = Shared::get();
     let world = shared.world();
@@ -129,7 +129,7 @@ fn lost_and_doubled(remote: &Remote, count: usize) -> (usize, usize) {
 /// reply, as a mail program does. Everything acknowledged arrives once.
 #[test]
 #[ignore = "needs --system"]
-fn mail_is_taken_while_shards_have_no_leader() {
+fn mail_submitted_during_leader_elections_is_delivered_once() {
     const MESSAGES: usize = 200;
     let mut shared = Shared::get();
     let world = shared.world();

@@ -18,7 +18,7 @@ const CLOCKS_DIFFER_BY: Duration = Duration::from_millis(500);
 
 #[test]
 #[ignore = "needs --system"]
-fn a_clock_that_is_days_off_loses_no_mail() {
+fn clock_skew_of_days_loses_no_mail() {
     let mut shared = Shared::get();
     let world = shared.world();
     let [wrong, right] = FRONTS;

@@ -39,7 +39,7 @@ fn start(cluster: &mut Cluster, node: usize, config: &Path) -> io::Result<Mover>
 
 #[test]
 #[ignore = "needs --system"]
-fn addresses_leave_nodes_that_fail() {
+fn keepalived_moves_virtual_ips_off_failed_nodes() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {
         let config = configure(cluster, node, "keepalived")?.join("keepalived.conf");
@@ -89,7 +89,7 @@ fn respond(cluster: &Cluster, node: usize) {
 /// Measures Mailrook beside a program that only greets, moved by the same configuration. For the manual.
 #[test]
 #[ignore = "a measurement"]
-fn time_to_the_first_answer_beside_a_plain_responder() {
+fn virtual_ip_failover_time_is_measured_against_a_trivial_server() {
     let _turn = alone();
     let mut world = World::start(ADDRESSES[0]).unwrap();
     let cluster = &mut world.cluster;

@@ -5,7 +5,7 @@ use super::balanced::lead_clients_to_nodes_that_work;
 
 #[test]
 #[ignore = "needs --system"]
-fn clients_are_led_to_nodes_that_work() {
+fn nginx_routes_clients_to_healthy_nodes() {
     let _turn = alone();
     lead_clients_to_nodes_that_work(|balancer, cluster| {
         let folder = balancer.folder.join("nginx");

@@ -7,7 +7,7 @@ use super::moving::{Mover, configure, folder, leave_nodes_that_fail, text};
 
 #[test]
 #[ignore = "needs --system"]
-fn addresses_leave_nodes_that_fail() {
+fn ucarp_moves_virtual_ips_off_failed_nodes() {
     let _turn = alone();
     leave_nodes_that_fail(|cluster, node| {
         let script = configure(cluster, node, "ucarp")?.join("mailrook-vip");

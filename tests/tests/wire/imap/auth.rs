@@ -58,7 +58,7 @@ fn every_promised_capability_is_announced_after_login() {
 }
 
 #[test]
-fn capabilities_before_login_name_the_mechanisms() {
+fn capability_before_login_lists_sasl_mechanisms_and_starttls() {
     fixture().imap().play(
         "S: * OK ...
          C: a1 CAPABILITY
@@ -111,7 +111,7 @@ fn login_with_atoms_quoted_strings_and_literals() {
 }
 
 #[test]
-fn a_wrong_password_is_refused_and_the_connection_lives() {
+fn wrong_password_is_refused_and_the_connection_stays_open() {
     fixture().imap().play(
         "S: * OK ...
          C: a1 LOGIN <<user>> not-the-password
@@ -270,7 +270,7 @@ fn scram_sha_256_plus_binds_to_the_channel() {
 }
 
 #[test]
-fn starttls_then_login_and_nothing_before_it_survives() {
+fn starttls_allows_login_and_discards_pipelined_plaintext() {
     fixture().imap().play(
         "S: * OK ...
          C: a1 STARTTLS

@@ -3,7 +3,7 @@
 use crate::imap::{fixture, selected, with_mail};
 
 #[test]
-fn noop_check_and_logout() {
+fn noop_succeeds_and_logout_sends_bye() {
     fixture().imap_in().play(
         "C: a1 NOOP
          S: a1 OK ...
@@ -15,7 +15,7 @@ fn noop_check_and_logout() {
 }
 
 #[test]
-fn bad_syntax_is_bad_and_the_session_goes_on() {
+fn syntax_error_gets_bad_and_the_session_continues() {
     fixture().imap_in().play(
         r#"C: a1 NOSUCHCOMMAND
          S: a1 BAD ...
@@ -35,7 +35,7 @@ fn bad_syntax_is_bad_and_the_session_goes_on() {
 }
 
 #[test]
-fn a_line_without_tag_is_answered() {
+fn line_without_a_tag_gets_untagged_bad() {
     fixture()
         .imap_in()
         .play("C:  NOOP\nS: * BAD ...\nC: a2 NOOP\nS: a2 OK ...");
@@ -70,7 +70,7 @@ fn pipelined_commands_are_answered_in_order() {
 }
 
 #[test]
-fn id() {
+fn id_command_accepts_a_parameter_list_or_nil() {
     // RFC 2971 §3.
     fixture().imap_in().play(
         r#"C: a1 ID ("name" "sodr" "version" "19.34" "vendor" "Pink Floyd Music Limited")
@@ -83,7 +83,7 @@ fn id() {
 }
 
 #[test]
-fn namespace() {
+fn namespace_lists_the_personal_and_other_users_namespaces() {
     // RFC 2342 §5.
     fixture().imap_in().play(
         r#"C: a1 NAMESPACE
@@ -93,7 +93,7 @@ fn namespace() {
 }
 
 #[test]
-fn enable_says_what_it_enabled() {
+fn enable_lists_enabled_extensions_and_ignores_unknown_ones() {
     // RFC 5161 §3.1: unknown names are ignored.
     fixture().imap_in().play(
         "C: a1 ENABLE CONDSTORE X-GOOD-IDEA
@@ -152,7 +152,7 @@ fn compress_other_than_deflate_is_refused() {
 }
 
 #[test]
-fn commands_of_the_selected_state_need_a_mailbox() {
+fn selected_state_commands_get_bad_without_a_selected_mailbox() {
     fixture().imap_in().play(
         "C: a1 SEARCH ALL
          S: a1 BAD ...
@@ -166,7 +166,7 @@ fn commands_of_the_selected_state_need_a_mailbox() {
 }
 
 #[test]
-fn select_tells_what_a_client_must_know() {
+fn select_and_examine_send_the_required_untagged_responses() {
     // RFC 9051 §6.3.2.
     with_mail(2).play(
         "C: a1 SELECT INBOX
@@ -190,7 +190,7 @@ fn select_tells_what_a_client_must_know() {
 }
 
 #[test]
-fn unselect_keeps_and_close_expunges() {
+fn close_expunges_and_unselect_does_not() {
     // RFC 3691; RFC 9051 §6.4.1.
     selected(3).play(
         "C: a1 STORE 1,3 +FLAGS.SILENT (\\Deleted)

@@ -3,7 +3,7 @@
 use crate::imap::{selected, with_mail};
 
 #[test]
-fn modseq_is_told_and_grows() {
+fn modseq_is_reported_and_increases_on_store() {
     // RFC 7162 §3.1.
     with_mail(3).play(
         "C: a1 SELECT INBOX (CONDSTORE)
@@ -32,7 +32,7 @@ fn modseq_is_told_and_grows() {
 }
 
 #[test]
-fn unchangedsince_refuses_what_changed() {
+fn store_unchangedsince_skips_and_reports_modified_messages() {
     // RFC 7162 §3.1.3, examples 4 to 8.
     selected(3).play(
         "C: a1 FETCH 1:3 (MODSEQ)
@@ -55,7 +55,7 @@ fn unchangedsince_refuses_what_changed() {
 }
 
 #[test]
-fn a_condstore_enabling_command_brings_modseq_to_flag_changes() {
+fn condstore_enabling_command_adds_modseq_to_flag_updates() {
     selected(1).play(
         "C: a1 STORE 1 +FLAGS (\\Seen)
          S! * 1 FETCH (...MODSEQ...)
@@ -69,7 +69,7 @@ fn a_condstore_enabling_command_brings_modseq_to_flag_changes() {
 }
 
 #[test]
-fn qresync_select_tells_what_vanished_and_changed() {
+fn qresync_select_reports_vanished_and_changed_messages() {
     // RFC 7162 §3.2.5.
     with_mail(5).play(
         "C: a1 ENABLE QRESYNC
@@ -124,7 +124,7 @@ fn qresync_must_be_enabled_first() {
 }
 
 #[test]
-fn uid_expunge_and_move_say_vanished() {
+fn uid_expunge_and_move_send_vanished_under_qresync() {
     with_mail(3).play(
         "C: a1 ENABLE QRESYNC
          S~ a1 OK ...

@@ -11,7 +11,7 @@ Content-Transfer-Encoding: base64\r\nContent-Disposition: attachment; filename=\
 Content-Type: message/rfc822\r\n\r\nSubject: inner\r\nFrom: c@x.example\r\n\r\ninner text\r\n--b1--\r\n";
 
 #[test]
-fn envelope_and_the_macros() {
+fn fetch_returns_envelope_and_expands_fast_all_and_full() {
     // RFC 9051 §7.5.2.
     selected(1).play(
         r#"C: a1 FETCH 1 ENVELOPE
@@ -30,7 +30,7 @@ fn envelope_and_the_macros() {
 }
 
 #[test]
-fn sections_and_partials() {
+fn fetch_returns_body_sections_and_partial_ranges() {
     // RFC 9051 §6.4.5.
     selected(1).play(
         r#"C: a1 FETCH 1 BODY.PEEK[]
@@ -78,7 +78,7 @@ fn body_sets_seen_and_peek_does_not() {
 }
 
 #[test]
-fn body_structure_and_parts_of_a_multipart() {
+fn fetch_returns_bodystructure_and_parts_of_a_multipart() {
     let fixture = fixture();
     let mut imap = fixture.client().unwrap();
     imap.append("INBOX", "", MULTIPART.as_bytes()).unwrap();
@@ -115,7 +115,7 @@ fn body_structure_and_parts_of_a_multipart() {
 }
 
 #[test]
-fn binary() {
+fn fetch_binary_decodes_the_content_transfer_encoding() {
     // RFC 3516 §4.2, §4.5.
     let fixture = fixture();
     let mut imap = fixture.client().unwrap();
@@ -150,7 +150,7 @@ fn binary_append_with_literal8() {
 }
 
 #[test]
-fn what_came_in_goes_out_octet_for_octet() {
+fn appended_messages_are_fetched_byte_for_byte() {
     let fixture = fixture();
     let mut imap = fixture.client().unwrap();
     let mut corpus = mailrook_tests::corpus::Corpus::new(5);
@@ -199,7 +199,7 @@ fn what_came_in_goes_out_octet_for_octet() {
 }
 
 #[test]
-fn numbers_out_of_range() {
+fn out_of_range_sequence_number_gets_bad_and_unknown_uid_is_ignored() {
     selected(2).play(
         "C: a1 FETCH 3 FLAGS
          S: a1 BAD ...

@@ -24,7 +24,7 @@ fn tree() -> Script {
 }
 
 #[test]
-fn plain_list() {
+fn list_matches_wildcards_and_reference_names() {
     // RFC 9051 §6.3.9.
     tree().play(
         r#"C: a1 LIST "" ""
@@ -48,7 +48,7 @@ fn plain_list() {
 }
 
 #[test]
-fn children_are_told() {
+fn list_return_children_reports_haschildren_and_hasnochildren() {
     // RFC 5258 §4, RFC 3348.
     tree().play(
         r#"C: a1 LIST "" % RETURN (CHILDREN)
@@ -59,7 +59,7 @@ fn children_are_told() {
 }
 
 #[test]
-fn subscribed_as_selection_and_as_return_option() {
+fn list_supports_subscribed_as_selection_and_return_option() {
     // RFC 5258 §3.1, §3.2, examples.
     tree().play(
         r#"C: a1 LIST (SUBSCRIBED) "" *
@@ -95,7 +95,7 @@ fn list_status() {
 }
 
 #[test]
-fn special_use() {
+fn special_use_attribute_is_set_by_create_and_shown_by_list() {
     // RFC 6154 §5.
     fixture().imap_in().play(
         r#"# Accounts may come with an Archive; one use belongs to one mailbox.
@@ -118,7 +118,7 @@ fn special_use() {
 }
 
 #[test]
-fn several_patterns_name_each_mailbox_once() {
+fn list_with_overlapping_patterns_returns_each_mailbox_once() {
     tree().play(
         r#"C: a1 LIST "" (Tofu Tof* To%u)
          S: * LIST (...) "/" Tofu

@@ -33,7 +33,7 @@ fn create_delete_rename() {
 }
 
 #[test]
-fn rename_takes_children_along() {
+fn rename_also_renames_child_mailboxes() {
     fixture().imap_in().play(
         r#"C: a1 CREATE a/b/c
          S: a1 OK ...
@@ -62,7 +62,7 @@ fn rename_of_inbox_moves_the_mail_and_keeps_inbox() {
 }
 
 #[test]
-fn a_mailbox_made_again_has_another_uidvalidity_or_never_the_same_uids() {
+fn recreated_mailbox_gets_a_new_uidvalidity() {
     fixture().imap_in().play(
         "C: a1 CREATE again
          S: a1 OK ...
@@ -80,7 +80,7 @@ fn a_mailbox_made_again_has_another_uidvalidity_or_never_the_same_uids() {
 }
 
 #[test]
-fn inbox_in_any_case() {
+fn inbox_name_is_case_insensitive() {
     with_mail(1).play(
         "C: a1 STATUS inbox (MESSAGES)
          S* * STATUS INBOX (MESSAGES 1)
@@ -110,7 +110,7 @@ fn subscriptions_are_independent_of_mailboxes() {
 }
 
 #[test]
-fn status_of_everything() {
+fn status_returns_counts_uids_size_and_highestmodseq() {
     // STATUS=SIZE of RFC 8438, DELETED of RFC 9051.
     let size = 2 * mailrook_tests::harness::mail(1).len();
     with_mail(2).with("size", size.to_string()).play(
@@ -126,7 +126,7 @@ fn status_of_everything() {
 }
 
 #[test]
-fn status_deleted_of_rev2() {
+fn status_deleted_counts_messages_flagged_deleted() {
     with_mail(2).play(
         "C: a1 SELECT INBOX
          S~ a1 OK ...
@@ -141,7 +141,7 @@ fn status_deleted_of_rev2() {
 }
 
 #[test]
-fn names_in_modified_utf_7_and_in_utf_8() {
+fn mailbox_names_are_modified_utf7_in_rev1_and_utf8_in_rev2() {
     // RFC 3501 §5.1.3; after ENABLE IMAP4rev2 names are UTF-8 (RFC 9051 §5.1).
     fixture().imap_in().play(
         r#"C: a1 CREATE Entw&APw-rfe
@@ -168,7 +168,7 @@ fn names_in_modified_utf_7_and_in_utf_8() {
 }
 
 #[test]
-fn bad_names_are_refused() {
+fn create_refuses_invalid_mailbox_names() {
     let long = "x".repeat(5_000);
     fixture().imap_in().with("long", long).play(
         r#"C: a1 CREATE ""
@@ -184,7 +184,7 @@ fn bad_names_are_refused() {
 }
 
 #[test]
-fn quota() {
+fn getquotaroot_and_getquota_report_the_quota() {
     // RFC 9208 §4.
     with_mail(1).play(
         r#"C: a1 GETQUOTAROOT INBOX
@@ -202,7 +202,7 @@ fn quota() {
 }
 
 #[test]
-fn object_ids() {
+fn mailboxid_survives_rename_and_emailid_survives_copy() {
     // RFC 8474: the id of a mailbox survives RENAME; a message's id goes along with COPY.
     with_mail(1).play(
         "C: a1 CREATE thing
@@ -233,7 +233,7 @@ fn object_ids() {
 }
 
 #[test]
-fn appendlimit_is_told_and_kept() {
+fn appendlimit_is_reported_and_enforced() {
     // RFC 7889 §4.
     fixture().imap_in().play(
         "C: a1 STATUS INBOX (APPENDLIMIT)

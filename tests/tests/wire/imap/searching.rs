@@ -5,7 +5,7 @@ use mailrook_tests::client::Imap;
 use crate::imap::{fixture, selected, with_mail};
 
 #[test]
-fn search_keys() {
+fn search_keys_match_the_expected_messages() {
     // RFC 9051 §6.4.4.
     selected(4).play(
         r#"C: a1 STORE 1 FLAGS (\Seen \Answered kw)
@@ -111,7 +111,7 @@ fn esearch_with_modseq() {
 }
 
 #[test]
-fn searchres_saves_and_uses() {
+fn searchres_saves_a_result_for_later_commands() {
     // RFC 5182 §2.4.
     selected(5).play(
         r#"C: a1 SEARCH RETURN (SAVE) 2,4
@@ -144,7 +144,7 @@ fn searchres_saves_and_uses() {
 }
 
 #[test]
-fn within() {
+fn search_older_and_younger_match_by_message_age() {
     // RFC 5032 §3.
     selected(2).play(
         "C: a1 SEARCH YOUNGER 3600
@@ -159,7 +159,7 @@ fn within() {
 }
 
 #[test]
-fn text_is_found_through_charsets_and_encodings() {
+fn search_decodes_charsets_and_transfer_encodings() {
     let fixture = fixture();
     let mut imap = fixture.client().unwrap();
     let encoded = [
@@ -204,7 +204,7 @@ fn literal_search(imap: &mut Imap, key: &str, word: &str) -> Vec<u32> {
 }
 
 #[test]
-fn a_search_finds_what_was_appended_a_moment_ago() {
+fn search_finds_a_just_appended_message() {
     with_mail(1).play(
         "C: a1 SELECT INBOX
          S~ a1 OK ...

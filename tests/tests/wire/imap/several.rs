@@ -10,7 +10,7 @@ use crate::imap::fixture;
 /// Ten sessions append, flag and expunge at random; afterwards a new session and all old ones have
 /// the same view.
 #[test]
-fn views_agree_after_a_storm() {
+fn concurrent_sessions_converge_after_random_appends_stores_and_expunges() {
     let fixture = fixture();
     fixture.fill(20).unwrap();
     let views: Vec<BTreeMap<u32, Vec<String>>> = thread::scope(|scope| {

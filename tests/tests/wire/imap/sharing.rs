@@ -3,7 +3,7 @@
 use crate::imap::fixture;
 
 #[test]
-fn a_team_shares_a_mailbox() {
+fn shared_mailbox_is_accessible_to_another_user_until_deleteacl() {
     let (owner, member) = (fixture(), fixture());
     let node = owner.server.node();
     let node = node.expect("[skip: the peer has no ACL plugin]");

@@ -3,7 +3,7 @@
 use crate::imap::{fixture, selected, with_mail};
 
 #[test]
-fn append_answers_with_the_uid() {
+fn append_returns_appenduid_and_keeps_flags_and_date() {
     // RFC 9051 §6.3.12, RFC 4315 §3.
     fixture().imap_in().play(
         "C: a1 STATUS INBOX (UIDVALIDITY)
@@ -54,7 +54,7 @@ fn multiappend_is_all_or_nothing() {
 }
 
 #[test]
-fn append_to_the_selected_mailbox_is_seen_at_once() {
+fn append_to_the_selected_mailbox_sends_exists() {
     selected(1).play(
         "C- a1 APPEND INBOX {<<size1>>+}\\r\\n<<mail1>>\\r\\n
          S* * 2 EXISTS
@@ -63,7 +63,7 @@ fn append_to_the_selected_mailbox_is_seen_at_once() {
 }
 
 #[test]
-fn store_in_every_form() {
+fn store_replaces_adds_and_removes_flags() {
     // RFC 9051 §6.4.6.
     selected(3).play(
         "C: a1 STORE 1:2 FLAGS (\\Seen keyword)
@@ -95,7 +95,7 @@ fn store_in_every_form() {
 }
 
 #[test]
-fn copy_answers_with_the_uids() {
+fn copy_returns_copyuid_and_keeps_flags() {
     // RFC 4315 §3.
     selected(4).play(
         "C: a1 CREATE funny
@@ -118,7 +118,7 @@ fn copy_answers_with_the_uids() {
 }
 
 #[test]
-fn expunge_tells_shifting_numbers() {
+fn expunge_reports_each_message_and_renumbers_the_rest() {
     // RFC 9051 §6.4.3.
     selected(5).play(
         "C: a1 STORE 2:3,5 +FLAGS.SILENT (\\Deleted)
@@ -137,7 +137,7 @@ fn expunge_tells_shifting_numbers() {
 }
 
 #[test]
-fn uid_expunge_takes_only_the_named() {
+fn uid_expunge_removes_only_the_given_uids() {
     // RFC 4315 §2.1.
     selected(3).play(
         "C: a1 STORE 1:3 +FLAGS.SILENT (\\Deleted)
@@ -193,7 +193,7 @@ fn a_uid_is_never_used_twice() {
 }
 
 #[test]
-fn a_message_with_nul_is_refused_or_kept_as_binary_only() {
+fn append_with_nul_in_a_literal_leaves_the_session_usable() {
     // RFC 3516 §4: only a literal8 may contain NUL.
     fixture().imap_in().play(
         "C- a1 APPEND INBOX {12+}\\r\\nX: y\\r\\n\\r\\n\\x00\\x00ab\\r\\n

@@ -7,7 +7,7 @@ const SECOND: &str =
     "S2: * OK ...\nC2: l LOGIN <<user>> <<pass>>\nS2~ l OK ...\nC2: s SELECT INBOX\nS2~ s OK ...";
 
 #[test]
-fn flags_and_new_mail_come_with_noop() {
+fn noop_reports_flag_changes_and_new_mail_from_another_session() {
     let mut script = selected(2);
     script.play(SECOND).play(
         "C2: b1 STORE 1 +FLAGS (\\Flagged)
@@ -22,7 +22,7 @@ fn flags_and_new_mail_come_with_noop() {
 }
 
 #[test]
-fn silent_is_silent_for_the_one_who_stores_only() {
+fn store_silent_still_notifies_other_sessions() {
     let mut script = selected(1);
     script.play(SECOND).play(
         "C2: b1 STORE 1 +FLAGS.SILENT (\\Answered)
@@ -35,7 +35,7 @@ fn silent_is_silent_for_the_one_who_stores_only() {
 }
 
 #[test]
-fn expunges_wait_until_they_may_be_told() {
+fn expunge_responses_are_withheld_during_fetch_and_store() {
     // RFC 9051 §7.5.1: no EXPUNGE during FETCH, STORE or SEARCH; until then the numbers stay the
     // same.
     let mut script = selected(3);
@@ -63,7 +63,7 @@ fn expunges_wait_until_they_may_be_told() {
 }
 
 #[test]
-fn uid_commands_may_tell_expunges() {
+fn uid_store_works_after_an_expunge_by_another_session() {
     let mut script = selected(3);
     script.play(SECOND).play(
         "C2: b1 STORE 2 +FLAGS.SILENT (\\Deleted)
@@ -82,7 +82,7 @@ fn uid_commands_may_tell_expunges() {
 }
 
 #[test]
-fn idle_tells_at_once() {
+fn idle_pushes_new_mail_flag_changes_and_expunges() {
     // RFC 2177.
     let mut script = selected(2);
     script.play(SECOND).play(
@@ -103,7 +103,7 @@ fn idle_tells_at_once() {
 }
 
 #[test]
-fn idle_sees_mail_that_comes_by_lmtp() {
+fn idle_reports_mail_delivered_over_lmtp() {
     let fixture = fixture();
     let mut script = fixture.imap_in();
     script.play("C: s SELECT INBOX\nS~ s OK ...\nC: a1 IDLE\nS: + ...");
@@ -118,7 +118,7 @@ fn idle_sees_mail_that_comes_by_lmtp() {
 }
 
 #[test]
-fn idle_ends_with_done_only() {
+fn command_other_than_done_during_idle_gets_bad() {
     fixture().imap_in().play(
         "C: a1 IDLE
          S: + ...
@@ -130,7 +130,7 @@ fn idle_ends_with_done_only() {
 }
 
 #[test]
-fn qresync_sessions_see_vanished() {
+fn qresync_session_gets_vanished_instead_of_expunge() {
     let mut script = with_mail(3);
     script
         .play("C: e ENABLE QRESYNC\nS~ e OK ...\nC: s SELECT INBOX\nS~ s OK ...")
@@ -149,7 +149,7 @@ fn qresync_sessions_see_vanished() {
 }
 
 #[test]
-fn a_deleted_mailbox_under_a_session() {
+fn session_on_a_deleted_mailbox_sees_no_mail_of_the_recreated_one() {
     // RFC 2180 §3: a session with the mailbox selected gets an error or is closed, and never sees
     // another mailbox's mail.
     let mut script = fixture().imap_in();

@@ -19,7 +19,7 @@ fn dots_are_unstuffed() {
 }
 
 #[test]
-fn an_empty_message_and_one_that_begins_with_a_dot() {
+fn empty_message_and_message_starting_with_a_dot_are_accepted() {
     let (fixture, mut script) = hello();
     script
         .play(ENVELOPE)
@@ -34,7 +34,7 @@ fn an_empty_message_and_one_that_begins_with_a_dot() {
 /// A false end must not end the message: the rest would be a second message, written by the
 /// attacker.
 #[test]
-fn only_the_true_end_ends() {
+fn only_crlf_dot_crlf_ends_data_so_smtp_smuggling_fails() {
     for (number, end) in [
         "\\n.\\n",
         "\\r\\n.\\n",
@@ -68,7 +68,7 @@ fn only_the_true_end_ends() {
 }
 
 #[test]
-fn the_end_may_come_in_pieces() {
+fn end_of_data_sequence_may_be_split_across_packets() {
     let (fixture, mut script) = hello();
     script.play(ENVELOPE);
     for piece in [
@@ -87,7 +87,7 @@ fn the_end_may_come_in_pieces() {
 }
 
 #[test]
-fn a_client_that_goes_away_within_data_delivers_nothing() {
+fn disconnect_during_data_delivers_nothing() {
     let (fixture, mut script) = hello();
     script.play(ENVELOPE).play("C: Subject: half");
     drop(script);
@@ -96,7 +96,7 @@ fn a_client_that_goes_away_within_data_delivers_nothing() {
 }
 
 #[test]
-fn overlong_text_lines_are_taken_or_refused_but_not_cut() {
+fn overlong_lines_are_accepted_or_rejected_but_never_truncated() {
     // RFC 5321 §4.5.3.1.6 requires at least 1000.
     let (fixture, mut script) = hello();
     let line = "x".repeat(5_000);

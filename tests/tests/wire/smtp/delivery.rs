@@ -25,7 +25,7 @@ fn recipients_are_checked_at_rcpt() {
 }
 
 #[test]
-fn subaddresses_and_letter_case_find_the_mailbox() {
+fn subaddressed_and_uppercase_recipients_reach_the_mailbox() {
     let (fixture, mut script) = hello();
     let (local, domain) = fixture.account.user.split_once('@').unwrap();
     for address in [
@@ -63,7 +63,7 @@ fn several_recipients_each_get_one_copy() {
 }
 
 #[test]
-fn trace_headers_are_added_and_nothing_is_changed() {
+fn delivery_prepends_return_path_and_received_and_changes_nothing_else() {
     // RFC 5321 §4.4.
     let fixture = fixture();
     let mut smtp = Smtp::connect(fixture.server.ports().smtp).unwrap();
@@ -83,7 +83,7 @@ fn trace_headers_are_added_and_nothing_is_changed() {
 }
 
 #[test]
-fn a_loop_is_refused() {
+fn too_many_received_headers_are_rejected_as_a_mail_loop() {
     // RFC 5321 §6.3: at least 100 Received lines are allowed.
     let fixture = fixture();
     let looped = format!(
@@ -116,7 +116,7 @@ fn a_loop_is_refused() {
 }
 
 #[test]
-fn a_retry_after_a_lost_answer_is_delivered_once() {
+fn retry_after_a_lost_250_reply_is_delivered_once() {
     // The connection breaks after the final dot, before the client has read the 250: the repeated
     // message must not be duplicated.
     let fixture = fixture();
@@ -148,7 +148,7 @@ fn a_retry_after_a_lost_answer_is_delivered_once() {
 }
 
 #[test]
-fn the_same_bytes_after_a_confirmed_answer_are_all_delivered() {
+fn identical_messages_resent_after_a_250_reply_are_all_delivered() {
     // Intended repetitions are delivered: on one connection, and on a new one after QUIT.
     let fixture = fixture();
     let stuffed = dot_stuffed(mail(1).as_bytes());

@@ -27,7 +27,7 @@ fn every_promised_extension_is_announced() {
 }
 
 #[test]
-fn helo_knows_no_extensions() {
+fn helo_session_delivers_mail() {
     let fixture = fixture();
     fixture
         .named(Script::new(fixture.server.ports().smtp))
@@ -73,7 +73,7 @@ fn pipelining_answers_in_order() {
 }
 
 #[test]
-fn data_without_valid_recipient() {
+fn data_without_a_valid_recipient_is_refused() {
     // RFC 2920 §3.1: 503 or 554, and the next transaction works.
     let (fixture, mut script) = hello();
     script.play(
@@ -98,7 +98,7 @@ fn data_without_valid_recipient() {
 }
 
 #[test]
-fn size_is_checked_at_mail_and_while_data_comes() {
+fn mail_from_rejects_an_oversized_or_malformed_size_parameter() {
     // RFC 1870 §6.1.
     let (_, mut script) = hello();
     script.play(
@@ -112,7 +112,7 @@ fn size_is_checked_at_mail_and_while_data_comes() {
 }
 
 #[test]
-fn eight_bit_and_utf8() {
+fn smtputf8_and_8bitmime_are_accepted_and_utf8_sender_requires_smtputf8() {
     // RFC 6152, RFC 6531 §3.4.
     let (fixture, mut script) = hello();
     script.play(
@@ -136,7 +136,7 @@ fn eight_bit_and_utf8() {
 }
 
 #[test]
-fn chunking() {
+fn bdat_chunks_are_joined_into_one_message() {
     // RFC 3030 §4.2.
     let (fixture, mut script) = hello();
     script.play(
@@ -163,7 +163,7 @@ fn chunking() {
 }
 
 #[test]
-fn bdat_and_data_do_not_mix() {
+fn data_after_bdat_gets_503() {
     // RFC 3030 §2: DATA after BDAT is 503.
     let (_, mut script) = hello();
     script.play(
@@ -197,7 +197,7 @@ fn data_is_refused_for_binarymime() {
 }
 
 #[test]
-fn other_systems_may_ask_for_reports() {
+fn dsn_is_announced_and_accepted_without_auth() {
     // RFC 3461 §5: a server that announces DSN is responsible for the reports, which it sends.
     let (_, mut script) = hello();
     script.play(
@@ -209,7 +209,7 @@ fn other_systems_may_ask_for_reports() {
 }
 
 #[test]
-fn starttls_and_nothing_before_it_survives() {
+fn starttls_resets_the_session_and_discards_pipelined_plaintext() {
     // RFC 3207 §4.2.
     let (fixture, mut script) = hello();
     script.play(
@@ -253,7 +253,7 @@ fn starttls_and_nothing_before_it_survives() {
 }
 
 #[test]
-fn unknown_and_misplaced_commands() {
+fn unknown_and_out_of_sequence_commands_get_the_right_reply_codes() {
     let (_, mut script) = hello();
     script.play(
         "C: NOSUCH
@@ -285,7 +285,7 @@ fn unknown_and_misplaced_commands() {
 }
 
 #[test]
-fn mail_before_hello_is_refused() {
+fn mail_before_ehlo_is_refused() {
     let fixture = fixture();
     fixture
         .named(Script::new(fixture.server.ports().smtp))
@@ -305,7 +305,7 @@ fn mail_before_hello_is_refused() {
 }
 
 #[test]
-fn ehlo_is_multi_line_in_good_order() {
+fn ehlo_reply_is_a_well_formed_multiline_reply() {
     let (_, mut script) = hello();
     script.play("C: EHLO again.example.test\nS: 250-...\nS~ 250 ...\nC: RSET\nS: 250 2...");
 }

@@ -7,7 +7,7 @@ use mailrook_tests::script::Script;
 use crate::smtp::{fixture, inbox};
 
 #[test]
-fn one_answer_for_each_recipient() {
+fn data_gets_one_reply_per_accepted_recipient() {
     // RFC 2033 §4.2, the example.
     let (first, second) = (fixture(), fixture());
     first
@@ -41,7 +41,7 @@ fn one_answer_for_each_recipient() {
 }
 
 #[test]
-fn lhlo_announces_what_lmtp_needs() {
+fn lhlo_announces_pipelining_enhancedstatuscodes_and_8bitmime() {
     // RFC 2033 §5.
     let lmtp = Smtp::connect_lmtp(fixture().server.ports().lmtp).unwrap();
     for keyword in ["PIPELINING", "ENHANCEDSTATUSCODES", "8BITMIME"] {
@@ -88,7 +88,7 @@ fn data_without_recipient_is_503() {
 }
 
 #[test]
-fn lhlo_is_not_smtp() {
+fn lhlo_is_refused_on_the_smtp_port() {
     let fixture = fixture();
     fixture
         .named(Script::new(fixture.server.ports().smtp))
@@ -96,7 +96,7 @@ fn lhlo_is_not_smtp() {
 }
 
 #[test]
-fn a_retry_after_a_lost_answer_and_the_same_on_purpose() {
+fn retry_after_a_lost_reply_is_deduplicated_but_a_deliberate_resend_is_not() {
     let fixture = fixture();
     let (user, stuffed) = (
         fixture.account.user.as_str(),

@@ -5,7 +5,7 @@ use mailrook_tests::script::Script;
 use crate::smtp::hello;
 
 #[test]
-fn no_form_of_a_foreign_recipient_is_taken() {
+fn relaying_is_denied_for_every_form_of_remote_address() {
     let (fixture, _) = hello();
     for sender in ["a@x.example", "", "postmaster@<<domain>>", "<<user>>"] {
         for recipient in [

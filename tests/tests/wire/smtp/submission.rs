@@ -13,7 +13,7 @@ fn submission() -> (mailrook_tests::harness::Fixture, Script) {
 }
 
 #[test]
-fn mechanisms_are_announced_and_mail_needs_a_login() {
+fn auth_is_announced_and_required_before_mail_from() {
     let (_, mut script) = submission();
     script.play(
         "C: EHLO client.example.test
@@ -59,7 +59,7 @@ fn auth_login() {
 }
 
 #[test]
-fn wrong_cancelled_and_malformed() {
+fn wrong_cancelled_and_malformed_auth_is_refused_and_can_be_retried() {
     let (_, mut script) = submission();
     script.play(
         "C: AUTH PLAIN <<wrong>>
@@ -80,7 +80,7 @@ fn wrong_cancelled_and_malformed() {
 }
 
 #[test]
-fn scram() {
+fn auth_scram_sha_256_logs_in() {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD as BASE64;
     let fixture = fixture();
@@ -111,7 +111,7 @@ fn scram() {
 }
 
 #[test]
-fn a_user_writes_to_other_systems_in_his_own_name() {
+fn remote_recipient_is_accepted_but_forged_from_header_is_rejected() {
     let (_, mut script) = submission();
     script.play(
         "C: AUTH PLAIN <<plain>>
@@ -162,7 +162,7 @@ fn starttls_and_implicit_tls() {
 }
 
 #[test]
-fn dsn_parameters_are_taken_and_checked() {
+fn dsn_parameters_are_validated_and_produce_a_delivery_report() {
     // RFC 3461 §4.
     let (fixture, mut script) = submission();
     script.play(
