@@ -6,80 +6,9 @@
 use std::collections::BTreeMap;
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_config::Config;
-use mailrook_types::NodeRole;
+use mailrook_config::{Config, Setting, SettingTable, TableKind};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-/// Set of nodes that use a setting, and so must agree on its value.
-#[derive(Clone, Copy)]
-enum Scope {
-    /// Nodes that accept mail.
-    Front,
-    /// Nodes that accept mail and also send outbound mail.
-    Sending,
-    /// Nodes that serve IMAP and POP3.
-    Proxy,
-    /// Nodes that clients connect to.
-    Clients,
-    /// Nodes with replicas.
-    Store,
-    /// Nodes that serve HTTPS.
-    Web,
-    /// Nodes that order certificates.
-    Acme,
-}
-
-/// Configuration keys that must agree on all nodes, by table. Every other key is listed in the
-/// tests' `NODE_LOCAL`.
-///
-/// In an array of tables, only the listed keys are compared. The omitted keys name local sockets
-/// and files, or a site's relay host.
-#[rustfmt::skip]
-const SHARED: &[(&str, Scope, &[&str])] = &[
-    ("acme", Scope::Acme, &["directory", "profile", "reuse_key"]),
-    ("backup", Scope::Store, &[
-        "to", "recipients", "every", "at", "keep", "keep_daily", "keep_weekly", "keep_monthly", "verify_every",
-        "s3_endpoint", "s3_region", "s3_virtual_hosted",
-    ]),
-    ("connections", Scope::Clients, &["per_address_max", "per_user_max", "exempt"]),
-    ("filter", Scope::Front, &[
-        "enabled", "trusted", "spam_threshold", "reject_threshold", "forward_spam", "dmarc", "forwarders", "greylist",
-        "greylist_delay", "greylist_retry_within", "greylist_keep", "early_talkers", "greeting_pause",
-    ]),
-    ("filter.list", Scope::Front, &["zone", "of", "points", "codes", "refuse"]),
-    ("hook", Scope::Front, &["kind", "applies_to", "on_failure"]),
-    ("imap", Scope::Proxy, &["append_size_max", "comment"]),
-    ("ldap", Scope::Clients, &[
-        "preset", "base_dn", "group_base_dn", "sync_interval", "disable_percent_max", "group_domain",
-        "password_cache_lifetime", "outage_password_lifetime", "failed_binds_max", "failed_binds_window",
-        "user_filter", "group_filter", "disabled_filter", "id_attribute", "login_attributes", "address_attribute",
-        "alias_attributes", "name_attributes", "quota_attribute", "member_attributes",
-    ]),
-    ("login", Scope::Clients, &["default_domain", "masters", "trusted"]),
-    ("oauth", Scope::Clients, &[
-        "issuer", "audience", "account_claim", "trust_email", "accept_id_token_claims", "scope", "algorithms",
-        "any_audience",
-    ]),
-    ("oauth", Scope::Web, &["mail_client_id"]),
-    ("oauth.webmail", Scope::Web, &["client_id", "url", "name", "scopes", "session_lifetime", "provider_logout"]),
-    ("outgoing", Scope::Front, &["expire_after", "delay_notice_after"]),
-    ("outgoing", Scope::Sending, &["retry", "dane", "mta_sts", "tls_reports"]),
-    ("outgoing.route", Scope::Sending, &["domain", "mx_of", "tls"]),
-    ("relay", Scope::Front, &["networks", "senders", "allow_remote", "messages_per_hour", "recipients_per_hour"]),
-    ("reports", Scope::Front, &["from", "organization", "dmarc"]),
-    ("rewrite", Scope::Front, &["from", "to", "of"]),
-    ("sieve", Scope::Front, &["script_size_max", "scripts_max", "actions_max", "redirects_max", "recipients_per_hour", "remote_forwarding"]),
-    ("smtp", Scope::Front, &[
-        "message_size_max", "recipients_max", "bare_newlines", "client_connections_max",
-        "client_messages_per_minute", "client_recipients_per_minute",
-    ]),
-    ("submission", Scope::Front, &["authors", "messages_per_hour", "recipients_per_hour"]),
-    ("web", Scope::Web, &["mail_host", "mta_sts", "directory_lookup"]),
-];
-
-/// Arrays of tables. Each array is compared as one setting, and its order matters.
-const TABLE_ARRAYS: [&str; 5] = ["filter.list", "hook", "outgoing.route", "relay", "rewrite"];
 
 /// Digests of the shared settings that a node uses.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -91,20 +20,6 @@ pub struct SettingDigests {
     by_key: BTreeMap<String, String>,
 }
 
-impl Scope {
-    fn includes(self, config: &Config) -> bool {
-        match self {
-            Scope::Front => config.has_role(NodeRole::Front),
-            Scope::Sending => config.has_role(NodeRole::Front) && config.outgoing.send,
-            Scope::Proxy => config.has_role(NodeRole::Proxy),
-            Scope::Clients => config.has_role(NodeRole::Front) || config.has_role(NodeRole::Proxy),
-            Scope::Store => config.has_role(NodeRole::Store),
-            Scope::Web => !config.listen.https.is_empty(),
-            Scope::Acme => config.acme.is_some(),
-        }
-    }
-}
-
 /// Computes digests of the shared settings that this node uses.
 pub fn digests(config: &Config) -> SettingDigests {
     let root = serde_json::to_value(config).unwrap_or_default();
@@ -112,22 +27,29 @@ pub fn digests(config: &Config) -> SettingDigests {
     let mut add = |key: String, value: Value| {
         by_key.insert(key, blake3::hash(value.to_string().as_bytes()).to_string());
     };
-    for (name, _, keys) in SHARED.iter().filter(|(_, scope, _)| scope.includes(config)) {
-        let table = name.split('.').fold(&root, |parent, part| &parent[part]);
-        if TABLE_ARRAYS.contains(name) {
-            let row = |row: &Value| {
-                keys.iter()
-                    .map(|key| canonical(row, key))
-                    .collect::<Value>()
-            };
-            add(
-                (*name).to_owned(),
-                table.as_array().into_iter().flatten().map(row).collect(),
-            );
-        } else {
-            for key in *keys {
-                add(format!("{name}.{key}"), canonical(table, key));
+    for table in SettingTable::all() {
+        let is_shared = |setting: &&Setting| {
+            setting
+                .must_agree
+                .is_some_and(|scope| scope.includes(config))
+        };
+        let shared: Vec<&Setting> = table.settings.iter().filter(is_shared).collect();
+        let path = table.name.split_terminator('.');
+        let values = path.fold(&root, |parent, part| &parent[part]);
+        if table.kind != TableKind::Array {
+            for setting in shared {
+                add(table.name_of(setting), canonical(values, setting));
             }
+        } else if !shared.is_empty() {
+            // An array is compared as one setting, and the order of its tables matters.
+            let row = |row: &Value| -> Value {
+                shared
+                    .iter()
+                    .map(|setting| canonical(row, setting))
+                    .collect()
+            };
+            let rows = values.as_array().into_iter().flatten();
+            add(table.name.to_owned(), rows.map(row).collect());
         }
     }
     by_key.retain(|key, _| !config.cluster.may_differ.contains(key));
@@ -137,11 +59,11 @@ pub fn digests(config: &Config) -> SettingDigests {
     }
 }
 
-/// Returns the canonical value of a key; null if unset. List order is ignored, except for the retry
-/// delays.
-fn canonical(table: &Value, key: &str) -> Value {
-    let mut value = table[key].clone();
-    if let Some(list) = value.as_array_mut().filter(|_| key != "retry") {
+/// Returns the canonical value of a setting; null if unset. Lists are sorted unless their order
+/// matters.
+fn canonical(table: &Value, setting: &Setting) -> Value {
+    let mut value = table[setting.key].clone();
+    if let Some(list) = value.as_array_mut().filter(|_| !setting.ordered) {
         list.sort_by_key(Value::to_string);
         list.dedup();
     }
@@ -187,83 +109,7 @@ pub fn differences(nodes: &BTreeMap<&str, &SettingDigests>) -> Vec<Finding> {
 mod tests {
     use std::path::Path;
 
-    use mailrook_config::EXAMPLE;
-
     use super::*;
-
-    /// Tables and keys that may differ between nodes: addresses, files, resources, and the node's own mail.
-    #[rustfmt::skip]
-    const NODE_LOCAL: &[(&str, &[&str])] = &[
-        ("", &["hostname", "data_dir", "user", "roles"]),
-        ("acme", &["accept_terms", "email", "ca_file", "names", "eab_key_id", "eab_key_file"]),
-        ("admin", WHOLE_TABLE),
-        ("backup", &["rate_max", "s3_access_key", "s3_secret_key_file", "s3_instance_role", "s3_ca_file"]),
-        ("cluster", WHOLE_TABLE),
-        ("connections", &["max", "pending_max", "pending_per_address_max", "login_timeout", "drain_timeout", "proxies"]),
-        ("dns", WHOLE_TABLE),
-        ("hook", &["address", "name", "timeout", "password_file"]),
-        ("imap", &["memory_max", "body_cache", "idle_timeout"]),
-        ("ldap", &["urls", "bind_dn", "bind_password_file", "ca_file", "timeout"]),
-        ("listen", WHOLE_TABLE),
-        ("local", WHOLE_TABLE),
-        ("log", WHOLE_TABLE),
-        ("login", &["plaintext", "cache_lifetime", "cache_entries"]),
-        ("oauth", &[
-            "timeout", "ca_file", "jwks_url", "jwks_file", "jwks_refresh", "jwks_keep", "jwks_retry",
-            "introspection_url", "client_id", "client_secret_file", "cache_lifetime", "cache_entries",
-        ]),
-        ("oauth.webmail", &["client_secret_file"]),
-        ("outgoing", &[
-            "send", "connections_per_destination", "connections_max", "ipv4", "ipv6", "source_addresses",
-            "own_names", "ca_file",
-        ]),
-        ("outgoing.route", &["host", "port", "certificate_names", "user", "password_file"]),
-        ("pop3", &["idle_timeout"]),
-        ("smtp", &["messages_per_connection_max", "memory_max"]),
-        ("store", WHOLE_TABLE),
-        ("tls.certificate", WHOLE_TABLE),
-    ];
-    const WHOLE_TABLE: &[&str] = &[];
-
-    /// Tables and keys of the example, which has every key.
-    fn example_keys() -> Vec<(&'static str, &'static str)> {
-        let (mut table, mut keys) = ("", Vec::new());
-        for line in EXAMPLE.lines() {
-            let line = line
-                .strip_prefix("# #")
-                .or(line.strip_prefix('#'))
-                .unwrap_or(line);
-            if line.starts_with('[') {
-                table = line.trim_matches(['[', ']']);
-            } else if let Some((key, _)) = line.split_once(" = ")
-                && !key.contains(' ')
-            {
-                keys.push((table, key));
-            }
-        }
-        keys
-    }
-
-    #[test]
-    fn every_key_is_either_shared_or_local() {
-        let keys = example_keys();
-        for (table, key) in &keys {
-            let is_shared = SHARED
-                .iter()
-                .any(|(name, _, keys)| name == table && keys.contains(key));
-            let is_local = (NODE_LOCAL.iter())
-                .any(|(name, keys)| name == table && (keys.is_empty() || keys.contains(key)));
-            assert_ne!(
-                is_shared, is_local,
-                "[{table}] {key}: list it in SHARED or in NODE_LOCAL"
-            );
-        }
-        for (table, _, shared) in SHARED {
-            for key in *shared {
-                assert!(keys.contains(&(*table, *key)), "[{table}] has no key {key}");
-            }
-        }
-    }
 
     fn node(settings: &str) -> SettingDigests {
         let text = format!(
@@ -281,6 +127,28 @@ mod tests {
     }
 
     const STORE_ONLY: &str = "roles = [\"store\"]\n[cluster]\nlisten = [\"127.0.0.1:7424\"]";
+
+    #[test]
+    fn digests_hash_the_shared_values_as_json() {
+        let digests = node(
+            "[outgoing]\nretry = [\"5m\", \"1m\"]\n[filter]\nforwarders = [\"b.test\", \"a.test\"]\n\
+             [[hook]]\nkind = \"milter\"\naddress = \"unix:/run/a\"\n\
+             [[outgoing.route]]\ndomain = \"*\"\nhost = \"a.test\"",
+        );
+        for (key, json) in [
+            ("outgoing.retry", r#"["5m","1m"]"#),
+            ("filter.forwarders", r#"["a.test","b.test"]"#),
+            ("hook", r#"[["milter",["inbound"],"accept"]]"#),
+            ("outgoing.route", r#"[["*",null,"policy"]]"#),
+            ("ldap.base_dn", "null"),
+        ] {
+            let digest = blake3::hash(json.as_bytes()).to_string();
+            assert_eq!(digests.by_key[key], digest, "{key}");
+        }
+        for key in ["smtp.memory_max", "tls.certificate", "web.mta_sts"] {
+            assert!(!digests.by_key.contains_key(key), "{key}");
+        }
+    }
 
     #[test]
     fn the_minority_is_named_with_its_keys() {

@@ -5,65 +5,65 @@ use std::{net::IpAddr, path::PathBuf};
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    reader::TableReader,
+    value::{self, ascii_address, boolean, parsed_string, path, single_line, string_list},
+};
 
 /// ACME directory URL of Let's Encrypt.
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Maximum length of the directory URL; real ones are far shorter.
 const URL_LEN_MAX: usize = 2_048;
 
-/// ACME settings (RFC 8555).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct AcmeConfig {
-    /// Always true: no certificate is ordered unless the operator accepts the CA's terms.
-    pub accept_terms: bool,
-    /// Contact address for the ACME account.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub email: Option<Address>,
-    /// URL of the CA's ACME directory.
-    pub directory: String,
-    /// CA certificates for verifying the ACME server; defaults to the system trust store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ca_file: Option<PathBuf>,
-    /// DNS names to order certificates for; defaults to the host name and `web.mail_host`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub names: Option<Vec<Domain>>,
-    /// Key ID for external account binding; set together with `eab_key_file`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub eab_key_id: Option<String>,
-    /// File with the Base64 HMAC key for external account binding.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub eab_key_file: Option<PathBuf>,
-    /// Certificate profile of the CA.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub profile: Option<String>,
-    /// Keeps the private key across renewals.
-    pub reuse_key: bool,
+settings! {
+    /// Automatic [certificates](certificates.md) for all nodes (RFC 8555). ACME is disabled unless
+    /// this table is present.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct AcmeConfig for Optional("acme") {
+        /// Accepts the CA's terms of service; must be `true`. Let's Encrypt publishes its terms at
+        /// <https://letsencrypt.org/repository>.
+        accept_terms: bool, boolean, required, shown(true);
+        /// Contact address for the ACME account.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        email: Option<Address>, parsed_string(ascii_address), example("postmaster@example.org");
+        /// URL of the CA's ACME directory.
+        directory: String = (LETS_ENCRYPT), parsed_string(directory), agree(Acme),
+            default_is("Let's Encrypt's");
+        /// PEM file of CA certificates for verifying the ACME server.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ca_file: Option<PathBuf>, path, default_is("the system's CAs"),
+            example("/etc/mailrook/ca.pem");
+        /// Names to certify. The domains' autoconfiguration and MTA-STS names are added once they
+        /// resolve to this server.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        names: Option<Vec<Domain>>, string_list(dns_name),
+            default_is("the hostname and `web.mail_host`"),
+            example(["mail.example.org", "imap.example.org"]);
+        /// Key ID for [external account binding](certificates.md#other-cas), which ZeroSSL and
+        /// Google require. Set together with `eab_key_file`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        eab_key_id: Option<String>, single_line, example("kid-1");
+        /// File with the Base64 HMAC key for external account binding.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        eab_key_file: Option<PathBuf>, path, example("/etc/mailrook/eab-key");
+        /// Certificate profile to request from the CA.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        profile: Option<String>, single_line, agree(Acme), default_is("chosen by the CA"),
+            example("tlsserver");
+        /// Keeps the private key across renewals, so that TLSA records for
+        /// [DANE](certificates.md#keys-and-dane) stay valid.
+        reuse_key: bool = true, boolean, agree(Acme);
+    }
 }
 
 /// Reads the table and reports errors. Returns `None` if the table is absent or incomplete.
 pub(super) fn read(section: &TableReader<'_, '_>) -> Option<AcmeConfig> {
-    let accept_terms = section.get("accept_terms", value::boolean);
-    let config = AcmeConfig {
-        accept_terms: true,
-        email: section.get("email", value::parsed_string(value::ascii_address)),
-        directory: section.get_or(
-            "directory",
-            LETS_ENCRYPT.to_owned(),
-            value::parsed_string(directory),
-        ),
-        ca_file: section.get("ca_file", value::path),
-        names: section.get("names", value::string_list(dns_name)),
-        eab_key_id: section.get("eab_key_id", value::single_line),
-        eab_key_file: section.get("eab_key_file", value::path),
-        profile: section.get("profile", value::single_line),
-        reuse_key: section.get_or("reuse_key", true, value::boolean),
-    };
-    section.report_unknown_keys();
+    let config = AcmeConfig::read(section);
     if !section.exists() {
         return None;
     }
-    if accept_terms != Some(true) {
+    if !config.accept_terms {
         let text = "acme.accept_terms: ordering certificates requires accepting the CA's terms of service \
          (for Let's Encrypt, see https://letsencrypt.org/repository); set accept_terms = true";
         section.reader.report(section.line_of("accept_terms"), text);

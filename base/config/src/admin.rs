@@ -6,26 +6,35 @@ use serde::Serialize;
 
 use super::{
     Config, ConfigError, ConfigProblems, DEFAULT_DATA_DIR,
-    reader::{ConfigReader, TableReader},
-    value::{self, ListenAddress},
+    declaration::settings,
+    oauth::origin,
+    reader::ConfigReader,
+    value::{self, ListenAddress, listen_addresses, parsed_string},
 };
 
 /// Name of the admin socket in the data directory.
 const ADMIN_SOCKET: &str = "admin.sock";
 
-/// Endpoints for admin commands.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct AdminConfig {
-    /// Unix socket that admin commands connect to.
-    pub socket: PathBuf,
-    /// Loopback TCP addresses for admin commands. Only these listeners accept the token stored next
-    /// to the socket.
-    pub listen: Vec<ListenAddress>,
-    /// Addresses that serve the admin API and the console over TLS.
-    pub listen_tls: Vec<ListenAddress>,
-    /// Origin of the console to which the identity provider redirects; `None` turns single sign-on
-    /// off for administrators.
-    pub single_sign_on_url: Option<String>,
+settings! {
+    /// Endpoints for admin commands.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct AdminConfig(data_dir: &Path) for Plain("admin") {
+        /// Unix socket that admin commands such as `mailrook account add` connect to.
+        socket: PathBuf, value::path, default_is("`admin.sock` in `data_dir`"),
+            shown("/var/lib/mailrook/admin.sock") => |_| data_dir.join(ADMIN_SOCKET);
+        /// TCP addresses for the admin API and the console without TLS, loopback only. Only these
+        /// listeners also accept the token in the file `admin.token`, next to the socket. The
+        /// [connection limits](#connections) apply.
+        listen: Vec<ListenAddress> = [], listen_addresses;
+        /// Addresses for the admin API and the console over TLS, for [administrators and
+        /// tokens](administrators.md); usually port 8443, as in `["10.0.0.1:8443"]`.
+        listen_tls: Vec<ListenAddress> = [], listen_addresses;
+        /// Address of the console, such as `"https://mail.example.org:8443"`. If set,
+        /// administrators can use [single sign-on](administrators.md#single-sign-on) through the
+        /// provider of `[oauth.webmail]`, which must then ask for their second factor.
+        single_sign_on_url: Option<String>, parsed_string(origin),
+            shown("https://mail.example.org:8443");
+    }
 }
 
 /// Admin socket of a running server. Admin commands need nothing else from the configuration, which
@@ -79,26 +88,4 @@ impl AdminSocketConfig {
             None => Err(problems),
         }
     }
-}
-
-pub(super) fn read(section: &TableReader<'_, '_>, data_dir: &Path) -> AdminConfig {
-    let admin = AdminConfig {
-        socket: section.get_or("socket", data_dir.join(ADMIN_SOCKET), value::path),
-        listen: section.get_or(
-            "listen",
-            Vec::new(),
-            value::string_list(ListenAddress::parse),
-        ),
-        listen_tls: section.get_or(
-            "listen_tls",
-            Vec::new(),
-            value::string_list(ListenAddress::parse),
-        ),
-        single_sign_on_url: section.get(
-            "single_sign_on_url",
-            value::parsed_string(crate::oauth::origin),
-        ),
-    };
-    section.report_unknown_keys();
-    admin
 }

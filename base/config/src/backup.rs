@@ -5,56 +5,73 @@ use std::{path::PathBuf, time::Duration};
 use serde::Serialize;
 
 use super::{
+    declaration::settings,
     reader::{TableReader, TomlValue},
-    value::{self, ByteSize, TimeSpan},
+    value::{
+        self, Bounded, ByteSize, TimeSpan, ValueParser, boolean, number, parsed_string, path,
+        single_line, span, string_list,
+    },
 };
 
 /// URL prefix of an S3 repository.
 const S3: &str = "s3://";
 
-/// Backup settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct BackupConfig {
-    /// Repository: a directory or `s3://BUCKET/PREFIX`. `None` disables scheduled backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<String>,
-    /// Public keys to which the backup is encrypted.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub recipients: Vec<String>,
-    /// Interval between snapshots.
-    pub every: TimeSpan,
-    /// Start time of the day's first snapshot.
-    pub at: DayTime,
-    /// Retention period for point-in-time restore.
-    pub keep: TimeSpan,
-    /// Number of daily snapshots to keep.
-    pub keep_daily: u64,
-    /// Number of weekly snapshots to keep.
-    pub keep_weekly: u64,
-    /// Number of monthly snapshots to keep.
-    pub keep_monthly: u64,
-    /// Interval between full verifications of the repository; 0 disables them.
-    pub verify_every: TimeSpan,
-    /// Maximum bytes per second that a node reads for backups; 0 means no limit.
-    pub rate_max: ByteSize,
-    /// S3 endpoint URL; defaults to Amazon S3.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub s3_endpoint: Option<String>,
-    /// Region of the bucket.
-    pub s3_region: String,
-    /// ID of the access key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub s3_access_key: Option<String>,
-    /// File containing the secret access key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub s3_secret_key_file: Option<PathBuf>,
-    /// Authenticates with the EC2 instance role.
-    pub s3_instance_role: bool,
-    /// Uses virtual-hosted addressing (bucket in the host name) instead of path-style.
-    pub s3_virtual_hosted: bool,
-    /// CA certificates for the S3 endpoint; defaults to the system trust store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub s3_ca_file: Option<PathBuf>,
+settings! {
+    /// Online [backups](backup.md): periodic snapshots, plus a continuous archive of changes that
+    /// lags by at most a minute. In a cluster, use the same settings on all store nodes; one of
+    /// them coordinates the backup.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct BackupConfig for Plain("backup") {
+        /// Backup repository: a directory that all nodes can access, or `"s3://BUCKET/PREFIX"`.
+        /// Without it there are no scheduled backups.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        to: Option<String>, target, reloadable, agree(Store),
+            example("s3://mail-backup/example.org");
+        /// Public keys, from `mailrook backup key`, to which backups are encrypted. The servers
+        /// cannot decrypt them. Required with `to`.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        recipients: Vec<String>, string_list(recipient), reloadable, agree(Store),
+            example(["age1…"]);
+        /// Interval between snapshots.
+        every: TimeSpan = "24h", span("15m", "7d"), reloadable, agree(Store);
+        /// Start time of each day's first snapshot, in UTC.
+        at: DayTime = "01:00", parsed_string(DayTime::parse), reloadable, agree(Store);
+        /// Retention window, within which any point in time can be restored.
+        keep: TimeSpan = "14d", span("1d", "36500d"), reloadable, agree(Store);
+        /// Number of days whose last snapshot is kept, even beyond `keep`.
+        keep_daily: u64 = 30, number(0, 10_000), reloadable, agree(Store);
+        /// Number of weeks whose last snapshot is kept.
+        keep_weekly: u64 = 12, number(0, 10_000), reloadable, agree(Store);
+        /// Number of months whose last snapshot is kept.
+        keep_monthly: u64 = 12, number(0, 10_000), reloadable, agree(Store);
+        /// Interval between full verifications of the repository, which detect missing or modified
+        /// data. `"0s"` disables them.
+        verify_every: TimeSpan = "30d", span("0s", "3650d"), reloadable, agree(Store);
+        /// Maximum bytes per second that each node reads for backups and verification, such as
+        /// `"50MB"`. `"0B"` means no limit.
+        rate_max: ByteSize = "0B", rate_or_size("0B", "1TB"), reloadable;
+        /// URL of an S3-compatible service.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        s3_endpoint: Option<String>, parsed_string(endpoint), reloadable, agree(Store),
+            default_is("Amazon S3"), example("https://s3.example.net");
+        /// Region of the bucket.
+        s3_region: String = (BackupConfig::DEFAULT_S3_REGION), single_line,
+            reloadable, agree(Store);
+        /// ID of the S3 access key.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        s3_access_key: Option<String>, single_line, reloadable, example("mailrook");
+        /// File that contains only the S3 secret key.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        s3_secret_key_file: Option<PathBuf>, path, reloadable, example("/etc/mailrook/s3-secret");
+        /// Authenticates with the EC2 instance role (IMDSv2) instead of an access key.
+        s3_instance_role: bool = false, boolean, reloadable;
+        /// Puts the bucket in the host name (`BUCKET.s3.example.net`) instead of the path.
+        s3_virtual_hosted: bool = false, boolean, reloadable, agree(Store);
+        /// PEM file of CA certificates for verifying the S3 service, at the same path on all nodes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        s3_ca_file: Option<PathBuf>, path, reloadable, default_is("the system's CAs"),
+            example("/etc/mailrook/s3-ca.pem");
+    }
 }
 
 impl BackupConfig {
@@ -98,42 +115,17 @@ impl Serialize for DayTime {
 }
 
 pub(super) fn read(section: &TableReader<'_, '_>) -> BackupConfig {
-    let days = |n: u64| TimeSpan(Duration::from_secs(n * 86_400));
-    let keep = |name, default| section.get_or(name, default, value::number(0, 10_000));
-    let backup = BackupConfig {
-        to: section.get("to", target),
-        recipients: section.get_or("recipients", Vec::new(), value::string_list(recipient)),
-        every: section.get_or("every", days(1), value::span("15m", "7d")),
-        at: section.get_or(
-            "at",
-            DayTime(Duration::from_secs(3_600)),
-            value::parsed_string(DayTime::parse),
-        ),
-        keep: section.get_or("keep", days(14), value::span("1d", "36500d")),
-        keep_daily: keep("keep_daily", 30),
-        keep_weekly: keep("keep_weekly", 12),
-        keep_monthly: keep("keep_monthly", 12),
-        verify_every: section.get_or("verify_every", days(30), value::span("0s", "3650d")),
-        rate_max: section.get_or("rate_max", ByteSize(0), |text| {
-            // Unlike other rates, this key has always accepted "10Mb", as megabytes.
-            value::rate("0B", "1TB")(text)
-                .or_else(|error| value::size("0B", "1TB")(text).map_err(|_| error))
-        }),
-        s3_endpoint: section.get("s3_endpoint", value::parsed_string(endpoint)),
-        s3_region: section.get_or(
-            "s3_region",
-            BackupConfig::DEFAULT_S3_REGION.to_owned(),
-            value::single_line,
-        ),
-        s3_access_key: section.get("s3_access_key", value::single_line),
-        s3_secret_key_file: section.get("s3_secret_key_file", value::path),
-        s3_instance_role: section.get_or("s3_instance_role", false, value::boolean),
-        s3_virtual_hosted: section.get_or("s3_virtual_hosted", false, value::boolean),
-        s3_ca_file: section.get("s3_ca_file", value::path),
-    };
-    section.report_unknown_keys();
+    let backup = BackupConfig::read(section);
     check(&backup, section);
     backup
+}
+
+/// Reads a rate. Unlike other rates, it accepts "10Mb", as megabytes.
+fn rate_or_size(min: &'static str, max: &'static str) -> Bounded<ByteSize> {
+    let (rate, size) = (value::rate(min, max), value::size(min, max));
+    Bounded::new(format!("{min} to {max}"), move |text| {
+        (rate.parse(text)).or_else(|error| size.parse(text).map_err(|_| error))
+    })
 }
 
 fn check(backup: &BackupConfig, section: &TableReader<'_, '_>) {
@@ -198,7 +190,7 @@ fn target(value: &TomlValue<'_, '_>) -> Result<String, String> {
              its mount point, or use \"s3://BUCKET/PREFIX\""
         ));
     }
-    Ok(value::path(value)?.display().to_string())
+    Ok(path(value)?.display().to_string())
 }
 
 /// Checks the syntax of an age recipient. The checksum is verified when the key is used.

@@ -12,23 +12,35 @@ use mailrook_dns::{
 };
 use serde::{Serialize, Serializer};
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    reader::TableReader,
+    value::{choice, path, string_list},
+};
 
 /// Port of DNS servers (RFC 1035 §4.2).
 const PORT: u16 = 53;
 
-/// Settings of the DNS resolver.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DnsConfig {
-    /// Name servers to query; if empty, the system's are used.
-    pub servers: Vec<DnsServerAddress>,
-    /// DNSSEC validation mode.
-    pub dnssec: DnssecMode,
-    /// File with keys that replace the root trust anchor.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trust_anchor: Option<PathBuf>,
-    /// Zones exempt from validation, including their subdomains.
-    pub insecure_zones: Vec<DnsName>,
+settings! {
+    /// DNS resolver.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct DnsConfig for Plain("dns") {
+        /// DNS servers, such as `["192.0.2.53", "[2001:db8::53]:5353"]`. A resolver on this host is
+        /// recommended. If a server fails or does not respond, the next one is tried.
+        servers: Vec<DnsServerAddress> = [], string_list(DnsServerAddress::parse),
+            default_is("those in `/etc/resolv.conf`, reloaded when it changes");
+        /// DNSSEC validation; `"auto"` validates if the servers return signatures. DANE requires
+        /// validation.
+        dnssec: DnssecMode = "auto", choice(DNSSEC_MODES);
+        /// File of DNSKEY records that replace the root trust anchor, for a private DNS hierarchy.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        trust_anchor: Option<PathBuf>, path, default_is("the root zone's keys"),
+            example("/etc/mailrook/trust-anchor");
+        /// Up to 64 zones that are [not validated](outgoing.md#internal-names), including their
+        /// subdomains, such as `["corp.lan"]`. Use this for internal zones or a partner's broken
+        /// zone.
+        insecure_zones: Vec<DnsName> = [], string_list(zone);
+    }
 }
 
 /// Address of a DNS server, used for both UDP and TCP.
@@ -106,23 +118,14 @@ impl Serialize for DnsServerAddress {
     }
 }
 
+const DNSSEC_MODES: &[(&str, DnssecMode)] = &[
+    ("auto", DnssecMode::Auto),
+    ("on", DnssecMode::On),
+    ("off", DnssecMode::Off),
+];
+
 pub(super) fn read(section: &TableReader<'_, '_>) -> DnsConfig {
-    let modes = &[
-        ("auto", DnssecMode::Auto),
-        ("on", DnssecMode::On),
-        ("off", DnssecMode::Off),
-    ];
-    let dns = DnsConfig {
-        servers: section.get_or(
-            "servers",
-            Vec::new(),
-            value::string_list(DnsServerAddress::parse),
-        ),
-        dnssec: section.get_or("dnssec", DnssecMode::Auto, value::choice(modes)),
-        trust_anchor: section.get("trust_anchor", value::path),
-        insecure_zones: section.get_or("insecure_zones", Vec::new(), value::string_list(zone)),
-    };
-    section.report_unknown_keys();
+    let dns = DnsConfig::read(section);
     if dns.dnssec == DnssecMode::Off && dns.trust_anchor.is_some() {
         let text = "dns.trust_anchor has no effect with dnssec = \"off\"; remove one of them";
         section.reader.report(section.line_of("trust_anchor"), text);

@@ -1,16 +1,17 @@
 //! Table `[filter]`: the spam filter for inbound mail.
 
-use std::{collections::BTreeMap, fmt, net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
 
 use mailrook_dns::DnsName;
-use mailrook_net::IpNetwork;
 use serde::{Serialize, Serializer};
 use toml::de::DeValue;
 
 use super::{
     NetworkSetting,
-    reader::{TableReader, TomlValue},
-    value::{self, TimeSpan},
+    connections::networks,
+    declaration::settings,
+    reader::TableReader,
+    value::{Bounded, TimeSpan, boolean, choice, parsed_string, span, string_list},
 };
 
 /// Maximum number of DNS lists. All are queried concurrently for each message.
@@ -19,38 +20,74 @@ const LISTS_MAX: usize = 16;
 /// Maximum score, in tenths of a point: twenty times the default spam threshold.
 const POINTS_MAX: i32 = 1_000;
 
-/// Settings of the spam filter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SpamFilterConfig {
-    /// Enables the filter.
-    pub enabled: bool,
-    /// Networks whose mail bypasses the filter.
-    pub trusted: Vec<NetworkSetting>,
-    /// Score at which a message is filed into Junk.
-    pub spam_threshold: SpamScoreConfig,
-    /// Score at which a message is rejected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reject_threshold: Option<SpamScoreConfig>,
-    /// Forwards spam through aliases with remote targets.
-    pub forward_spam: bool,
-    /// Handling of mail that fails DMARC.
-    pub dmarc: DmarcEnforcementConfig,
-    /// Domains of trusted forwarders.
-    pub forwarders: Vec<DnsName>,
-    /// Selects which mail is greylisted.
-    pub greylist: GreylistScopeConfig,
-    /// Minimum delay before a greylisted message is accepted.
-    pub greylist_delay: TimeSpan,
-    /// Window within which a greylisted message must be retried.
-    pub greylist_retry_within: TimeSpan,
-    /// Time for which a sender stays allowlisted after a successful retry.
-    pub greylist_keep: TimeSpan,
-    /// Handling of early talkers: SMTP clients that send commands before the server has replied.
-    pub early_talkers: EarlyTalkerConfig,
-    /// Delay of the SMTP greeting for suspicious clients.
-    pub greeting_pause: TimeSpan,
-    /// DNS blocklists and allowlists.
-    pub list: Vec<DnsListConfig>,
+settings! {
+    /// [Spam filter](filtering.md) for inbound mail. Each rule that matches adds points to the
+    /// message's score and is listed in the X-Spam-Status header.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct SpamFilterConfig for Plain("filter") {
+        /// Enables the built-in filter. If `false`, only the `[[hook]]` filters run.
+        enabled: bool = true, boolean, agree(Front);
+        /// Networks whose mail bypasses the filter, such as your own servers or a gateway MTA.
+        trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front);
+        /// Score at which a message is filed into Junk.
+        spam_threshold: SpamScoreConfig = 5.0, parse_score(1), agree(Front);
+        /// Score at which a message is rejected; at least `spam_threshold`. Without it, no message
+        /// is rejected for its score.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reject_threshold: Option<SpamScoreConfig>, parse_score(1), agree(Front), example(15.0);
+        /// Forwards spam, marked as such, to the remote targets of aliases. If `false`, the message
+        /// is rejected for all its recipients, because forwarding spam damages this server's
+        /// reputation with the remote hosts.
+        forward_spam: bool = false, boolean, agree(Front);
+        /// Handling of mail that fails DMARC: `"honour"` files it into Junk under `p=reject` or
+        /// `p=quarantine`; `"refuse"` rejects it under `p=reject`, which also affects most mailing
+        /// list traffic; `"score"` only adds to its score.
+        dmarc: DmarcEnforcementConfig = "honour", choice(DISOWNED), agree(Front);
+        /// Domains of trusted forwarders, whose mail would otherwise fail DMARC: the mailing lists
+        /// and forwarding services of your users.
+        forwarders: Vec<DnsName> = [], string_list(domain), agree(Front);
+        /// Mail to greylist. `"suspicious"` means a score of at least 2, unless the domain has a
+        /// good reputation; `"all"` means every unknown sender.
+        greylist: GreylistScopeConfig = "suspicious", choice(GREYLISTED), agree(Front);
+        /// Minimum time for which greylisted mail is deferred.
+        greylist_delay: TimeSpan = "5m", span("1s", "1h"), agree(Front);
+        /// Time within which a greylisted sender must retry.
+        greylist_retry_within: TimeSpan = "2d", span("2h", "7d"), agree(Front);
+        /// Time for which a sender that passed greylisting stays exempt.
+        greylist_keep: TimeSpan = "36d", span("1d", "365d"), agree(Front);
+        /// Handling of clients that send data before the greeting, or before the reply to HELO or
+        /// EHLO: `"refuse"` disconnects them, `"score"` adds to their score.
+        early_talkers: EarlyTalkerConfig = "refuse", choice(EARLY), agree(Front);
+        // The server waits 30 seconds for the filter at this step.
+        /// Delay of the SMTP greeting for suspicious clients.
+        greeting_pause: TimeSpan = "5s", span("0s", "20s"), agree(Front);
+    }
+    tables {
+        /// DNS blocklists and allowlists.
+        list: Vec<DnsListConfig> = read_lists;
+    }
+}
+
+settings! {
+    /// DNS blocklists and allowlists (DNSBL, DNSWL). Check their terms of use: most refuse queries
+    /// from public resolvers.
+    pub(super) struct DnsListKeys for Array("filter.list") {
+        /// DNS zone of the list, such as `"zen.spamhaus.org"`.
+        zone: Option<DnsName>, parsed_string(domain), required, agree(Front),
+            shown("zen.spamhaus.org");
+        /// Type of list: `"address"` looks up the client's IP address, `"domain"` each domain that
+        /// appears in the message.
+        of: DnsListSubjectConfig = "address", choice(LISTED), agree(Front);
+        /// Score added if the client or domain is listed, such as `3.0`; negative for an allowlist.
+        /// Required unless `codes` is set.
+        points: Option<SpamScoreConfig>, parse_score(-POINTS_MAX), agree(Front), shown(3.0);
+        /// Scores of individual return codes, such as `["127.0.0.10=0.5"]`. Without `points`, other
+        /// codes score 0.
+        codes: Option<Vec<(Ipv4Addr, SpamScoreConfig)>>, string_list(parse_return_code),
+            agree(Front), shown(["127.0.0.10=0.5", "127.0.0.11=0.5"]);
+        /// Rejects listed clients before the SMTP greeting; only for lists of IP addresses.
+        refuse: bool = false, boolean, agree(Front);
+    }
 }
 
 /// Spam score in tenths of a point.
@@ -132,70 +169,30 @@ pub enum DnsListSubjectConfig {
     Domain,
 }
 
-const fn minutes(n: u64) -> TimeSpan {
-    TimeSpan(Duration::from_secs(60 * n))
-}
+const DISOWNED: &[(&str, DmarcEnforcementConfig)] = &[
+    ("honour", DmarcEnforcementConfig::Honour),
+    ("refuse", DmarcEnforcementConfig::Refuse),
+    ("score", DmarcEnforcementConfig::Score),
+];
+
+const GREYLISTED: &[(&str, GreylistScopeConfig)] = &[
+    ("never", GreylistScopeConfig::Never),
+    ("suspicious", GreylistScopeConfig::Suspicious),
+    ("all", GreylistScopeConfig::All),
+];
+
+const EARLY: &[(&str, EarlyTalkerConfig)] = &[
+    ("refuse", EarlyTalkerConfig::Refuse),
+    ("score", EarlyTalkerConfig::Score),
+];
+
+const LISTED: &[(&str, DnsListSubjectConfig)] = &[
+    ("address", DnsListSubjectConfig::Address),
+    ("domain", DnsListSubjectConfig::Domain),
+];
 
 pub(super) fn read(section: &TableReader<'_, '_>) -> SpamFilterConfig {
-    const DISOWNED: &[(&str, DmarcEnforcementConfig)] = &[
-        ("honour", DmarcEnforcementConfig::Honour),
-        ("refuse", DmarcEnforcementConfig::Refuse),
-        ("score", DmarcEnforcementConfig::Score),
-    ];
-    const GREYLISTED: &[(&str, GreylistScopeConfig)] = &[
-        ("never", GreylistScopeConfig::Never),
-        ("suspicious", GreylistScopeConfig::Suspicious),
-        ("all", GreylistScopeConfig::All),
-    ];
-    const EARLY: &[(&str, EarlyTalkerConfig)] = &[
-        ("refuse", EarlyTalkerConfig::Refuse),
-        ("score", EarlyTalkerConfig::Score),
-    ];
-    const DAY: u64 = 24 * 60;
-    let trusted = IpNetwork::loopback().map(NetworkSetting).to_vec();
-    let network = |text: &str| value::network(text).map(NetworkSetting);
-    let filter = SpamFilterConfig {
-        enabled: section.get_or("enabled", true, value::boolean),
-        trusted: section.get_or("trusted", trusted, value::string_list(network)),
-        spam_threshold: section.get_or("spam_threshold", SpamScoreConfig(50), parse_score(1)),
-        reject_threshold: section.get("reject_threshold", parse_score(1)),
-        forward_spam: section.get_or("forward_spam", false, value::boolean),
-        dmarc: section.get_or(
-            "dmarc",
-            DmarcEnforcementConfig::Honour,
-            value::choice(DISOWNED),
-        ),
-        forwarders: section.get_or("forwarders", Vec::new(), value::string_list(domain)),
-        greylist: section.get_or(
-            "greylist",
-            GreylistScopeConfig::Suspicious,
-            value::choice(GREYLISTED),
-        ),
-        greylist_delay: section.get_or("greylist_delay", minutes(5), value::span("1s", "1h")),
-        greylist_retry_within: section.get_or(
-            "greylist_retry_within",
-            minutes(2 * DAY),
-            value::span("2h", "7d"),
-        ),
-        greylist_keep: section.get_or(
-            "greylist_keep",
-            minutes(36 * DAY),
-            value::span("1d", "365d"),
-        ),
-        early_talkers: section.get_or(
-            "early_talkers",
-            EarlyTalkerConfig::Refuse,
-            value::choice(EARLY),
-        ),
-        // The server waits 30 seconds for the filter at this step.
-        greeting_pause: section.get_or(
-            "greeting_pause",
-            TimeSpan(Duration::from_secs(5)),
-            value::span("0s", "20s"),
-        ),
-        list: read_lists(section),
-    };
-    section.report_unknown_keys();
+    let filter = SpamFilterConfig::read(section);
     if let Some(refuse) = filter
         .reject_threshold
         .filter(|from| *from < filter.spam_threshold)
@@ -225,16 +222,13 @@ fn read_lists(section: &TableReader<'_, '_>) -> Vec<DnsListConfig> {
 }
 
 fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> {
-    const LISTED: &[(&str, DnsListSubjectConfig)] = &[
-        ("address", DnsListSubjectConfig::Address),
-        ("domain", DnsListSubjectConfig::Domain),
-    ];
-    let zone = entry.get("zone", value::parsed_string(domain));
-    let of = entry.get_or("of", DnsListSubjectConfig::Address, value::choice(LISTED));
-    let counts = entry.get("points", parse_score(-POINTS_MAX));
-    let codes = entry.get("codes", value::string_list(parse_return_code));
-    let refuse = entry.get_or("refuse", false, value::boolean);
-    entry.report_unknown_keys();
+    let DnsListKeys {
+        zone,
+        of,
+        points,
+        codes,
+        refuse,
+    } = DnsListKeys::read(entry);
     let missing = |name: &str, example: &str| {
         let text = format!("filter.list: {name} is missing; for example, {example}");
         entry.reader.report(Some(line), text);
@@ -258,7 +252,7 @@ fn read_list(entry: &TableReader<'_, '_>, line: usize) -> Option<DnsListConfig> 
     Some(DnsListConfig {
         zone: zone?,
         of,
-        points: counts,
+        points,
         codes: codes.into_iter().flatten().collect(),
         refuse,
     })
@@ -295,8 +289,9 @@ fn parse_return_code(text: &str) -> Result<(Ipv4Addr, SpamScoreConfig), String> 
 }
 
 /// Reads a score of at least `min` tenths, written as a number.
-fn parse_score(min: i32) -> impl Fn(&TomlValue<'_, '_>) -> Result<SpamScoreConfig, String> {
-    move |value| {
+fn parse_score(min: i32) -> Bounded<SpamScoreConfig> {
+    let (least, most) = (f64::from(min) / 10.0, f64::from(POINTS_MAX) / 10.0);
+    Bounded::new(format!("{least} to {most}"), move |value| {
         let text = match value.value {
             DeValue::Integer(number) => number.as_str(),
             DeValue::Float(number) => number.as_str(),
@@ -309,10 +304,9 @@ fn parse_score(min: i32) -> impl Fn(&TomlValue<'_, '_>) -> Result<SpamScoreConfi
         };
         let found = parse_tenths(text).filter(|tenths| (min..=POINTS_MAX).contains(tenths));
         found.map(SpamScoreConfig).ok_or_else(|| {
-            let (least, most) = (f64::from(min) / 10.0, f64::from(POINTS_MAX) / 10.0);
             format!("expected a score from {least} to {most}, with at most one decimal place")
         })
-    }
+    })
 }
 
 fn parse_tenths(text: &str) -> Option<i32> {

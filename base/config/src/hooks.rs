@@ -1,16 +1,42 @@
 //! Tables `[[hook]]`: external filters, in the order in which they run.
 
-use std::{fmt, net::Ipv6Addr, path::PathBuf, time::Duration};
+use std::{fmt, net::Ipv6Addr, path::PathBuf};
 
 use serde::{Serialize, Serializer};
 
 use super::{
+    declaration::settings,
     reader::TableReader,
-    value::{self, TimeSpan},
+    value::{TimeSpan, choice, parsed_string, path, single_line, span, string_list},
 };
 
 /// Maximum number of hooks. They run sequentially for each message.
 const HOOKS_MAX: usize = 16;
+
+settings! {
+    /// [External filters](hooks.md), run in order; each sees the changes made by the previous one.
+    pub(super) struct HookKeys for Array("hook") {
+        /// Protocol: `"milter"` is the filter protocol of Postfix and Sendmail; `"rspamd"` uses
+        /// HTTP to rspamd's normal worker.
+        kind: Option<HookProtocolConfig>, choice(KINDS), required, agree(Front), shown("milter");
+        /// Address of the filter: `"HOST:PORT"` or `"unix:PATH"`.
+        address: Option<HookAddressConfig>, parsed_string(HookAddressConfig::parse), required,
+            shown("127.0.0.1:8891");
+        /// Unique name of the filter in logs, header fields and metrics.
+        name: Option<String>, single_line, default_is("the address"), shown("opendkim");
+        /// Mail to filter: from remote hosts (`"inbound"`), from users (`"submission"`), or both.
+        applies_to: Vec<HookMailSource> = ["inbound"], string_list(judged), agree(Front);
+        // The maximum equals the time limit for all filters together. Virus scanners take seconds.
+        /// Timeout for each response. In addition, all filters share a budget of 18 seconds per
+        /// SMTP command and 90 seconds per message.
+        timeout: TimeSpan = "20s", span("100ms", "90s");
+        /// Action if the filter does not respond: `"accept"` passes the message and marks it,
+        /// `"defer"` returns a temporary failure.
+        on_failure: HookFailureConfig = "accept", choice(FAILING), agree(Front);
+        /// File that contains only the password, for rspamd only.
+        password_file: Option<PathBuf>, path, example("/etc/mailrook/rspamd-password");
+    }
+}
 
 /// Settings of a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -154,34 +180,26 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<HookConfig> {
     hooks
 }
 
+const KINDS: &[(&str, HookProtocolConfig)] = &[
+    ("milter", HookProtocolConfig::Milter),
+    ("rspamd", HookProtocolConfig::Rspamd),
+];
+
+const FAILING: &[(&str, HookFailureConfig)] = &[
+    ("accept", HookFailureConfig::Accept),
+    ("defer", HookFailureConfig::Defer),
+];
+
 fn read_hook(entry: &TableReader<'_, '_>, line: usize) -> Option<HookConfig> {
-    const KINDS: &[(&str, HookProtocolConfig)] = &[
-        ("milter", HookProtocolConfig::Milter),
-        ("rspamd", HookProtocolConfig::Rspamd),
-    ];
-    const FAILING: &[(&str, HookFailureConfig)] = &[
-        ("accept", HookFailureConfig::Accept),
-        ("defer", HookFailureConfig::Defer),
-    ];
-    let kind = entry.get("kind", value::choice(KINDS));
-    let address = entry.get("address", value::parsed_string(HookAddressConfig::parse));
-    let name = entry.get("name", value::single_line);
-    let applies_to = entry.get_or(
-        "applies_to",
-        vec![HookMailSource::Inbound],
-        value::string_list(judged),
-    );
-    // The maximum equals the session's time limit for all filters together. Virus scanners take
-    // seconds.
-    let default = TimeSpan(Duration::from_secs(20));
-    let timeout = entry.get_or("timeout", default, value::span("100ms", "90s"));
-    let on_failure = entry.get_or(
-        "on_failure",
-        HookFailureConfig::Accept,
-        value::choice(FAILING),
-    );
-    let password_file = entry.get("password_file", value::path);
-    entry.report_unknown_keys();
+    let HookKeys {
+        kind,
+        address,
+        name,
+        applies_to,
+        timeout,
+        on_failure,
+        password_file,
+    } = HookKeys::read(entry);
     for (name, example) in [("kind", "\"milter\""), ("address", "\"127.0.0.1:8891\"")] {
         if entry.line_of(name).is_none() {
             let text = format!("hook: {name} is missing; for example, {name} = {example}");

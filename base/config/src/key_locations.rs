@@ -1,75 +1,48 @@
-//! Maps each key to its tables. The map is built from the example configuration, so it also covers
-//! tables that a file omits.
+//! Finds the tables that declare a key, including those that a file omits.
 
-use std::{cmp::Reverse, sync::LazyLock};
+use std::cmp::Reverse;
 
-use super::EXAMPLE;
-
-/// Key and its table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct KeyLocation {
-    /// Header of the table, `[smtp]` or `[[hook]]`; empty for the keys before the first table.
-    header: &'static str,
-    key: &'static str,
-}
-
-impl KeyLocation {
-    /// Name of the table, `outgoing.route`.
-    fn table(&self) -> &'static str {
-        self.header.trim_matches(['[', ']'])
-    }
-}
-
-/// Locations of all keys. Built once, because an unrelated TOML file can cause thousands of
-/// lookups.
-static KEY_LOCATIONS: LazyLock<Vec<KeyLocation>> = LazyLock::new(read);
-
-fn read() -> Vec<KeyLocation> {
-    let mut header = "";
-    let locations = EXAMPLE.lines().filter_map(|line| {
-        let line = line.trim_start_matches(['#', ' ']);
-        if line.starts_with('[') && line.ends_with(']') {
-            header = line;
-            return None;
-        }
-        let (key, _) = line.split_once(" = ")?;
-        let is_key = !key.is_empty()
-            && key
-                .bytes()
-                .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-        is_key.then_some(KeyLocation { header, key })
-    });
-    locations.collect()
-}
+use super::{SettingTable, TableKind};
 
 /// True if the key exists in any table or at the top level.
 pub fn is_known(key: &str) -> bool {
-    KEY_LOCATIONS
-        .iter()
-        .any(|location| location.key == key || location.table() == key)
+    let mut tables = SettingTable::all().iter();
+    tables.any(|table| table.name == key || declares(table, key))
+}
+
+/// True for the name of a key, such as `smtp.recipients_max`, or of an array of tables.
+pub fn is_setting(name: &str) -> bool {
+    let (parent, key) = name.rsplit_once('.').unwrap_or_default();
+    SettingTable::all().iter().any(|table| {
+        (table.kind == TableKind::Array && table.name == name)
+            || (table.name == parent && declares(table, key))
+    })
 }
 
 /// Describes the closest tables, other than `table`, in which the key is valid.
 pub fn describe_location(key: &str, table: &str) -> Option<String> {
-    let shared = |location: &KeyLocation| {
-        let both = location.table().split('.').zip(table.split('.'));
+    let shared = |other: &SettingTable| {
+        let both = other.name.split('.').zip(table.split('.'));
         both.take_while(|(one, other)| one == other).count()
     };
-    let mut found: Vec<KeyLocation> = KEY_LOCATIONS
+    let mut found: Vec<&SettingTable> = SettingTable::all()
         .iter()
-        .copied()
-        .filter(|location| location.key == key && location.table() != table)
+        .filter(|other| declares(other, key) && other.name != table)
         .collect();
-    found.sort_by_key(|location| Reverse(shared(location)));
+    found.sort_by_key(|other| Reverse(shared(other)));
     let nearest = shared(found.first()?);
-    let words = found.iter().filter(|location| shared(location) == nearest);
+    let words = found.iter().filter(|other| shared(other) == nearest);
     let words: Vec<String> = words
-        .map(|location| match location.header {
+        .map(|other| match other.name {
             "" => "before the first table".to_owned(),
-            header => format!("in {header}"),
+            _ => format!("in {}", other.header()),
         })
         .collect();
     Some(words.join(" or "))
+}
+
+fn declares(table: &SettingTable, key: &str) -> bool {
+    table.settings.iter().any(|setting| setting.key == key)
 }
 
 #[cfg(test)]

@@ -1,75 +1,111 @@
 //! Table `[ldap]`: accounts, groups and passwords from an LDAP server or Active Directory.
 
-use std::{fmt, net::IpAddr, path::PathBuf, time::Duration};
+use std::{fmt, net::IpAddr, path::PathBuf};
 
 use mailrook_types::Domain;
 use serde::{Serialize, Serializer};
 
 use super::{
-    minutes,
+    declaration::settings,
     reader::{TableReader, TomlValue},
-    value::{self, TimeSpan},
+    value::{self, TimeSpan, choice, number, parsed_string, path, single_line, span},
 };
 
 /// Maximum length of a search filter: room for a few dozen group DNs.
 const FILTER_BYTES_MAX: usize = 4_096;
 
-/// LDAP settings, with the preset's defaults filled in.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LdapConfig {
-    /// Servers with the same data, in order of preference; at least one.
-    pub urls: Vec<LdapUrl>,
-    /// Kind of server.
-    pub preset: LdapPreset,
-    /// Name of the service account: a DN, or for Active Directory also `user@domain`.
-    pub bind_dn: String,
-    /// File with the service account's password.
-    pub bind_password_file: PathBuf,
-    /// Subtree with the users.
-    pub base_dn: String,
-    /// Subtree with the groups.
-    pub group_base_dn: String,
-    /// CA certificates for the servers, replacing the system trust store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ca_file: Option<PathBuf>,
-    /// Timeout for a password check on one server.
-    pub timeout: TimeSpan,
-    /// Interval between syncs.
-    pub sync_interval: TimeSpan,
-    /// Largest share of the synced accounts that one sync may disable.
-    pub disable_percent_max: u64,
-    /// Domain for groups without an address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group_domain: Option<Domain>,
-    /// Time for which an accepted password is trusted without asking a server.
-    pub password_cache_lifetime: TimeSpan,
-    /// Time for which the last accepted password stays valid while no LDAP server responds.
-    pub outage_password_lifetime: TimeSpan,
-    /// Maximum number of consecutive failed binds that the cluster makes for one account; 0 for no
-    /// limit.
-    pub failed_binds_max: u64,
-    /// Time after which the LDAP server resets its count of failed binds.
-    pub failed_binds_window: TimeSpan,
-    /// Filter that selects users.
-    pub user_filter: String,
-    /// Filter that selects groups; empty if no groups are read.
-    pub group_filter: String,
-    /// Filter that selects disabled users, in addition to the preset's flags; may be empty.
-    pub disabled_filter: String,
-    /// Attribute with the ID that survives renames.
-    pub id_attribute: String,
-    /// Attributes with login names.
-    pub login_attributes: Vec<String>,
-    /// Attribute with the primary address.
-    pub address_attribute: String,
-    /// Attributes with secondary addresses.
-    pub alias_attributes: Vec<String>,
-    /// Attributes with the display name; the first one present is used.
-    pub name_attributes: Vec<String>,
-    /// Attribute with the storage quota; may be empty.
-    pub quota_attribute: String,
-    /// Attributes with the members of a group, as DNs or login names.
-    pub member_attributes: Vec<String>,
+settings! {
+    /// Accounts, groups and passwords from an [LDAP](ldap.md) server or Active Directory. Disabled
+    /// unless this table is present.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct LdapConfig for Optional("ldap") {
+        /// Servers with the same data, in order of preference, as `ldaps://HOST[:PORT]` or
+        /// `ldap://HOST[:PORT]`. The latter uses StartTLS, except on loopback without `ca_file`.
+        urls: Vec<LdapUrl>, urls, required,
+            shown(["ldaps://ldap1.example.org", "ldaps://ldap2.example.org"]);
+        /// Kind of server, which sets the defaults of the filters and attributes. The example
+        /// configuration has those of `"openldap"`; `mailrook config show` prints yours.
+        preset: LdapPreset = "openldap", choice(PRESETS), required, agree(Clients);
+        /// Service account that reads users and groups: a DN, or for Active Directory also
+        /// `user@domain`.
+        bind_dn: String, single_line, required, shown("cn=mailrook,dc=example,dc=org");
+        /// File that contains only the service account's password; spaces are part of it. The file
+        /// is read for each new connection, so a new password needs no restart; while the file is
+        /// unreadable, the previous password is used.
+        bind_password_file: PathBuf, path, required, shown("/etc/mailrook/ldap-password");
+        /// Subtree with the users.
+        base_dn: String, dn, required, agree(Clients), shown("dc=example,dc=org");
+        /// Subtree with the groups.
+        group_base_dn: String, dn, agree(Clients), default_is("`base_dn`"),
+            shown("dc=example,dc=org") => |_| base_dn.clone();
+        /// PEM file of CA certificates for verifying the servers, replacing the system trust store.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ca_file: Option<PathBuf>, path, default_is("the system's CAs"),
+            example("/etc/mailrook/ldap-ca.pem");
+        /// Time that a server has to check a password before the next server is tried. During a
+        /// sync, the timeout for each page of results is 12 times as long.
+        timeout: TimeSpan = "5s", span("1s", "1m");
+        /// Interval between syncs.
+        sync_interval: TimeSpan = "10m", span("1s", "1d"), agree(Clients);
+        /// A sync [stops](ldap.md#protection-against-mistakes) and reports it if it would disable
+        /// more than this percentage of the synced accounts, or empty or remove more than this
+        /// percentage of the groups or aliases. `100` turns the check off.
+        disable_percent_max: u64 = 10, number(0, 100), agree(Clients);
+        /// Domain used to form an address for groups that have none in LDAP. Without it, such
+        /// groups get no address.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        group_domain: Option<Domain>, parsed_string(value::hostname), agree(Clients),
+            example("groups.example.org");
+        /// Time for which an accepted password is trusted without asking a server.
+        password_cache_lifetime: TimeSpan = "5m", span("0s", "1d"), agree(Clients);
+        // Covers a long weekend, plus a few days since the user's last login.
+        /// Time for which the last accepted password works while no server answers. `"0s"` disables
+        /// this [fallback](ldap-logins.md#outages).
+        outage_password_lifetime: TimeSpan = "7d", span("0s", "90d"), agree(Clients);
+        /// Protection against [lockouts](ldap-logins.md): maximum number of consecutive wrong
+        /// passwords that the cluster sends to LDAP for one account; `0` for no limit. Keep it at
+        /// least two below the server's lockout threshold.
+        failed_binds_max: u64 = 4, number(0, 1_000), agree(Clients);
+        /// Time after which the LDAP server resets its count of wrong passwords.
+        failed_binds_window: TimeSpan = "30m", span("1s", "1d"), agree(Clients);
+        /// Filter that selects all users, without variables such as `%u`.
+        user_filter: String, parsed_string(search_filter), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().user_filter))
+            => |_| preset.defaults().user_filter.to_owned();
+        /// Filter that selects all groups, without variables. If it is empty, no groups are read.
+        group_filter: String, parsed_string(optional_filter), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().group_filter))
+            => |_| preset.defaults().group_filter.to_owned();
+        /// Filter that selects disabled users, in addition to those that the server marks as
+        /// disabled or expired. If the server cannot evaluate the filter, the sync reports the
+        /// problem and enables no account.
+        disabled_filter: String = "", parsed_string(optional_filter), agree(Clients);
+        /// Attribute that identifies an entry across renames. Changing it later disconnects all
+        /// accounts from their entries.
+        id_attribute: String, parsed_string(attribute), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().id))
+            => |_| preset.defaults().id.to_owned();
+        /// Attributes with names that users may log in with, in addition to their address.
+        login_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().logins))
+            => |_| strings(preset.defaults().logins);
+        /// Attribute with the primary address; additional values become aliases.
+        address_attribute: String = "mail", parsed_string(attribute), agree(Clients);
+        /// Attributes with aliases.
+        alias_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().aliases))
+            => |_| strings(preset.defaults().aliases);
+        /// Attributes with the display name; the first one present is used.
+        name_attributes: Vec<String> = ["displayName", "cn"], one_or_more(attribute),
+            agree(Clients);
+        /// Attribute with the storage quota, in bytes or with a unit, such as `5G`; a value of `0`
+        /// sets no quota.
+        quota_attribute: String = "", optional_attribute, agree(Clients);
+        /// Attributes with the members of a group, as DNs or login names.
+        member_attributes: Vec<String>, one_or_more(attribute), agree(Clients),
+            default_is("by preset"), shown((LdapPreset::OpenLdap.defaults().members))
+            => |_| strings(preset.defaults().members);
+    }
 }
 
 /// Kind of LDAP server, which sets the default filters and attributes.
@@ -243,54 +279,14 @@ impl Serialize for LdapPreset {
 
 /// Reads the table and reports errors. Returns `None` if the table is absent or incomplete.
 pub(super) fn read(section: &TableReader<'_, '_>) -> Option<LdapConfig> {
-    let preset = section.get("preset", value::choice(PRESETS));
-    let defaults = preset.unwrap_or(LdapPreset::OpenLdap).defaults();
-    let filter = |key, default: &str, parse: fn(&str) -> Result<String, String>| {
-        section.get_or(key, default.to_owned(), value::parsed_string(parse))
-    };
-    let one = |key, default: &str| {
-        section.get_or(key, default.to_owned(), value::parsed_string(attribute))
-    };
-    let many = |key, default: &[&str]| {
-        let default = default.iter().map(|name| (*name).to_owned()).collect();
-        section.get_or(key, default, one_or_more(attribute))
-    };
-    let span = |key, default, min, max| section.get_or(key, default, value::span(min, max));
-    let base_dn = section.get("base_dn", dn).unwrap_or_default();
     // A missing required key gets a placeholder, so that the other keys are still validated.
-    let config = LdapConfig {
-        urls: section.get("urls", urls).unwrap_or_default(),
-        preset: preset.unwrap_or(LdapPreset::OpenLdap),
-        bind_dn: section.get_or("bind_dn", String::new(), value::single_line),
-        bind_password_file: section.get_or("bind_password_file", PathBuf::new(), value::path),
-        group_base_dn: section.get_or("group_base_dn", base_dn.clone(), dn),
-        base_dn,
-        ca_file: section.get("ca_file", value::path),
-        timeout: span("timeout", TimeSpan(Duration::from_secs(5)), "1s", "1m"),
-        sync_interval: span("sync_interval", minutes(10), "1s", "1d"),
-        disable_percent_max: section.get_or("disable_percent_max", 10, value::number(0, 100)),
-        group_domain: section.get("group_domain", value::parsed_string(value::hostname)),
-        password_cache_lifetime: span("password_cache_lifetime", minutes(5), "0s", "1d"),
-        outage_password_lifetime: span("outage_password_lifetime", WEEK, "0s", "90d"),
-        failed_binds_max: section.get_or("failed_binds_max", 4, value::number(0, 1_000)),
-        failed_binds_window: span("failed_binds_window", minutes(30), "1s", "1d"),
-        user_filter: filter("user_filter", defaults.user_filter, search_filter),
-        group_filter: filter("group_filter", defaults.group_filter, optional_filter),
-        disabled_filter: filter("disabled_filter", "", optional_filter),
-        id_attribute: one("id_attribute", defaults.id),
-        login_attributes: many("login_attributes", defaults.logins),
-        address_attribute: one("address_attribute", "mail"),
-        alias_attributes: many("alias_attributes", defaults.aliases),
-        name_attributes: many("name_attributes", &["displayName", "cn"]),
-        quota_attribute: section.get_or("quota_attribute", String::new(), optional_attribute),
-        member_attributes: many("member_attributes", defaults.members),
-    };
-    section.report_unknown_keys();
+    let config = LdapConfig::read(section);
     (section.exists() && has_required_keys(section)).then_some(config)
 }
 
-/// One week: covers a long weekend, plus a few days since the user's last login.
-const WEEK: TimeSpan = minutes(7 * 24 * 60);
+fn strings(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
 
 /// Reports each missing key. An invalid value has already been reported.
 fn has_required_keys(section: &TableReader<'_, '_>) -> bool {
@@ -351,7 +347,7 @@ fn urls(value: &TomlValue<'_, '_>) -> Result<Vec<LdapUrl>, String> {
 }
 
 fn dn(value: &TomlValue<'_, '_>) -> Result<String, String> {
-    let text = value::single_line(value)?;
+    let text = single_line(value)?;
     match text.split_once('=') {
         Some((name, _)) if attribute(name).is_ok() => Ok(text.trim().to_owned()),
         _ => Err(format!(

@@ -1,6 +1,8 @@
 //! Configuration: one strictly validated TOML file. [`EXAMPLE`] lists all keys with their defaults,
-//! and `mailrook config example` prints it; a test keeps it complete.
+//! and `mailrook config example` prints it.
 //!
+//! - `declaration` defines how a setting is declared, once, in the file of its table; `documents`
+//!   generates the example and the reference from the declarations.
 //! - `reader` walks the document and reports each unknown key with its line and the closest valid
 //!   name; `syntax_errors` and `key_locations` build the messages.
 //! - `value` parses sizes, durations and addresses.
@@ -14,6 +16,7 @@ mod admin;
 mod backup;
 mod checks;
 mod connections;
+mod declaration;
 mod dns;
 mod filter;
 mod former_keys;
@@ -40,7 +43,6 @@ mod web;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use mailrook_net::CertificateFiles;
@@ -52,6 +54,8 @@ pub use acme::AcmeConfig;
 pub use admin::{AdminConfig, AdminSocketConfig};
 pub use backup::{BackupConfig, DayTime};
 pub use connections::{ConnectionsConfig, LoginConfig, NetworkSetting};
+pub use declaration::{AgreementScope, Setting, SettingTable, TableKind, TakesEffect};
+use declaration::{Declared, settings};
 pub use dns::{DnsConfig, DnsServerAddress, DnssecMode};
 pub use filter::{
     DmarcEnforcementConfig, DnsListConfig, DnsListSubjectConfig, EarlyTalkerConfig,
@@ -169,6 +173,34 @@ pub struct Config {
     pub admin: AdminConfig,
 }
 
+settings! {
+    /// Mailrook configuration. Commented-out settings show the default or an example; usually only
+    /// `hostname` and a certificate need to be set. `mailrook config check FILE` validates a file,
+    /// and `mailrook config show` prints the effective settings. Apply changes with `mailrook
+    /// reload` (or SIGHUP). Settings marked "restart" require `mailrook config check && systemctl
+    /// restart mailrook` instead. Check first: the server does not start with an invalid file.
+    ///
+    /// Sizes: `"64KB"` is 64,000 bytes, `"64KiB"` is 65,536. Durations: `"30s"`, `"5m"`, `"1h30m"`,
+    /// `"7d"`. Relative paths are resolved against this file's directory. Listen addresses:
+    /// `"*:25"` (all interfaces, IPv4 and IPv6), `"192.0.2.1:25"`, `"[2001:db8::1]:25"`,
+    /// `"unix:/run/mailrook/lmtp.sock"`, `"systemd:NAME"` (a socket unit's `FileDescriptorName=`).
+    struct TopLevelKeys for Plain("") {
+        /// Fully qualified domain name of this server, used in greetings and as the HELO name.
+        hostname: Option<Domain>, value::parsed_string(value::hostname),
+            default_is("the system's hostname, if fully qualified"), shown("mail.example.org");
+        /// The [data directory](data.md).
+        data_dir: PathBuf = (DEFAULT_DATA_DIR), value::path;
+        /// User to switch to after binding the ports, when started as root. Without it, the server
+        /// refuses to run as root.
+        user: Option<String>, value::string, shown("mailrook");
+        /// [Roles](cluster.md#nodes-without-a-store) of this node: `"front"` accepts mail (SMTP,
+        /// submission, LMTP), `"proxy"` serves mail clients (IMAP, POP3, ManageSieve), `"store"`
+        /// holds replicas. A node without `"store"` must join a cluster that has store nodes.
+        roles: Option<Vec<NodeRole>>, value::roles, shown((NodeRole::ALL.map(NodeRole::name))),
+            default_is("all three; on a witness, `[\"store\"]`");
+    }
+}
+
 /// Failure to load the configuration.
 #[derive(Debug, Error)]
 pub enum ConfigError {
@@ -235,6 +267,39 @@ impl Config {
         checks::warnings(self)
     }
 
+    /// Copies the reloadable settings from `new`, except the certificates, which apply only if the
+    /// listeners use TLS before and after. The keys of `[oauth]`, `[[hook]]`, `[[filter.list]]` and
+    /// `[[outgoing.route]]` cannot be declared reloadable.
+    pub fn reload(&mut self, new: &Config) {
+        if let (Some(acme), Some(new)) = (&mut self.acme, &new.acme) {
+            acme.reload(new);
+        }
+        if let (Some(ldap), Some(new)) = (&mut self.ldap, &new.ldap) {
+            ldap.reload(new);
+        }
+        self.listen.reload(&new.listen);
+        self.smtp.reload(&new.smtp);
+        self.submission.reload(&new.submission);
+        self.filter.reload(&new.filter);
+        self.sieve.reload(&new.sieve);
+        self.outgoing.reload(&new.outgoing);
+        self.dns.reload(&new.dns);
+        self.reports.reload(&new.reports);
+        self.local.reload(&new.local);
+        self.imap.reload(&new.imap);
+        self.pop3.reload(&new.pop3);
+        self.login.reload(&new.login);
+        self.web.reload(&new.web);
+        self.connections.reload(&new.connections);
+        self.store.reload(&new.store);
+        self.cluster.reload(&new.cluster);
+        self.backup.reload(&new.backup);
+        self.log.reload(&new.log);
+        self.admin.reload(&new.admin);
+        self.rewrite.clone_from(&new.rewrite);
+        self.relay.clone_from(&new.relay);
+    }
+
     /// True if the node has this role.
     pub fn has_role(&self, role: NodeRole) -> bool {
         self.roles.contains(&role)
@@ -260,56 +325,94 @@ impl Config {
     }
 }
 
+fn declared_tables() -> Vec<SettingTable> {
+    vec![
+        TopLevelKeys::table(),
+        AcmeConfig::table(),
+        CertificateConfig::table(),
+        ListenConfig::table(),
+        SmtpConfig::table(),
+        SubmissionConfig::table(),
+        rewrite::RewriteKeys::table(),
+        RelayConfig::table(),
+        LocalMailConfig::table(),
+        SpamFilterConfig::table(),
+        filter::DnsListKeys::table(),
+        OutgoingConfig::table(),
+        outgoing::RouteKeys::table(),
+        DnsConfig::table(),
+        ReportsConfig::table(),
+        SieveConfig::table(),
+        hooks::HookKeys::table(),
+        ImapConfig::table(),
+        Pop3Config::table(),
+        LoginConfig::table(),
+        LdapConfig::table(),
+        oauth::OauthKeys::table(),
+        WebmailSignOnConfig::table(),
+        ConnectionsConfig::table(),
+        StoreConfig::table(),
+        WebConfig::table(),
+        ClusterConfig::table(),
+        BackupConfig::table(),
+        LogConfig::table(),
+        AdminConfig::table(),
+    ]
+}
+
 fn read(root: &TableReader<'_, '_>) -> Option<Config> {
-    let data_dir = root.get_or("data_dir", PathBuf::from(DEFAULT_DATA_DIR), value::path);
-    let hostname = read_hostname(root);
-    let user = root.get("user", value::string);
-    let roles = root.get("roles", value::roles);
+    let TopLevelKeys {
+        hostname,
+        data_dir,
+        user,
+        roles,
+    } = TopLevelKeys::read(root);
+    let hostname = hostname.or_else(|| system_hostname(root));
     let acme = acme::read(&root.table("acme"));
     let listen = root.table("listen");
     let smtp = root.table("smtp");
     let imap = root.table("imap");
     let login = root.table("login");
     let connections = root.table("connections");
-    let bounds = connections::read(&connections);
+    let bounds = ConnectionsConfig::read(&connections);
     let admin = root.table("admin");
     let cluster = root.table("cluster");
     // A missing host name has been reported; use a placeholder to validate the rest.
     let hostname = hostname.or_else(|| value::hostname("localhost").ok())?;
-    let node = store::read_cluster(&cluster, &hostname);
+    let node = ClusterConfig::read(&cluster, &hostname);
     let roles = roles.unwrap_or_else(|| match node.witness {
         true => vec![NodeRole::Store],
         false => NodeRole::ALL.to_vec(),
     });
     let mut config = Config {
         user,
-        listen: listen::read(&listen, &roles, acme.is_some()),
+        listen: ListenConfig::read(&listen, &roles, acme.is_some()),
         roles,
         tls: listen::read_tls(&root.table("tls")),
         acme,
-        smtp: smtp::read(&smtp, &bounds),
-        submission: submission::read(&root.table("submission")),
+        smtp: SmtpConfig::read(&smtp, &bounds),
+        submission: SubmissionConfig::read(&root.table("submission")),
         filter: filter::read(&root.table("filter")),
-        sieve: sieve::read(&root.table("sieve")),
+        sieve: SieveConfig::read(&root.table("sieve")),
         outgoing: outgoing::read(&root.table("outgoing")),
         dns: dns::read(&root.table("dns")),
-        reports: reports::read(&root.table("reports")),
+        reports: ReportsConfig::read(&root.table("reports")),
         hook: hooks::read(root),
         rewrite: rewrite::read(root),
         relay: relay::read(root),
-        local: relay::read_local(&root.table("local"), &data_dir),
-        imap: mail_access::read_imap(&imap),
-        pop3: mail_access::read_pop3(&root.table("pop3")),
-        login: connections::read_login(&login, &bounds),
+        local: LocalMailConfig::read(&root.table("local"), &data_dir),
+        imap: ImapConfig::read(&imap),
+        pop3: Pop3Config::read(&root.table("pop3")),
+        login: LoginConfig::read(&login, &bounds),
         ldap: ldap::read(&root.table("ldap")),
         oauth: oauth::read(&root.table("oauth")),
-        web: web::read(&root.table("web")),
+        web: WebConfig::read(&root.table("web")),
         connections: bounds,
-        store: store::read(&root.table("store")),
+        store: StoreConfig::read(&root.table("store")),
         cluster: node,
         backup: backup::read(&root.table("backup")),
-        log: log::read(&root.table("log")),
-        admin: admin::read(&admin, &data_dir),
+        log: LogConfig::read(&root.table("log")),
+        admin: AdminConfig::read(&admin, &data_dir),
         hostname,
         data_dir,
     };
@@ -328,11 +431,8 @@ fn read(root: &TableReader<'_, '_>) -> Option<Config> {
     Some(config)
 }
 
-/// Reads `hostname`, falling back to the system's host name if it is fully qualified.
-fn read_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
-    if let Some(name) = root.get("hostname", value::parsed_string(value::hostname)) {
-        return Some(name);
-    }
+/// Returns the system's host name if `hostname` is not set and that name is fully qualified.
+fn system_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
     if root.line_of("hostname").is_some() {
         return None;
     }
@@ -351,10 +451,8 @@ fn read_hostname(root: &TableReader<'_, '_>) -> Option<Domain> {
     own
 }
 
-const fn minutes(n: u64) -> TimeSpan {
-    TimeSpan(Duration::from_secs(60 * n))
-}
-
+#[cfg(test)]
+mod documents;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -7,40 +7,60 @@ use serde::Serialize;
 
 use super::{
     Config,
+    declaration::settings,
     reader::TableReader,
-    value::{self, ListenAddress},
+    value::{ListenAddress, listen_addresses, path},
 };
 
 /// Port of ManageSieve (RFC 5804 §1.8).
 const MANAGESIEVE_PORT: u16 = 4190;
 
-/// Listen addresses per service; an empty list disables the service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ListenConfig {
-    /// Inbound mail from remote hosts.
-    pub smtp: Vec<ListenAddress>,
-    /// Submission with STARTTLS.
-    pub submission: Vec<ListenAddress>,
-    /// Submission with implicit TLS.
-    pub submissions: Vec<ListenAddress>,
-    /// LMTP from a local MTA.
-    pub lmtp: Vec<ListenAddress>,
-    /// IMAP with STARTTLS.
-    pub imap: Vec<ListenAddress>,
-    /// IMAP with implicit TLS.
-    pub imaps: Vec<ListenAddress>,
-    /// POP3 with STLS.
-    pub pop3: Vec<ListenAddress>,
-    /// POP3 with implicit TLS.
-    pub pop3s: Vec<ListenAddress>,
-    /// ManageSieve with STARTTLS.
-    pub managesieve: Vec<ListenAddress>,
-    /// Health checks and metrics.
-    pub http: Vec<ListenAddress>,
-    /// Public HTTPS site, including mail client autoconfiguration and MTA-STS policies.
-    pub https: Vec<ListenAddress>,
-    /// ACME HTTP-01 challenges; browsers are redirected to `https`.
-    pub acme: Vec<ListenAddress>,
+settings! {
+    /// Listen addresses of the services; an empty list disables the service. Services of
+    /// [roles](ports.md) that the node lacks are disabled by default.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct ListenConfig(roles: &[NodeRole], orders_certificates: bool) for Plain("listen") {
+        /// Inbound mail from remote MTAs.
+        smtp: Vec<ListenAddress> = ["*:25"], listen_addresses
+            => |default| if_served("smtp", roles, default);
+        /// Mail submission by users, with STARTTLS.
+        submission: Vec<ListenAddress> = ["*:587"], listen_addresses
+            => |default| if_served("submission", roles, default);
+        /// Mail submission by users, with implicit TLS.
+        submissions: Vec<ListenAddress> = ["*:465"], listen_addresses
+            => |default| if_served("submissions", roles, default);
+        /// LMTP from a local MTA, without authentication or filtering. Never expose it to untrusted
+        /// hosts.
+        lmtp: Vec<ListenAddress> = [], listen_addresses;
+        /// IMAP with STARTTLS.
+        imap: Vec<ListenAddress> = ["*:143"], listen_addresses
+            => |default| if_served("imap", roles, default);
+        /// IMAP with implicit TLS.
+        imaps: Vec<ListenAddress> = ["*:993"], listen_addresses
+            => |default| if_served("imaps", roles, default);
+        /// POP3 with STLS.
+        pop3: Vec<ListenAddress> = ["*:110"], listen_addresses
+            => |default| if_served("pop3", roles, default);
+        /// POP3 with implicit TLS.
+        pop3s: Vec<ListenAddress> = ["*:995"], listen_addresses
+            => |default| if_served("pop3s", roles, default);
+        // The default depends on other tables: see `default_managesieve`.
+        /// [ManageSieve](managesieve.md) with STARTTLS, for mail clients that edit Sieve scripts.
+        /// If another program is listening on `*:4190`, the server starts without ManageSieve.
+        managesieve: Vec<ListenAddress>, listen_addresses, shown(["*:4190"]),
+            default_is("`[\"*:4190\"]`; `[]` if `imap` is changed or `login.plaintext` is set");
+        /// [Health checks and metrics](monitoring.md): `/livez`, `/readyz` and `/metrics`.
+        http: Vec<ListenAddress> = ["127.0.0.1:8025"], listen_addresses
+            => |default| if_served("http", roles, default);
+        // Disabled by default, because many hosts already run a web server.
+        /// Public HTTPS site, usually `["*:443"]`: [webmail](webmail.md), [JMAP](jmap.md), [client
+        /// autoconfiguration](mail-programs.md) and MTA-STS policies.
+        https: Vec<ListenAddress> = [], listen_addresses;
+        /// ACME HTTP-01 challenges, which CAs send to port 80. Browsers are redirected to `https`.
+        acme: Vec<ListenAddress> = [], listen_addresses,
+            default_is("`[]`; `[\"*:80\"]` with `[acme]` and the role `front` or `proxy`")
+            => |_| default_acme(roles, orders_certificates);
+    }
 }
 
 /// Certificates.
@@ -50,13 +70,19 @@ pub struct TlsConfig {
     pub certificate: Vec<CertificateConfig>,
 }
 
-/// Certificate with its key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct CertificateConfig {
-    /// PEM file with the certificate chain, leaf first.
-    pub chain: PathBuf,
-    /// PEM file with the key.
-    pub key: PathBuf,
+settings! {
+    /// Certificate files. Repeat the table for more [certificates](certificates.md); they are
+    /// selected by SNI and take precedence over ACME certificates. The server's user must be able
+    /// to read them, but certbot's directories are accessible to root only.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct CertificateConfig for Array("tls.certificate") {
+        /// PEM file with the certificate and its chain, leaf first.
+        chain: PathBuf, path, required, reloadable,
+            shown("/etc/letsencrypt/live/mail.example.org/fullchain.pem");
+        /// PEM file with the private key, readable by the server's user.
+        key: PathBuf, path, required, reloadable,
+            shown("/etc/letsencrypt/live/mail.example.org/privkey.pem");
+    }
 }
 
 impl ListenConfig {
@@ -85,42 +111,21 @@ impl ListenConfig {
     }
 }
 
-/// Reads the listen addresses. Services of roles that the node lacks are disabled by default.
-pub(super) fn read(
-    section: &TableReader<'_, '_>,
-    roles: &[NodeRole],
-    orders_certificates: bool,
-) -> ListenConfig {
-    let addresses = |name, default: &[ListenAddress]| {
-        let served = NodeRole::for_service(name).is_none_or(|role| roles.contains(&role));
-        let default = if served { default.to_vec() } else { Vec::new() };
-        section.get_or(name, default, value::string_list(ListenAddress::parse))
-    };
-    let any = |port| [ListenAddress::Any(port)];
-    let has_clients = roles.iter().any(|role| *role != NodeRole::Store);
-    // CAs send HTTP-01 challenges only to this port (RFC 8555 §8.3).
-    let acme = match orders_certificates && has_clients {
-        true => any(80).to_vec(),
+/// Returns `default`, or no address if the node lacks the service's role.
+fn if_served(service: &str, roles: &[NodeRole], default: Vec<ListenAddress>) -> Vec<ListenAddress> {
+    match NodeRole::for_service(service).is_none_or(|role| roles.contains(&role)) {
+        true => default,
         false => Vec::new(),
-    };
-    let listen = ListenConfig {
-        smtp: addresses("smtp", &any(25)),
-        submission: addresses("submission", &any(587)),
-        submissions: addresses("submissions", &any(465)),
-        lmtp: addresses("lmtp", &[]),
-        imap: addresses("imap", &any(143)),
-        imaps: addresses("imaps", &any(993)),
-        pop3: addresses("pop3", &any(110)),
-        pop3s: addresses("pop3s", &any(995)),
-        // The default depends on other tables: see `default_managesieve`.
-        managesieve: addresses("managesieve", &[]),
-        http: addresses("http", &[ListenAddress::Tcp(([127, 0, 0, 1], 8025).into())]),
-        // Disabled by default, because many hosts already run a web server.
-        https: addresses("https", &[]),
-        acme: addresses("acme", &acme),
-    };
-    section.report_unknown_keys();
-    listen
+    }
+}
+
+fn default_acme(roles: &[NodeRole], orders_certificates: bool) -> Vec<ListenAddress> {
+    let has_clients = roles.iter().any(|role| *role != NodeRole::Store);
+    match orders_certificates && has_clients {
+        // CAs send HTTP-01 challenges only to this port (RFC 8555 §8.3).
+        true => if_served("acme", roles, vec![ListenAddress::Any(80)]),
+        false => Vec::new(),
+    }
 }
 
 /// Enables ManageSieve if the configuration does not mention it and IMAP is on its default address.
@@ -152,20 +157,15 @@ pub(super) fn default_managesieve(config: &mut Config, section: &TableReader<'_,
 pub(super) fn read_tls(section: &TableReader<'_, '_>) -> TlsConfig {
     let mut certificate = Vec::new();
     for (entry, line) in section.tables("certificate") {
-        let chain = entry.get("chain", value::path);
-        let key = entry.get("key", value::path);
-        entry.report_unknown_keys();
-        match (chain, key) {
-            (Some(chain), Some(key)) => certificate.push(CertificateConfig { chain, key }),
-            _ => {
-                for name in ["chain", "key"] {
-                    if entry.line_of(name).is_none() {
-                        entry
-                            .reader
-                            .report(Some(line), format!("{}: {name} is missing", entry.path));
-                    }
-                }
+        let files = CertificateConfig::read(&entry);
+        for name in ["chain", "key"] {
+            if entry.line_of(name).is_none() {
+                let text = format!("{}: {name} is missing", entry.path);
+                entry.reader.report(Some(line), text);
             }
+        }
+        if !files.chain.as_os_str().is_empty() && !files.key.as_os_str().is_empty() {
+            certificate.push(files);
         }
     }
     section.report_unknown_keys();

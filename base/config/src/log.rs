@@ -2,15 +2,17 @@
 
 use serde::Serialize;
 
-use super::{reader::TableReader, value};
+use super::{declaration::settings, value::choice};
 
-/// Logging settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LogConfig {
-    /// Minimum log level.
-    pub level: LogLevel,
-    /// Format of messages.
-    pub format: LogFormat,
+settings! {
+    /// Logging.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct LogConfig for Plain("log") {
+        /// Minimum severity of logged messages.
+        level: LogLevel = "info", choice(LEVELS), reloadable;
+        /// Format of log messages.
+        format: LogFormat = "text", choice(FORMATS);
+    }
 }
 
 /// Minimum severity of logged messages.
@@ -39,22 +41,12 @@ pub enum LogFormat {
     Json,
 }
 
-pub(super) fn read(section: &TableReader<'_, '_>) -> LogConfig {
-    let levels = &[
-        ("error", LogLevel::Error),
-        ("warn", LogLevel::Warn),
-        ("info", LogLevel::Info),
-        ("debug", LogLevel::Debug),
-        ("trace", LogLevel::Trace),
-    ];
-    let log = LogConfig {
-        level: section.get_or("level", LogLevel::Info, value::choice(levels)),
-        format: section.get_or(
-            "format",
-            LogFormat::Text,
-            value::choice(&[("text", LogFormat::Text), ("json", LogFormat::Json)]),
-        ),
-    };
-    section.report_unknown_keys();
-    log
-}
+const LEVELS: &[(&str, LogLevel)] = &[
+    ("error", LogLevel::Error),
+    ("warn", LogLevel::Warn),
+    ("info", LogLevel::Info),
+    ("debug", LogLevel::Debug),
+    ("trace", LogLevel::Trace),
+];
+
+const FORMATS: &[(&str, LogFormat)] = &[("text", LogFormat::Text), ("json", LogFormat::Json)];

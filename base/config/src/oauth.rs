@@ -1,15 +1,90 @@
 //! Tables `[oauth]` and `[oauth.webmail]`: authentication by an identity provider.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use mailrook_net::HttpUrl;
 use mailrook_types::JwtAlgorithm;
 use serde::Serialize;
 
 use super::{
+    declaration::settings,
     reader::{TableReader, TomlValue},
-    value::{self, TimeSpan},
+    value::{TimeSpan, boolean, number, parsed_string, path, single_line, span, string_list},
 };
+
+settings! {
+    /// Authentication with [tokens](oauth.md) from your identity provider, in addition to
+    /// passwords: OAUTHBEARER and XOAUTH2, over TLS. Disabled unless this table is present.
+    pub(super) struct OauthKeys for Optional("oauth") {
+        /// Issuer, exactly as in the `iss` claim. Clients are referred to its
+        /// `/.well-known/openid-configuration`.
+        issuer: Option<HttpUrl>, parsed_string(issuer), required, agree(Clients),
+            shown("https://id.example.org/realms/mail");
+        /// Accepted audiences (the `aud` claim). Required unless the provider serves only
+        /// `[oauth.webmail]`. With `introspection_url`, `scope` may be set instead.
+        audience: Option<Vec<String>>, string_list(audience), agree(Clients), shown(["mail"]);
+        /// Claim that contains the account's address; tokens without it are refused. Make sure that
+        /// users cannot set it to another user's address.
+        account_claim: String = (EMAIL), single_line, agree(Clients);
+        /// Accepts the `email` claim even if `email_verified` is not true. Enable this only for a
+        /// provider that omits `email_verified` and does not let users choose their address.
+        trust_email: bool = false, boolean, agree(Clients);
+        /// Accepts tokens that look like ID tokens, which are normally refused. Dex needs this,
+        /// because its access tokens are indistinguishable from ID tokens. Real ID tokens for the
+        /// accepted audiences then work too, so use a client ID dedicated to mail clients as the
+        /// audience.
+        accept_id_token_claims: bool = false, boolean, agree(Clients);
+        /// Scope that tokens must have (the `scope` or `scp` claim).
+        scope: Option<String>, parsed_string(scope), agree(Clients), default_is("any"),
+            shown("mail");
+        /// Timeout for requests to the provider.
+        timeout: TimeSpan = "5s", span("1s", "30s");
+        /// PEM file of CA certificates for verifying the provider, replacing the system trust
+        /// store.
+        ca_file: Option<PathBuf>, path, default_is("the system's CAs"),
+            example("/etc/mailrook/id-ca.pem");
+        /// ID of a public OAuth client for mail programs. If set, autoconfig offers OAuth2 with it.
+        mail_client_id: Option<String>, single_line, agree(Web), example("mail-clients");
+        /// URL of the provider's keys, with which JWTs are verified: HTTPS, or HTTP on a loopback
+        /// address.
+        jwks_url: Option<HttpUrl>, parsed_string(HttpUrl::parse),
+            default_is("discovered from `issuer`"),
+            shown("https://id.example.org/realms/mail/certs");
+        /// File with the provider's keys, instead of `jwks_url`.
+        jwks_file: Option<PathBuf>, path, example("/etc/mailrook/jwks.json");
+        /// Accepted signature algorithms.
+        algorithms: Vec<JwtAlgorithm> = (JwtAlgorithm::ALL.map(JwtAlgorithm::name)), algorithms,
+            agree(Clients);
+        // Issuers publish keys with a lifetime of an hour to a day.
+        /// Interval between key reloads.
+        jwks_refresh: TimeSpan = "1h", span("1m", "7d");
+        // Long enough to survive an overnight provider outage.
+        /// Maximum age of the keys while reloading fails; after that, all tokens are refused until
+        /// a reload succeeds. At least `jwks_refresh`; the default is raised to fit.
+        jwks_keep: TimeSpan = "24h", span("1h", "30d") => |default| default.max(jwks_refresh);
+        /// Minimum interval between the reloads triggered by a token with an unknown key.
+        jwks_retry: TimeSpan = "1m", span("1s", "1h");
+        /// Endpoint at which each token is verified by introspection (RFC 7662) instead of by
+        /// signature.
+        introspection_url: Option<HttpUrl>, parsed_string(HttpUrl::parse),
+            example("https://id.example.org/realms/mail/introspect");
+        /// Client ID for introspection.
+        client_id: Option<String>, single_line, example("mailrook");
+        /// File that contains only the client secret for introspection.
+        client_secret_file: Option<PathBuf>, path, example("/etc/mailrook/oauth-secret");
+        /// Accepts every token that introspection reports as active, whichever client it was issued
+        /// for. Excludes `audience` and `scope`.
+        any_audience: bool = false, boolean, agree(Clients), inactive;
+        // At most a minute, because a cached token works after the issuer has locked the user out.
+        /// Time for which a token that passed introspection is cached, never beyond its expiry.
+        cache_lifetime: TimeSpan = "1m", span("0s", "1m"), inactive;
+        /// Maximum number of entries in the token cache.
+        cache_entries: u64 = 10000, number(0, 1_000_000), inactive;
+    }
+    tables {
+        webmail: Option<WebmailSignOnConfig> = read_webmail;
+    }
+}
 
 /// OAuth settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -53,26 +128,34 @@ impl OauthConfig {
     }
 }
 
-/// Settings of the webmail as an OpenID Connect client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct WebmailSignOnConfig {
-    /// Client id of the webmail.
-    pub client_id: String,
-    /// File with the client secret; `None` for a public client.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_secret_file: Option<PathBuf>,
-    /// Origin of the webmail, without a trailing slash; `None` for the mail host.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub url: Option<String>,
-    /// Name of the provider on the sign-in button; `None` for the issuer's host.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    /// Requested scopes, which include `openid`.
-    pub scopes: Vec<String>,
-    /// Time after which a session ends.
-    pub session_lifetime: TimeSpan,
-    /// Signing out of the webmail also signs out at the provider.
-    pub provider_logout: bool,
+settings! {
+    /// [Single sign-on](single-sign-on.md) for the webmail by OpenID Connect, with the provider in
+    /// `[oauth]`. Disabled unless this table is present.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct WebmailSignOnConfig for Optional("oauth.webmail") {
+        /// Client ID of the webmail at the provider.
+        client_id: String, single_line, required, agree(Web), shown("webmail");
+        /// File that contains only the client secret. Omit it for a public client.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        client_secret_file: Option<PathBuf>, path, example("/etc/mailrook/webmail-secret");
+        /// Address of the webmail. Register this URL with `/auth/oidc/callback` as the redirect
+        /// URI.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        url: Option<String>, parsed_string(origin), agree(Web),
+            default_is("`https://` and `web.mail_host`"), example("https://mail.example.org");
+        /// Name of the provider on the sign-in button.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name: Option<String>, single_line, agree(Web), default_is("the issuer's host name"),
+            example("Example ID");
+        /// Requested scopes, to which `openid` is added if missing. They must make the provider
+        /// return the claim in `oauth.account_claim`.
+        scopes: Vec<String> = ["openid", "email"], string_list(scope), agree(Web);
+        // A working day: the provider is asked about each user at least that often.
+        /// Time after which a user must sign in at the provider again.
+        session_lifetime: TimeSpan = "12h", span("5m", "30d"), agree(Web);
+        /// Signing out of the webmail also signs the user out at the provider.
+        provider_logout: bool = true, boolean, agree(Web);
+    }
 }
 
 /// Token verification method.
@@ -142,26 +225,10 @@ const EMAIL: &str = "email";
 /// Keys that have an effect only if bearer tokens are accepted.
 const OF_BEARER_TOKENS: [&str; 3] = ["scope", "accept_id_token_claims", "mail_client_id"];
 
-const fn seconds(n: u64) -> TimeSpan {
-    TimeSpan(Duration::from_secs(n))
-}
-
 /// Reads the table and reports errors. Returns `None` if the table is absent or incomplete.
 pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
-    let issuer = section.get("issuer", value::parsed_string(issuer));
-    let audience = section.get("audience", value::string_list(audience));
-    let account_claim = section.get_or("account_claim", EMAIL.to_owned(), value::single_line);
-    let trust_email = section.get_or("trust_email", false, value::boolean);
-    let accept_id_token_claims = section.get_or("accept_id_token_claims", false, value::boolean);
-    let scope = section.get("scope", value::parsed_string(scope));
-    let timeout = section.get_or("timeout", seconds(5), value::span("1s", "30s"));
-    let ca_file = section.get("ca_file", value::path);
-    let mail_client_id = section.get("mail_client_id", value::single_line);
-    let webmail_section = section.table("webmail");
-    let webmail = read_webmail(&webmail_section);
-    let keys = read_keys(section);
-    let introspection = read_introspection(section);
-    section.report_unknown_keys();
+    let keys = OauthKeys::read(section);
+    let jwks = jwks(&keys, section);
     if !section.exists() {
         return None;
     }
@@ -171,11 +238,11 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         "set it to the \"iss\" claim of the provider's tokens, such as issuer = \
          \"https://id.example.org/realms/mail\"",
     )?;
-    if audience.as_ref().is_some_and(Vec::is_empty) {
+    if keys.audience.as_ref().is_some_and(Vec::is_empty) {
         let text = "oauth.audience: expected at least one entry";
         section.reader.report(section.line_of("audience"), text);
     }
-    if trust_email && account_claim != EMAIL {
+    if keys.trust_email && keys.account_claim != EMAIL {
         let text = "oauth.trust_email requires account_claim = \"email\"; remove one of them";
         section.reader.report(section.line_of("trust_email"), text);
     }
@@ -183,75 +250,52 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         let why = "without it, tokens issued for other services would be accepted; set it to the \"aud\" \
          claim of the provider's tokens, such as audience = [\"mail\"]";
         let is_set = |name: &&str| section.line_of(name).is_some();
-        if !webmail_section.exists() || OF_BEARER_TOKENS.iter().any(is_set) {
+        if section.line_of("webmail").is_none() || OF_BEARER_TOKENS.iter().any(is_set) {
             require(section, "audience", why)?;
         }
-        TokenVerificationConfig::Keys(keys)
+        TokenVerificationConfig::Keys(jwks)
     } else {
         let why = "token introspection requires client credentials";
         require(section, "client_id", why)?;
         require(section, "client_secret_file", why)?;
-        let introspection = introspection?;
+        let introspection = introspection(&keys)?;
         require_purpose(section, introspection.any_audience)?;
         TokenVerificationConfig::Introspection(introspection)
     };
     Some(OauthConfig {
-        issuer: issuer?,
-        audience: audience.unwrap_or_default(),
-        account_claim,
-        trust_email,
-        accept_id_token_claims,
-        scope,
-        timeout,
-        ca_file,
-        mail_client_id,
+        issuer: keys.issuer?,
+        audience: keys.audience.unwrap_or_default(),
+        account_claim: keys.account_claim,
+        trust_email: keys.trust_email,
+        accept_id_token_claims: keys.accept_id_token_claims,
+        scope: keys.scope,
+        timeout: keys.timeout,
+        ca_file: keys.ca_file,
+        mail_client_id: keys.mail_client_id,
         source,
-        webmail,
+        webmail: keys.webmail,
     })
 }
 
 /// Reads `[oauth.webmail]`; `None` if the table is absent or incomplete.
-fn read_webmail(section: &TableReader<'_, '_>) -> Option<WebmailSignOnConfig> {
-    let client_id = section.get("client_id", value::single_line);
-    let client_secret_file = section.get("client_secret_file", value::path);
-    let url = section.get("url", value::parsed_string(origin));
-    let name = section.get("name", value::single_line);
-    let mut scopes = section.get_or("scopes", vec![EMAIL.to_owned()], value::string_list(scope));
-    // OpenID Connect Core §3.1.2.1
-    if !scopes.iter().any(|scope| scope == "openid") {
-        scopes.insert(0, "openid".to_owned());
-    }
-    // A working day: the provider is asked about each user at least that often.
-    let a_day = seconds(12 * 3600);
-    let session_lifetime = section.get_or("session_lifetime", a_day, value::span("5m", "30d"));
-    let provider_logout = section.get_or("provider_logout", true, value::boolean);
-    section.report_unknown_keys();
+fn read_webmail(oauth: &TableReader<'_, '_>) -> Option<WebmailSignOnConfig> {
+    let section = oauth.table("webmail");
+    let mut webmail = WebmailSignOnConfig::read(&section);
     if !section.exists() {
         return None;
     }
     let why = "register the webmail as a client at the identity provider, and set its client ID";
-    require(section, "client_id", why)?;
-    Some(WebmailSignOnConfig {
-        client_id: client_id?,
-        client_secret_file,
-        url,
-        name,
-        scopes,
-        session_lifetime,
-        provider_logout,
-    })
+    require(&section, "client_id", why)?;
+    // OpenID Connect Core §3.1.2.1
+    if !webmail.scopes.iter().any(|scope| scope == "openid") {
+        webmail.scopes.insert(0, "openid".to_owned());
+    }
+    Some(webmail)
 }
 
-/// Reads the JWKS settings.
-fn read_keys(section: &TableReader<'_, '_>) -> JwksConfig {
-    let file = section.get("jwks_file", value::path);
-    let url = section.get("jwks_url", value::parsed_string(HttpUrl::parse));
-    let algorithms = section.get_or("algorithms", JwtAlgorithm::ALL.to_vec(), algorithms);
-    // Issuers publish keys with a lifetime of an hour to a day.
-    let jwks_refresh = section.get_or("jwks_refresh", seconds(3600), value::span("1m", "7d"));
-    // Long enough to survive an overnight provider outage, and at least the refresh interval.
-    let a_night = TimeSpan(Duration::from_secs(86_400).max(jwks_refresh.0));
-    let jwks_keep = section.get_or("jwks_keep", a_night, value::span("1h", "30d"));
+/// Collects and checks the JWKS settings.
+fn jwks(keys: &OauthKeys, section: &TableReader<'_, '_>) -> JwksConfig {
+    let (jwks_refresh, jwks_keep) = (keys.jwks_refresh, keys.jwks_keep);
     if jwks_keep.0 < jwks_refresh.0 {
         let text = format!(
             "oauth.jwks_keep is {jwks_keep}, but jwks_refresh is {jwks_refresh}: keys would \
@@ -259,38 +303,29 @@ fn read_keys(section: &TableReader<'_, '_>) -> JwksConfig {
         );
         section.reader.report(section.line_of("jwks_keep"), text);
     }
-    let jwks_retry = section.get_or("jwks_retry", seconds(60), value::span("1s", "1h"));
-    let source = match (file, url) {
+    let source = match (keys.jwks_file.clone(), keys.jwks_url.clone()) {
         (Some(jwks_file), _) => JwksSourceConfig::File { jwks_file },
         (None, Some(jwks_url)) => JwksSourceConfig::Url { jwks_url },
         (None, None) => JwksSourceConfig::Discovery {},
     };
     JwksConfig {
         source,
-        algorithms,
+        algorithms: keys.algorithms.clone(),
         jwks_refresh,
         jwks_keep,
-        jwks_retry,
+        jwks_retry: keys.jwks_retry,
     }
 }
 
-/// Reads the introspection settings; `None` if they are incomplete.
-fn read_introspection(section: &TableReader<'_, '_>) -> Option<IntrospectionConfig> {
-    let introspection_url = section.get("introspection_url", value::parsed_string(HttpUrl::parse));
-    let client_id = section.get("client_id", value::single_line);
-    let client_secret_file = section.get("client_secret_file", value::path);
-    let any_audience = section.get_or("any_audience", false, value::boolean);
-    // Capped at a minute, because a cached token still works after the issuer has locked the user
-    // out.
-    let cache_lifetime = section.get_or("cache_lifetime", seconds(60), value::span("0s", "1m"));
-    let cache_entries = section.get_or("cache_entries", 10_000, value::number(0, 1_000_000));
+/// Collects the introspection settings; `None` if they are incomplete.
+fn introspection(keys: &OauthKeys) -> Option<IntrospectionConfig> {
     Some(IntrospectionConfig {
-        introspection_url: introspection_url?,
-        client_id: client_id?,
-        client_secret_file: client_secret_file?,
-        any_audience,
-        cache_lifetime,
-        cache_entries,
+        introspection_url: keys.introspection_url.clone()?,
+        client_id: keys.client_id.clone()?,
+        client_secret_file: keys.client_secret_file.clone()?,
+        any_audience: keys.any_audience,
+        cache_lifetime: keys.cache_lifetime,
+        cache_entries: keys.cache_entries,
     })
 }
 
@@ -412,7 +447,7 @@ fn algorithms(value: &TomlValue<'_, '_>) -> Result<Vec<JwtAlgorithm>, String> {
             format!("{text:?} is not one of {known}")
         })
     };
-    let algorithms = value::string_list(algorithm)(value)?;
+    let algorithms = string_list(algorithm)(value)?;
     match algorithms.is_empty() {
         true => Err("expected at least one entry".to_owned()),
         false => Ok(algorithms),

@@ -6,8 +6,11 @@ use mailrook_dns::DnsName;
 use serde::{Serialize, Serializer};
 
 use super::{
+    declaration::settings,
     reader::TableReader,
-    value::{self, TimeSpan},
+    value::{
+        TimeSpan, boolean, choice, number, parsed_string, path, single_line, span, string_list,
+    },
 };
 
 /// Default port (RFC 5321 §4.5.4.2).
@@ -20,41 +23,90 @@ const SUBMISSIONS_PORT: u16 = 465;
 /// host.
 const ROUTES_MAX: usize = 10_000;
 
-/// Outbound delivery settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct OutgoingConfig {
-    /// Enables outbound delivery.
-    pub send: bool,
-    /// Delays between delivery attempts; the last one repeats.
-    pub retry: Vec<TimeSpan>,
-    /// Time in the queue after which a message bounces.
-    pub expire_after: TimeSpan,
-    /// Time after which the sender gets a delay warning; zero disables it.
-    pub delay_notice_after: TimeSpan,
-    /// Maximum connections from this node to one destination.
-    pub connections_per_destination: u64,
-    /// Maximum outbound connections of this node.
-    pub connections_max: u64,
-    /// Uses IPv4.
-    pub ipv4: bool,
-    /// Uses IPv6.
-    pub ipv6: bool,
-    /// Source addresses, at most one per address family. By default the system chooses.
-    pub source_addresses: Vec<IpAddr>,
-    /// Additional DNS names of this site's mail servers.
-    pub own_names: Vec<DnsName>,
-    /// Applies DANE.
-    pub dane: bool,
-    /// Applies MTA-STS.
-    pub mta_sts: bool,
-    /// Collects TLS results for reports to other domains.
-    pub tls_reports: bool,
-    /// CA certificates that replace the system trust store.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ca_file: Option<PathBuf>,
-    /// Routes that override the MX lookup.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub route: Vec<MailRouteConfig>,
+settings! {
+    /// [Outbound delivery](outgoing.md) to remote hosts.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct OutgoingConfig for Plain("outgoing") {
+        /// Enables outbound delivery. If `false`, mail stays in the queue until delivery is enabled
+        /// or the mail expires.
+        send: bool = true, boolean;
+        // Short at first, because most failures are greylisting or a restart, then at least the 30
+        // minutes of RFC 5321 §4.5.4.1.
+        /// Delays between delivery attempts, each from 1s to 7d; the last one repeats.
+        retry: Vec<TimeSpan> = ["1m", "5m", "10m", "15m", "30m", "1h", "2h", "3h"],
+            string_list(parse_retry_delay), agree(Sending), ordered;
+        // RFC 5321 §4.5.4.1: four to five days.
+        /// Maximum time that a message stays in the queue before it bounces.
+        expire_after: TimeSpan = "5d", span("1m", "30d"), agree(Front);
+        /// Time in the queue after which the sender gets a delay DSN. With `"0s"`, only senders who
+        /// request one get it.
+        delay_notice_after: TimeSpan = "4h", span("0s", "30d"), agree(Front);
+        /// Maximum total outbound connections from this node.
+        connections_max: u64 = 200, number(1, 100_000);
+        /// Maximum concurrent connections from this node to one destination. At most
+        /// `connections_max`; the default is lowered to fit.
+        connections_per_destination: u64 = 20, number(1, 100_000)
+            => |default| default.min(connections_max);
+        /// Sends over IPv4.
+        ipv4: bool = true, boolean;
+        /// Sends over IPv6.
+        ipv6: bool = true, boolean;
+        /// Source addresses of outbound connections: at most one IPv4 and one IPv6 address. Without
+        /// them, the operating system chooses.
+        source_addresses: Vec<IpAddr> = [], string_list(ip_address);
+        /// DNS names of this site's mail servers in addition to `hostname`, used to detect MX
+        /// records that would cause a mail loop. IP addresses have no effect.
+        own_names: Vec<DnsName> = [], string_list(domain_name);
+        /// Enforces the DANE policies of recipient domains (RFC 7672), which requires DNSSEC.
+        dane: bool = true, boolean, agree(Sending);
+        /// Enforces the MTA-STS policies of recipient domains (RFC 8461).
+        mta_sts: bool = true, boolean, agree(Sending);
+        /// Records TLS results for daily reports to the domains that request them (TLS-RPT, RFC
+        /// 8460).
+        tls_reports: bool = true, boolean, agree(Sending);
+        /// PEM file of CA certificates for verifying remote hosts, replacing the system trust
+        /// store.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ca_file: Option<PathBuf>, path, default_is("the system's CAs"),
+            example("/etc/mailrook/ca.pem");
+    }
+    tables {
+        /// Routes that override the MX lookup.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        route: Vec<MailRouteConfig> = read_routes;
+    }
+}
+
+settings! {
+    /// Per-domain routes (a transport map), which override MX lookups.
+    pub(super) struct RouteKeys for Array("outgoing.route") {
+        /// Domains of the route: `"example.org"`, `"*.example.org"` (all subdomains) or `"*"` (the
+        /// default route, for a relay host).
+        domain: Option<MailRouteDomain>, parsed_string(MailRouteDomain::parse), required,
+            agree(Sending), shown("*");
+        /// Name or IP address of the next hop. With neither `host` nor `mx_of`, the normal MX
+        /// lookup applies and the route only sets the TLS level.
+        host: Option<MailRouteHost>, parsed_string(host), default_is("the domain's MX hosts"),
+            shown("smtp.example.net");
+        /// Another domain, whose MX hosts are used as the next hop instead of `host`.
+        mx_of: Option<DnsName>, parsed_string(domain_name), agree(Sending), example("example.net");
+        /// Port of the next hop; 465 uses implicit TLS.
+        port: u64 = (SMTP_PORT), number(1, 65_535), shown(587);
+        /// User name for SMTP AUTH at the next hop.
+        user: Option<String>, single_line, shown("mail.example.org");
+        /// File that contains only the password for SMTP AUTH.
+        password_file: Option<PathBuf>, path, shown("/etc/mailrook/smarthost-password");
+        // By default, send a password only to a host with a verified certificate.
+        /// TLS level: `"policy"` follows DANE and MTA-STS, and otherwise uses opportunistic TLS;
+        /// `"never"` uses no TLS; `"encrypted"` requires TLS, with any certificate; `"verified"`
+        /// requires a certificate that is valid for the host's name or one of `certificate_names`.
+        tls: MailRouteTlsConfig = "policy", choice(TLS_LEVELS), agree(Sending),
+            default_is("`\"policy\"`; with `user`, `\"verified\"`"), shown("verified")
+            => |default| if user.is_some() { MailRouteTlsConfig::Verified } else { default };
+        /// Names that `"verified"` accepts in the certificate instead of the host's name.
+        certificate_names: Vec<DnsName>, string_list(domain_name), default_is("the host's name"),
+            example(["smtp.example.net"]);
+    }
 }
 
 /// Delivery route for a set of domains.
@@ -214,48 +266,8 @@ fn ip_address(text: &str) -> Result<IpAddr, String> {
         .map_err(|_| format!("{text:?} is not an IP address; use \"192.0.2.1\" or \"2001:db8::1\""))
 }
 
-/// Default retry delays: short at first, because most failures are greylisting or a restart, then
-/// at least the 30 minutes of RFC 5321 §4.5.4.1.
-fn default_retry_delays() -> Vec<TimeSpan> {
-    let minutes = [1, 5, 10, 15, 30, 60, 120, 180];
-    minutes.map(super::minutes).into()
-}
-
 pub(super) fn read(section: &TableReader<'_, '_>) -> OutgoingConfig {
-    let hours = |n: u64| super::minutes(60 * n);
-    let count = |name, default| section.get_or(name, default, value::number(1, 100_000));
-    let connections_max = count("connections_max", 200);
-    let outgoing = OutgoingConfig {
-        send: section.get_or("send", true, value::boolean),
-        retry: section.get_or(
-            "retry",
-            default_retry_delays(),
-            value::string_list(parse_retry_delay),
-        ),
-        // RFC 5321 §4.5.4.1: four to five days.
-        expire_after: section.get_or("expire_after", hours(120), value::span("1m", "30d")),
-        delay_notice_after: section.get_or(
-            "delay_notice_after",
-            hours(4),
-            value::span("0s", "30d"),
-        ),
-        connections_per_destination: count("connections_per_destination", 20.min(connections_max)),
-        connections_max,
-        ipv4: section.get_or("ipv4", true, value::boolean),
-        ipv6: section.get_or("ipv6", true, value::boolean),
-        source_addresses: section.get_or(
-            "source_addresses",
-            Vec::new(),
-            value::string_list(ip_address),
-        ),
-        own_names: section.get_or("own_names", Vec::new(), value::string_list(domain_name)),
-        dane: section.get_or("dane", true, value::boolean),
-        mta_sts: section.get_or("mta_sts", true, value::boolean),
-        tls_reports: section.get_or("tls_reports", true, value::boolean),
-        ca_file: section.get("ca_file", value::path),
-        route: read_routes(section),
-    };
-    section.report_unknown_keys();
+    let outgoing = OutgoingConfig::read(section);
     check(&outgoing, section);
     outgoing
 }
@@ -319,31 +331,24 @@ fn read_routes(section: &TableReader<'_, '_>) -> Vec<MailRouteConfig> {
     routes
 }
 
+const TLS_LEVELS: &[(&str, MailRouteTlsConfig)] = &[
+    ("policy", MailRouteTlsConfig::Policy),
+    ("never", MailRouteTlsConfig::Never),
+    ("encrypted", MailRouteTlsConfig::Encrypted),
+    ("verified", MailRouteTlsConfig::Verified),
+];
+
 fn read_route(entry: &TableReader<'_, '_>, report: &dyn Fn(String)) -> Option<MailRouteConfig> {
-    let kinds = &[
-        ("policy", MailRouteTlsConfig::Policy),
-        ("never", MailRouteTlsConfig::Never),
-        ("encrypted", MailRouteTlsConfig::Encrypted),
-        ("verified", MailRouteTlsConfig::Verified),
-    ];
-    let domain = entry.get("domain", value::parsed_string(MailRouteDomain::parse));
-    let host = entry.get("host", value::parsed_string(host));
-    let mx_of = entry.get("mx_of", value::parsed_string(domain_name));
-    let port = entry.get_or("port", SMTP_PORT.into(), value::number(1, 65_535));
-    let user = entry.get("user", value::single_line);
-    let password_file = entry.get("password_file", value::path);
-    // By default, send a password only to a host with a verified certificate.
-    let tls = match user {
-        Some(_) => MailRouteTlsConfig::Verified,
-        None => MailRouteTlsConfig::Policy,
-    };
-    let tls = entry.get_or("tls", tls, value::choice(kinds));
-    let certificate_names = entry.get_or(
-        "certificate_names",
-        Vec::new(),
-        value::string_list(domain_name),
-    );
-    entry.report_unknown_keys();
+    let RouteKeys {
+        domain,
+        host,
+        mx_of,
+        port,
+        user,
+        password_file,
+        tls,
+        certificate_names,
+    } = RouteKeys::read(entry);
     if entry.line_of("domain").is_none() {
         report("`domain` is missing; set domain = \"*\" for a relay host".to_owned());
     }

@@ -210,16 +210,6 @@ impl<'r, 't> TableReader<'r, 't> {
         }
     }
 
-    /// Reads a key, returning `default` if it is absent or invalid.
-    pub fn get_or<T>(
-        &self,
-        name: &'static str,
-        default: T,
-        parse: impl FnOnce(&TomlValue<'_, 't>) -> Result<T, String>,
-    ) -> T {
-        self.get(name, parse).unwrap_or(default)
-    }
-
     /// Returns a reader for a subtable.
     pub fn table(&self, name: &'static str) -> TableReader<'r, 't> {
         self.requested_keys.borrow_mut().push(name);

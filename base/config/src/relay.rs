@@ -12,8 +12,9 @@ use serde::{Serialize, Serializer};
 
 use super::{
     DEFAULT_DATA_DIR, NetworkSetting,
+    declaration::settings,
     reader::{ConfigReader, TableReader},
-    value,
+    value::{self, boolean, number, parsed_string, string_list},
 };
 
 /// Maximum number of `[[relay]]` tables; each connection is matched against all of them.
@@ -23,37 +24,54 @@ const RELAYS_MAX: usize = 100;
 /// cannot access.
 pub const DEFAULT_SPOOL: &str = "/var/spool/mailrook";
 
-/// Permission for a group of devices to send without authentication.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct RelayConfig {
-    /// Networks of the devices; at least one.
-    pub networks: Vec<NetworkSetting>,
-    /// Permitted sender addresses; never empty.
-    #[serde(serialize_with = "as_texts")]
-    pub senders: Vec<AddressPattern>,
-    /// Allows mail to remote recipients.
-    pub allow_remote: bool,
-    /// Maximum messages per hour from all the devices together; 0 means no limit.
-    pub messages_per_hour: u64,
-    /// Maximum total recipients in the same period; 0 means no limit.
-    pub recipients_per_hour: u64,
+settings! {
+    /// Relaying without authentication, on port 25 and the submission ports, for
+    /// [devices](devices.md) and applications that cannot log in, such as scanners. Beware of load
+    /// balancers and NAT in front of this server: all clients behind them appear to come from their
+    /// address. The first table that matches the client applies.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct RelayConfig for Array("relay") {
+        /// Networks of the devices. Ranges that would create an open relay, such as `"0.0.0.0/0"`,
+        /// are refused.
+        networks: Vec<NetworkSetting>, string_list(site_network), required,
+            reloadable, agree(Front), shown(["192.0.2.16/28"]);
+        /// Permitted sender addresses: `"scanner@example.org"`, `"@example.org"` (a whole domain)
+        /// or `"@*.example.org"` (all its subdomains).
+        #[serde(serialize_with = "as_texts")]
+        senders: Vec<AddressPattern>, string_list(AddressPattern::parse), required,
+            reloadable, agree(Front), shown(["scanner@example.org"]);
+        /// Allows mail to remote recipients as well as local ones.
+        allow_remote: bool = true, boolean, reloadable, agree(Front);
+        /// Maximum messages per hour from all clients of this table, cluster-wide; 0 means no
+        /// limit.
+        messages_per_hour: u64 = 100, number(0, 1_000_000_000), reloadable, agree(Front);
+        /// Maximum total recipients per hour of these messages, cluster-wide; 0 means no limit.
+        recipients_per_hour: u64 = 1000, number(0, 1_000_000_000), reloadable, agree(Front);
+    }
 }
 
-/// Settings for mail from programs on this host.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LocalMailConfig {
-    /// Recipient of mail for `root` and other system users.
-    #[serde(serialize_with = "as_text", skip_serializing_if = "Option::is_none")]
-    pub mail_to: Option<Address>,
-    /// Permitted sender addresses outside the hosted domains.
-    #[serde(serialize_with = "as_texts")]
-    pub senders: Vec<AddressPattern>,
-    /// Maximum messages per system user and hour; 0 means no limit.
-    pub messages_per_hour: u64,
-    /// Maximum total recipients in the same period; 0 means no limit.
-    pub recipients_per_hour: u64,
-    /// Directory in which local mail waits for pickup.
-    pub spool: PathBuf,
+settings! {
+    /// Local mail: messages that programs on this host (cron, PHP) send with `mailrook sendmail`,
+    /// and mail for system users.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct LocalMailConfig(data_dir: &Path) for Plain("local") {
+        /// Recipient of mail for `root`, `cron`, `www-data` and other system users.
+        #[serde(serialize_with = "as_text", skip_serializing_if = "Option::is_none")]
+        mail_to: Option<Address>, parsed_string(address), example("admin@example.org"),
+            default_is("the postmaster of the hostname's domain, or else of the first domain");
+        /// Sender addresses that local programs may use in addition to those in the hosted domains.
+        /// Same syntax as in `[[relay]]`.
+        #[serde(serialize_with = "as_texts")]
+        senders: Vec<AddressPattern> = [], string_list(AddressPattern::parse);
+        /// Maximum messages per system user and hour; 0 means no limit.
+        messages_per_hour: u64 = 1000, number(0, 1_000_000_000);
+        /// Maximum total recipients per system user and hour; 0 means no limit.
+        recipients_per_hour: u64 = 10000, number(0, 1_000_000_000);
+        /// Directory in which `sendmail` leaves mail for the server to pick up. With a non-default
+        /// `data_dir`, the default is its subdirectory `spool`, which other users cannot access:
+        /// set this key so that their programs can send mail.
+        spool: PathBuf = (DEFAULT_SPOOL), value::path => |default| spool_for(data_dir, default);
+    }
 }
 
 fn as_text<S: Serializer>(value: &Option<Address>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -78,23 +96,7 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RelayConfig> {
 }
 
 fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
-    let network = |text: &str| Ok(NetworkSetting(reject_wide_network(value::network(text)?)?));
-    let relay = RelayConfig {
-        networks: entry.get_or("networks", Vec::new(), value::string_list(network)),
-        senders: entry.get_or(
-            "senders",
-            Vec::new(),
-            value::string_list(AddressPattern::parse),
-        ),
-        allow_remote: entry.get_or("allow_remote", true, value::boolean),
-        messages_per_hour: entry.get_or("messages_per_hour", 100, value::number(0, 1_000_000_000)),
-        recipients_per_hour: entry.get_or(
-            "recipients_per_hour",
-            1_000,
-            value::number(0, 1_000_000_000),
-        ),
-    };
-    entry.report_unknown_keys();
+    let relay = RelayConfig::read(entry);
     for (name, is_empty, example) in [
         ("networks", relay.networks.is_empty(), "192.0.2.16/28"),
         ("senders", relay.senders.is_empty(), "scanner@example.org"),
@@ -110,6 +112,10 @@ fn read_relay(entry: &TableReader<'_, '_>, line: usize) -> RelayConfig {
         }
     }
     relay
+}
+
+fn site_network(text: &str) -> Result<NetworkSetting, String> {
+    reject_wide_network(value::network(text)?).map(NetworkSetting)
 }
 
 /// Refuses networks too large to belong to one site, which would create an open relay.
@@ -140,29 +146,13 @@ pub(super) fn has_strangers(network: &IpNetwork) -> bool {
     network.prefix_len() < prefix_len_min
 }
 
-pub(super) fn read_local(section: &TableReader<'_, '_>, data_dir: &Path) -> LocalMailConfig {
-    let count = |name, default| section.get_or(name, default, value::number(0, 1_000_000_000));
-    let address = |text: &str| {
-        Address::parse(text).map_err(|error| format!("{text:?} is not a valid address: {error}"))
-    };
-    let local = LocalMailConfig {
-        mail_to: section.get("mail_to", value::parsed_string(address)),
-        senders: section.get_or(
-            "senders",
-            Vec::new(),
-            value::string_list(AddressPattern::parse),
-        ),
-        messages_per_hour: count("messages_per_hour", 1_000),
-        recipients_per_hour: count("recipients_per_hour", 10_000),
-        spool: section.get_or("spool", default_spool(data_dir), value::path),
-    };
-    section.report_unknown_keys();
-    local
+fn address(text: &str) -> Result<Address, String> {
+    Address::parse(text).map_err(|error| format!("{text:?} is not a valid address: {error}"))
 }
 
-fn default_spool(data_dir: &Path) -> PathBuf {
+fn spool_for(data_dir: &Path, default: PathBuf) -> PathBuf {
     match data_dir == Path::new(DEFAULT_DATA_DIR) {
-        true => DEFAULT_SPOOL.into(),
+        true => default,
         false => data_dir.join("spool"),
     }
 }
@@ -175,8 +165,9 @@ pub fn spool_path(config: &Path) -> PathBuf {
     let reader = ConfigReader::new(&text, config.parent().unwrap_or(Path::new("/")));
     let document = reader.parse_recoverable();
     let root = reader.root(&document);
-    let data_dir = root.get_or("data_dir", DEFAULT_DATA_DIR.into(), value::path);
-    read_local(&root.table("local"), &data_dir).spool
+    let data_dir = root.get("data_dir", value::path);
+    let data_dir = data_dir.unwrap_or_else(|| DEFAULT_DATA_DIR.into());
+    LocalMailConfig::read(&root.table("local"), &data_dir).spool
 }
 
 #[cfg(test)]

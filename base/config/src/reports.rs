@@ -3,29 +3,28 @@
 use mailrook_types::Address;
 use serde::Serialize;
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    value::{ascii_address, boolean, parsed_string, single_line},
+};
 
-/// Settings for DMARC and TLS reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ReportsConfig {
-    /// Sender address of the reports; `None` disables them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<Address>,
-    /// Organization name in the reports; defaults to the host name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub organization: Option<String>,
-    /// Sends DMARC reports.
-    pub dmarc: bool,
-}
-
-pub(super) fn read(section: &TableReader<'_, '_>) -> ReportsConfig {
-    let reports = ReportsConfig {
-        from: section.get("from", value::parsed_string(value::ascii_address)),
-        organization: section.get("organization", value::single_line),
-        dmarc: section.get_or("dmarc", true, value::boolean),
-    };
-    section.report_unknown_keys();
-    reports
+settings! {
+    /// Daily [reports](reports.md) to the domains that request them: DMARC aggregate reports, and
+    /// TLS reports (see `outgoing.tls_reports`).
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct ReportsConfig for Plain("reports") {
+        /// Sender address of the reports; none are sent without it. Its domain needs SPF or DKIM,
+        /// or receivers will not trust the reports.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        from: Option<Address>, parsed_string(ascii_address), agree(Front),
+            example("postmaster@example.org");
+        /// Organization name in the reports.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        organization: Option<String>, single_line, agree(Front), default_is("the hostname"),
+            example("Example");
+        /// Sends DMARC aggregate reports.
+        dmarc: bool = true, boolean, agree(Front);
+    }
 }
 
 #[cfg(test)]

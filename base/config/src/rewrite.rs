@@ -3,10 +3,31 @@
 use mailrook_types::{AddressPattern, RewriteTarget};
 use serde::{Serialize, Serializer};
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    reader::TableReader,
+    value::{parsed_string, string_list},
+};
 
 /// Maximum number of rules; each recipient is matched against all of them.
 const REWRITES_MAX: usize = 1_000;
+
+settings! {
+    /// Address rewriting. The first matching rule applies.
+    pub(super) struct RewriteKeys for Array("rewrite") {
+        /// Addresses to match: `"user@example.org"`, `"@example.org"` (a whole domain) or
+        /// `"@*.example.org"` (all its subdomains).
+        from: Option<AddressPattern>, parsed_string(AddressPattern::parse), required,
+            reloadable, agree(Front), shown("@old.example.org");
+        /// New address, or `"@example.org"` to replace the domain and keep the local part.
+        to: Option<RewriteTarget>, parsed_string(RewriteTarget::parse), required,
+            reloadable, agree(Front), shown("@example.org");
+        /// Addresses to rewrite: the `"recipients"` of all mail, and the `"senders"` of submitted
+        /// mail (envelope sender, From, Sender and Reply-To).
+        of: Vec<RewriteScope> = ["recipients", "senders"], string_list(of),
+            reloadable, agree(Front);
+    }
+}
 
 /// Address rewriting rule. The first matching rule applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -49,11 +70,7 @@ pub(super) fn read(root: &TableReader<'_, '_>) -> Vec<RewriteConfig> {
 }
 
 fn read_rule(entry: &TableReader<'_, '_>, line: usize) -> Option<RewriteConfig> {
-    let both = vec![RewriteScope::Recipients, RewriteScope::Senders];
-    let from = entry.get("from", value::parsed_string(AddressPattern::parse));
-    let to = entry.get("to", value::parsed_string(RewriteTarget::parse));
-    let of = entry.get_or("of", both, value::string_list(of));
-    entry.report_unknown_keys();
+    let RewriteKeys { from, to, of } = RewriteKeys::read(entry);
     for name in ["from", "to"] {
         if entry.line_of(name).is_none() {
             let text =

@@ -1,70 +1,43 @@
 //! Table `[sieve]`: limits of Sieve scripts, vacation and forwarding.
 
+use std::path::Path;
+
 use serde::Serialize;
+use toml::de::DeTable;
 
 use super::{
-    reader::TableReader,
-    value::{self, ByteSize},
+    declaration::settings,
+    reader::ConfigReader,
+    value::{ByteSize, boolean, number, size},
 };
 
-/// Settings of Sieve. The limits for one script or message default to those of Dovecot's
-/// Pigeonhole, so that its scripts keep working.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SieveConfig {
-    /// Maximum size of a user's script.
-    pub script_size_max: ByteSize,
-    /// Maximum number of scripts of an account.
-    pub scripts_max: u64,
-    /// Maximum number of actions that a script takes for one message.
-    pub actions_max: u64,
-    /// Maximum number of redirects for one message, and of an account's forwarding targets.
-    pub redirects_max: u64,
-    /// Maximum remote recipients per hour for an account's redirects, replies and notifications;
-    /// zero is unlimited.
-    pub recipients_per_hour: u64,
-    /// Allows forwarding and redirects to addresses outside the cluster's domains.
-    pub remote_forwarding: bool,
+settings! {
+    /// Users' [mail filters](sieve.md) (Sieve), vacation replies and forwarding. The limits for one
+    /// script or message default to those of Dovecot's Pigeonhole, so that its scripts keep
+    /// working.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct SieveConfig for Plain("sieve") {
+        /// Maximum size of a user's script.
+        script_size_max: ByteSize = "1MiB", size("1KiB", "1MiB"), agree(Front);
+        /// Maximum number of scripts per account.
+        scripts_max: u64 = 100, number(1, 500), agree(Front);
+        /// Maximum number of actions that a script takes for one message.
+        actions_max: u64 = 32, number(1, 256), agree(Front);
+        /// Maximum number of an account's forwarding targets, and of redirects for one message by
+        /// its forwarding and script together. 0 forbids both. Each site or domain script is
+        /// counted separately against the same limit.
+        redirects_max: u64 = 4, number(0, 100), agree(Front);
+        /// Maximum remote recipients per hour for an account's redirects, replies and
+        /// notifications, cluster-wide; 0 means no limit.
+        recipients_per_hour: u64 = 2000, number(0, 1_000_000_000), agree(Front);
+        /// Allows forwarding and redirects to addresses outside the cluster's domains.
+        remote_forwarding: bool = true, boolean, agree(Front);
+    }
 }
 
 impl Default for SieveConfig {
     fn default() -> SieveConfig {
-        SieveConfig {
-            script_size_max: ByteSize(1 << 20),
-            scripts_max: 100,
-            actions_max: 32,
-            redirects_max: 4,
-            recipients_per_hour: 2_000,
-            remote_forwarding: true,
-        }
+        let reader = ConfigReader::new("", Path::new("/"));
+        SieveConfig::read(&reader.root(&DeTable::default()))
     }
-}
-
-pub(super) fn read(section: &TableReader<'_, '_>) -> SieveConfig {
-    let default = SieveConfig::default();
-    let sieve = SieveConfig {
-        script_size_max: section.get_or(
-            "script_size_max",
-            default.script_size_max,
-            value::size("1KiB", "1MiB"),
-        ),
-        scripts_max: section.get_or("scripts_max", default.scripts_max, value::number(1, 500)),
-        actions_max: section.get_or("actions_max", default.actions_max, value::number(1, 256)),
-        redirects_max: section.get_or(
-            "redirects_max",
-            default.redirects_max,
-            value::number(0, 100),
-        ),
-        recipients_per_hour: section.get_or(
-            "recipients_per_hour",
-            default.recipients_per_hour,
-            value::number(0, 1_000_000_000),
-        ),
-        remote_forwarding: section.get_or(
-            "remote_forwarding",
-            default.remote_forwarding,
-            value::boolean,
-        ),
-    };
-    section.report_unknown_keys();
-    sieve
 }

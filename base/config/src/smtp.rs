@@ -4,29 +4,43 @@ use serde::Serialize;
 
 use super::{
     ConnectionsConfig,
-    reader::TableReader,
-    value::{self, ByteSize},
+    declaration::settings,
+    value::{ByteSize, choice, number, size},
 };
 
-/// Limits of SMTP and LMTP.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SmtpConfig {
-    /// Maximum message size.
-    pub message_size_max: ByteSize,
-    /// Maximum recipients per message.
-    pub recipients_max: u64,
-    /// Maximum messages per connection.
-    pub messages_per_connection_max: u64,
-    /// Handling of a bare CR or LF.
-    pub bare_newlines: BareNewlineConfig,
-    /// Memory limit for buffered messages, shared by all sessions.
-    pub memory_max: ByteSize,
-    /// Maximum connections per client on port 25, cluster-wide; 0 means no limit.
-    pub client_connections_max: u64,
-    /// Maximum messages per client and minute on port 25, cluster-wide; 0 means no limit.
-    pub client_messages_per_minute: u64,
-    /// Maximum total recipients in the same period; 0 means no limit.
-    pub client_recipients_per_minute: u64,
+settings! {
+    /// Limits of SMTP and LMTP.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct SmtpConfig(connections: &ConnectionsConfig) for Plain("smtp") {
+        /// Maximum message size. A reload applies a new value only if it fits into `memory_max`.
+        message_size_max: ByteSize = "50MB", size("64KB", "1GB"), reloadable, agree(Front);
+        // RFC 5321 §4.5.3.1.8: at least 100.
+        /// Maximum number of recipients per message.
+        recipients_max: u64 = 1000, number(100, 10_000), reloadable, agree(Front);
+        /// Maximum number of messages per connection.
+        messages_per_connection_max: u64 = 10000, number(1, 1_000_000), reloadable;
+        /// Handling of a bare CR or LF, which is invalid in mail: `"refuse"` rejects the message,
+        /// `"normalise"` converts it to CRLF. Mail from users and devices is always normalised.
+        bare_newlines: BareNewlineConfig = "refuse", choice(BARE_NEWLINES),
+            reloadable, agree(Front);
+        /// Memory for messages being received, shared by all sessions; when it is used up, further
+        /// messages wait. Must be at least `message_size_max` plus 1.1 MB.
+        memory_max: ByteSize = "1GB", size("64MB", "1TB");
+        // With the per-address limit as default, a client gains nothing by using several nodes.
+        /// Maximum concurrent connections from one client to port 25, cluster-wide; 0 means no
+        /// limit. For this and the next two limits, a client is an IPv4 address or an IPv6 /64. A
+        /// client over a limit is deferred, never rejected; networks in `connections.exempt` are
+        /// not limited.
+        client_connections_max: u64, number(0, 10_000_000), agree(Front),
+            default_is("`connections.per_address_max`"), shown(2000)
+            => |_| connections.per_address_max;
+        /// Maximum messages per client and minute on port 25, cluster-wide. The default, 0, means
+        /// no limit, because large providers send thousands of messages a minute from one address.
+        client_messages_per_minute: u64 = 0, number(0, 10_000_000), agree(Front);
+        /// Maximum total recipients per client and minute on port 25, cluster-wide; 0 means no
+        /// limit.
+        client_recipients_per_minute: u64 = 0, number(0, 10_000_000), agree(Front);
+    }
 }
 
 /// Handling of a bare CR or LF in a message.
@@ -39,53 +53,7 @@ pub enum BareNewlineConfig {
     Normalise,
 }
 
-pub(super) fn read(section: &TableReader<'_, '_>, connections: &ConnectionsConfig) -> SmtpConfig {
-    let newlines = &[
-        ("refuse", BareNewlineConfig::Refuse),
-        ("normalise", BareNewlineConfig::Normalise),
-    ];
-    let smtp = SmtpConfig {
-        message_size_max: section.get_or(
-            "message_size_max",
-            ByteSize(50_000_000),
-            value::size("64KB", "1GB"),
-        ),
-        // RFC 5321 §4.5.3.1.8: at least 100.
-        recipients_max: section.get_or("recipients_max", 1000, value::number(100, 10_000)),
-        messages_per_connection_max: section.get_or(
-            "messages_per_connection_max",
-            10_000,
-            value::number(1, 1_000_000),
-        ),
-        bare_newlines: section.get_or(
-            "bare_newlines",
-            BareNewlineConfig::Refuse,
-            value::choice(newlines),
-        ),
-        memory_max: section.get_or(
-            "memory_max",
-            ByteSize(1_000_000_000),
-            value::size("64MB", "1TB"),
-        ),
-        // Defaults to the per-address limit, so a client gains nothing by connecting to several
-        // nodes.
-        client_connections_max: section.get_or(
-            "client_connections_max",
-            connections.per_address_max,
-            value::number(0, 10_000_000),
-        ),
-        // A large provider sends thousands of messages a minute from one address.
-        client_messages_per_minute: section.get_or(
-            "client_messages_per_minute",
-            0,
-            value::number(0, 10_000_000),
-        ),
-        client_recipients_per_minute: section.get_or(
-            "client_recipients_per_minute",
-            0,
-            value::number(0, 10_000_000),
-        ),
-    };
-    section.report_unknown_keys();
-    smtp
-}
+const BARE_NEWLINES: &[(&str, BareNewlineConfig)] = &[
+    ("refuse", BareNewlineConfig::Refuse),
+    ("normalise", BareNewlineConfig::Normalise),
+];

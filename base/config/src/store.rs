@@ -1,150 +1,112 @@
 //! Tables `[store]` and `[cluster]`.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    time::Duration,
-};
+use std::net::{IpAddr, SocketAddr};
 
 use mailrook_types::{Domain, SHARDS_MAX};
 use serde::Serialize;
 
 use super::{
-    reader::TableReader,
-    value::{self, ByteSize, ListenAddress, TimeSpan},
+    declaration::settings,
+    key_locations,
+    value::{
+        ByteSize, ListenAddress, TimeSpan, boolean, listen_addresses, number, rate, size, span,
+        string, string_list,
+    },
 };
 
 /// Default port for traffic between nodes.
 const CLUSTER_PORT: u16 = 7424;
 
-/// Default scrub interval, between Ceph's (a week) and ZFS's (a month).
-const SCRUB_EVERY: TimeSpan = TimeSpan(Duration::from_secs(14 * 86_400));
-
-/// Default rate of the scrub: 12 TB within the default interval.
-const SCRUB_RATE: ByteSize = ByteSize(10_000_000);
-
-/// Settings of the store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct StoreConfig {
-    /// Creates a store if the data directory has none.
-    pub create: bool,
-    /// Number of shards of a new cluster.
-    pub shards: u64,
-    /// Size of the cache of table blocks.
-    pub block_cache: ByteSize,
-    /// Memory for writes not yet flushed to tables.
-    pub write_buffer: ByteSize,
-    /// Memory for recent Raft log entries.
-    pub log_cache: ByteSize,
-    /// Raft log size above which old files are removed.
-    pub log_max: ByteSize,
-    /// Maximum bytes per second that the node sends and receives for replica catch-up.
-    pub catch_up_rate_max: ByteSize,
-    /// Free space below which no new mail is accepted.
-    pub disk_reserve: ByteSize,
-    /// Maximum bytes per second written by garbage collection.
-    pub gc_rate_max: ByteSize,
-    /// Deadline for erasing deleted mail from the data files.
-    pub erase_within: TimeSpan,
-    /// Interval between scrubs of each replica; zero for none.
-    pub scrub_every: TimeSpan,
-    /// Bytes per second that the scrub reads; zero for no limit.
-    pub scrub_rate_max: ByteSize,
+settings! {
+    /// Settings of the store.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct StoreConfig for Plain("store") {
+        /// Creates a store if `data_dir` has none. If `data_dir` is on [a dedicated
+        /// disk](data.md#a-dedicated-disk), set this to `false` after setup, so that the server
+        /// fails to start instead of starting empty when the disk is not mounted.
+        create: bool = true, boolean;
+        /// Initial number of shards that accounts are spread over. Read only when the data
+        /// directory is created; a cluster can [add shards](cluster.md#shards) later.
+        shards: u64 = 8, number(1, SHARDS_MAX.into()), on_creation;
+        /// Size of the read cache.
+        block_cache: ByteSize = "128MiB", size("8MiB", "1TiB");
+        /// Memory for writes that are not yet flushed to tables.
+        write_buffer: ByteSize = "256MiB", size("16MiB", "1TiB");
+        /// Memory for the newest Raft log entries.
+        log_cache: ByteSize = "64MiB", size("1MiB", "1TiB");
+        /// Size of the Raft log on disk above which its oldest files are deleted.
+        log_max: ByteSize = "1GiB", size("64MiB", "100TiB");
+        /// Maximum bytes per second that this node sends and receives for new or long-absent
+        /// replicas that are [catching up](cluster.md#catching-up).
+        catch_up_rate_max: ByteSize = "64MiB", rate("1MiB", "1TiB");
+        /// Free disk space below which no new data is accepted, and mail is
+        /// [deferred](data.md#when-the-disk-is-full).
+        disk_reserve: ByteSize = "512MiB", size("0B", "100TiB");
+        /// Maximum bytes per second that [garbage collection](data.md#deleted-mail) writes.
+        gc_rate_max: ByteSize = "32MiB", rate("1MiB", "1TiB");
+        /// Deadline for erasing [deleted mail](data.md#deleted-mail) from the data files.
+        erase_within: TimeSpan = "30d", span("1h", "3650d");
+        // Between Ceph's interval (a week) and ZFS's (a month).
+        /// Interval between [scrubs](repair.md#the-scrub) of each replica, which read all stored
+        /// data to find and repair corruption. With `"0s"`, only `mailrook cluster scrub` starts
+        /// one.
+        scrub_every: TimeSpan = "14d", span("0s", "365d");
+        // 12 TB within the default interval.
+        /// Maximum bytes per second that the scrub reads on this node. `"0B"` means no limit.
+        scrub_rate_max: ByteSize = "10MB", rate("0B", "1TiB");
+    }
 }
 
-/// Cluster networking and node identity. A node without `listen` is standalone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ClusterConfig {
-    /// Name of this node.
-    pub name: String,
-    /// Addresses that this node listens on for other nodes.
-    pub listen: Vec<ListenAddress>,
-    /// Address that other nodes connect to: `host:port`.
-    pub advertise: String,
-    /// Extra `host:port` addresses at which to look for unreachable nodes.
-    pub seeds: Vec<String>,
-    /// Settings excluded from the comparison with other nodes, named as in `status`.
-    pub may_differ: Vec<String>,
-    /// Failure domain of this node.
-    pub zone: String,
-    /// True for a witness, which votes but serves no clients and hands off any leadership.
-    pub witness: bool,
-    /// Time for which a node keeps serving after it reports not ready at shutdown, so that load
-    /// balancers can react.
-    pub stop_pause: TimeSpan,
+settings! {
+    /// Replication across the nodes of a [cluster](cluster.md). With `listen`, initialise a new
+    /// data directory with `mailrook cluster init` or `mailrook node join`.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct ClusterConfig(hostname: &Domain) for Plain("cluster") {
+        /// Name of this node, unique in the cluster.
+        name: String, string, default_is("the hostname"), shown("mail.example.org")
+            => |_| hostname.to_string();
+        /// Addresses on which to listen for other nodes, such as `["10.0.0.1:7424"]`. Nodes
+        /// authenticate each other with certificates. A node without an address is standalone.
+        listen: Vec<ListenAddress> = [], listen_addresses;
+        /// Host and port that other nodes connect to.
+        advertise: String, string, shown("mail.example.org:7424"),
+            default_is("the first address in `listen`, or the hostname with that port")
+            => |_| default_advertise(&listen, hostname);
+        /// Addresses at which to look for unreachable nodes, such as `["10.1.0.1:7424"]`. Needed
+        /// only when [all nodes change address](renumbering.md) at once.
+        seeds: Vec<String> = [], string_list(seed);
+        /// [Settings that must agree](#settings-that-must-agree) but differ on this node on
+        /// purpose, so that `status` does not warn about them, such as `["outgoing.retry",
+        /// "relay"]`.
+        may_differ: Vec<String> = [], string_list(setting_name);
+        /// Failure domain of this node, such as a rack or a site: up to 63 ASCII letters, digits
+        /// and `._/-`. Replicas are spread across zones.
+        zone: String = "", string;
+        /// Makes this node a [witness](two-sites.md#the-witness) at a third site: it votes and
+        /// holds replicas, but serves no clients and transfers leadership away immediately. `roles`
+        /// then defaults to `["store"]`.
+        witness: bool = false, boolean;
+        /// Time for which a stopping node keeps serving after `/readyz` starts to fail and
+        /// leadership has been transferred. Set it above the time that a [load
+        /// balancer](balancers.md#on-each-node) or [keepalived](one-address.md#virtual-ip-address)
+        /// needs to detect the failing check, for example to `"5s"`.
+        stop_pause: TimeSpan = "0s", span("0s", "10m");
+    }
 }
 
-pub(super) fn read(section: &TableReader<'_, '_>) -> StoreConfig {
-    let mebibytes = |n: u64| ByteSize(n << 20);
-    let store = StoreConfig {
-        create: section.get_or("create", true, value::boolean),
-        shards: section.get_or("shards", 8, value::number(1, SHARDS_MAX.into())),
-        block_cache: section.get_or("block_cache", mebibytes(128), value::size("8MiB", "1TiB")),
-        write_buffer: section.get_or("write_buffer", mebibytes(256), value::size("16MiB", "1TiB")),
-        log_cache: section.get_or("log_cache", mebibytes(64), value::size("1MiB", "1TiB")),
-        log_max: section.get_or("log_max", mebibytes(1024), value::size("64MiB", "100TiB")),
-        catch_up_rate_max: section.get_or(
-            "catch_up_rate_max",
-            mebibytes(64),
-            value::rate("1MiB", "1TiB"),
-        ),
-        disk_reserve: section.get_or("disk_reserve", mebibytes(512), value::size("0B", "100TiB")),
-        gc_rate_max: section.get_or("gc_rate_max", mebibytes(32), value::rate("1MiB", "1TiB")),
-        erase_within: section.get_or(
-            "erase_within",
-            TimeSpan(Duration::from_secs(30 * 86_400)),
-            value::span("1h", "3650d"),
-        ),
-        scrub_every: section.get_or("scrub_every", SCRUB_EVERY, value::span("0s", "365d")),
-        scrub_rate_max: section.get_or("scrub_rate_max", SCRUB_RATE, value::rate("0B", "1TiB")),
-    };
-    section.report_unknown_keys();
-    store
-}
-
-pub(super) fn read_cluster(section: &TableReader<'_, '_>, hostname: &Domain) -> ClusterConfig {
-    let listen: Vec<ListenAddress> = section.get_or(
-        "listen",
-        Vec::new(),
-        value::string_list(ListenAddress::parse),
-    );
-    let advertise = match listen.first() {
+fn default_advertise(listen: &[ListenAddress], hostname: &Domain) -> String {
+    match listen.first() {
         Some(ListenAddress::Tcp(address)) if !address.ip().is_unspecified() => address.to_string(),
         Some(ListenAddress::Tcp(address)) => format!("{hostname}:{}", address.port()),
         Some(ListenAddress::Any(port)) => format!("{hostname}:{port}"),
         _ => format!("{hostname}:{CLUSTER_PORT}"),
-    };
-    let cluster = ClusterConfig {
-        name: section.get_or("name", hostname.to_string(), value::string),
-        advertise: section.get_or("advertise", advertise, value::string),
-        seeds: section.get_or("seeds", Vec::new(), value::string_list(seed)),
-        may_differ: section.get_or("may_differ", Vec::new(), value::string_list(setting_name)),
-        zone: section.get_or("zone", String::new(), value::string),
-        witness: section.get_or("witness", false, value::boolean),
-        stop_pause: section.get_or(
-            "stop_pause",
-            TimeSpan(Duration::ZERO),
-            value::span("0s", "10m"),
-        ),
-        listen,
-    };
-    section.report_unknown_keys();
-    cluster
+    }
 }
 
 /// Parses the name of a key, such as `smtp.recipients_max`, or of an array of tables, such as
 /// `relay`.
 fn setting_name(text: &str) -> Result<String, String> {
-    let mut table = "";
-    let is_known = crate::EXAMPLE.lines().any(|line| {
-        let line = line.trim_start_matches(['#', ' ']);
-        if line.starts_with('[') && line.ends_with(']') {
-            table = line.trim_matches(['[', ']']);
-            return line.starts_with("[[") && table == text;
-        }
-        let key = line.split_once(" = ").map(|(key, _)| key);
-        key.is_some_and(|key| text.rsplit_once('.') == Some((table, key)))
-    });
-    match is_known {
+    match key_locations::is_setting(text) {
         true => Ok(text.to_owned()),
         false => Err(format!(
             "{text:?} is not a setting: use the name that `mailrook status` shows, such as \

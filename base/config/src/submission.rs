@@ -2,17 +2,25 @@
 
 use serde::Serialize;
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    value::{choice, number},
+};
 
-/// Settings of submission.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SubmissionConfig {
-    /// Permitted From and Sender addresses.
-    pub authors: AuthorPolicyConfig,
-    /// Maximum messages per user and hour; 0 means no limit.
-    pub messages_per_hour: u64,
-    /// Maximum total recipients in the same period; 0 means no limit.
-    pub recipients_per_hour: u64,
+settings! {
+    /// [Mail submission](sending.md) by users.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct SubmissionConfig for Plain("submission") {
+        /// Addresses that users may put in the From and Sender headers: only their `"own"`, or
+        /// `"any"`. The envelope sender must always belong to the user.
+        authors: AuthorPolicyConfig = "own", choice(AUTHORS), reloadable, agree(Front);
+        /// Maximum messages per user and hour, cluster-wide; 0 means no limit. The rate limits cap
+        /// the spam that can be sent with a stolen password; raise them for applications that send
+        /// in bulk. [`mailrook sending limits`](incidents.md#limits) overrides them.
+        messages_per_hour: u64 = 1000, number(0, 1_000_000_000), reloadable, agree(Front);
+        /// Maximum total recipients per user and hour, cluster-wide; 0 means no limit.
+        recipients_per_hour: u64 = 10000, number(0, 1_000_000_000), reloadable, agree(Front);
+    }
 }
 
 /// Addresses that a user may put in the From and Sender headers.
@@ -25,17 +33,7 @@ pub enum AuthorPolicyConfig {
     Any,
 }
 
-pub(super) fn read(section: &TableReader<'_, '_>) -> SubmissionConfig {
-    let authors = &[
-        ("own", AuthorPolicyConfig::Own),
-        ("any", AuthorPolicyConfig::Any),
-    ];
-    let count = |name, default| section.get_or(name, default, value::number(0, 1_000_000_000));
-    let submission = SubmissionConfig {
-        authors: section.get_or("authors", AuthorPolicyConfig::Own, value::choice(authors)),
-        messages_per_hour: count("messages_per_hour", 1_000),
-        recipients_per_hour: count("recipients_per_hour", 10_000),
-    };
-    section.report_unknown_keys();
-    submission
-}
+const AUTHORS: &[(&str, AuthorPolicyConfig)] = &[
+    ("own", AuthorPolicyConfig::Own),
+    ("any", AuthorPolicyConfig::Any),
+];

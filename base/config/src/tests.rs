@@ -1,6 +1,6 @@
 //! Checks of the reports about mistakes, word by word, and of the example.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -42,6 +42,8 @@ fn the_example_shows_the_defaults() {
     default.admin.single_sign_on_url = shown.admin.single_sign_on_url.clone();
     default.ldap = shown.ldap.clone();
     default.outgoing.route = shown.outgoing.route.clone();
+    default.filter.list = shown.filter.list.clone();
+    assert_eq!(shown.filter.list.len(), 1);
     default.hook = shown.hook.clone();
     assert_eq!(shown.hook.len(), 1);
     default.rewrite = shown.rewrite.clone();

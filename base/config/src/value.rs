@@ -33,6 +33,59 @@ pub enum ListenAddress {
     Systemd(String),
 }
 
+/// Parser of a setting's value.
+pub trait ValueParser {
+    /// Parsed value.
+    type Value;
+
+    /// Parses the value, or describes the mistake.
+    fn parse(&self, value: &TomlValue<'_, '_>) -> Result<Self::Value, String>;
+
+    /// Describes the accepted range or keywords for the documents.
+    fn values(&self) -> Option<String> {
+        None
+    }
+}
+
+impl<T, F: Fn(&TomlValue<'_, '_>) -> Result<T, String>> ValueParser for F {
+    type Value = T;
+
+    fn parse(&self, value: &TomlValue<'_, '_>) -> Result<T, String> {
+        self(value)
+    }
+}
+
+type ParseFn<T> = dyn Fn(&TomlValue<'_, '_>) -> Result<T, String>;
+
+/// Parser with a description of the values that it accepts.
+pub struct Bounded<T> {
+    values: String,
+    parse: Box<ParseFn<T>>,
+}
+
+impl<T> Bounded<T> {
+    /// Attaches the description `values` to a parser.
+    pub fn new(
+        values: String,
+        parse: impl Fn(&TomlValue<'_, '_>) -> Result<T, String> + 'static,
+    ) -> Bounded<T> {
+        let parse = Box::new(parse);
+        Bounded { values, parse }
+    }
+}
+
+impl<T> ValueParser for Bounded<T> {
+    type Value = T;
+
+    fn parse(&self, value: &TomlValue<'_, '_>) -> Result<T, String> {
+        (self.parse)(value)
+    }
+
+    fn values(&self) -> Option<String> {
+        Some(self.values.clone())
+    }
+}
+
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -310,6 +363,11 @@ pub fn roles(value: &TomlValue<'_, '_>) -> Result<Vec<NodeRole>, String> {
     Ok(NodeRole::ALL.into_iter().filter(has).collect())
 }
 
+/// Reads a list of listen addresses.
+pub fn listen_addresses(value: &TomlValue<'_, '_>) -> Result<Vec<ListenAddress>, String> {
+    string_list(ListenAddress::parse)(value)
+}
+
 /// Reads `true` or `false`.
 pub fn boolean(value: &TomlValue<'_, '_>) -> Result<bool, String> {
     value
@@ -319,8 +377,8 @@ pub fn boolean(value: &TomlValue<'_, '_>) -> Result<bool, String> {
 }
 
 /// Reads an integer from `min` to `max`.
-pub fn number(min: u64, max: u64) -> impl Fn(&TomlValue<'_, '_>) -> Result<u64, String> {
-    move |value| {
+pub fn number(min: u64, max: u64) -> Bounded<u64> {
+    Bounded::new(format!("{min} to {max}"), move |value| {
         let wrong = || format!("expected a number from {min} to {max}");
         let integer = value
             .value
@@ -332,22 +390,16 @@ pub fn number(min: u64, max: u64) -> impl Fn(&TomlValue<'_, '_>) -> Result<u64, 
         } else {
             Err(wrong())
         }
-    }
+    })
 }
 
 /// Reads a size within limits.
-pub fn size(
-    min: &'static str,
-    max: &'static str,
-) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
+pub fn size(min: &'static str, max: &'static str) -> Bounded<ByteSize> {
     bounded_size(ByteSize::parse, min, max)
 }
 
 /// Reads bytes per second, from `min` to `max`.
-pub fn rate(
-    min: &'static str,
-    max: &'static str,
-) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
+pub fn rate(min: &'static str, max: &'static str) -> Bounded<ByteSize> {
     bounded_size(ByteSize::parse_rate, min, max)
 }
 
@@ -355,8 +407,8 @@ fn bounded_size(
     parse: fn(&str) -> Result<ByteSize, String>,
     min: &'static str,
     max: &'static str,
-) -> impl Fn(&TomlValue<'_, '_>) -> Result<ByteSize, String> {
-    move |value| {
+) -> Bounded<ByteSize> {
+    Bounded::new(format!("{min} to {max}"), move |value| {
         let size = parse(&string(value).map_err(|_| {
             format!(
                 "expected a quoted size such as \"50MB\", found {}",
@@ -369,15 +421,12 @@ fn bounded_size(
         } else {
             Err(format!("expected a size from {min} to {max}"))
         }
-    }
+    })
 }
 
 /// Reads a duration within limits.
-pub fn span(
-    min: &'static str,
-    max: &'static str,
-) -> impl Fn(&TomlValue<'_, '_>) -> Result<TimeSpan, String> {
-    move |value| {
+pub fn span(min: &'static str, max: &'static str) -> Bounded<TimeSpan> {
+    Bounded::new(format!("{min} to {max}"), move |value| {
         let span = TimeSpan::parse(&string(value).map_err(|_| {
             format!(
                 "expected a quoted duration such as \"5m\", found {}",
@@ -390,7 +439,7 @@ pub fn span(
         } else {
             Err(format!("expected a duration from {min} to {max}"))
         }
-    }
+    })
 }
 
 /// Reads a path, resolving a relative one against the configuration's directory.
@@ -403,23 +452,22 @@ pub fn path(value: &TomlValue<'_, '_>) -> Result<PathBuf, String> {
 }
 
 /// Reads one of a fixed set of keywords.
-pub fn choice<T: Copy>(
-    words: &'static [(&'static str, T)],
-) -> impl Fn(&TomlValue<'_, '_>) -> Result<T, String> {
-    move |value| {
+pub fn choice<T: Copy>(words: &'static [(&'static str, T)]) -> Bounded<T> {
+    let all: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
+    let all = all.join(", ");
+    Bounded::new(all.clone(), move |value| {
         let text = string(value)?;
         let lower = text.to_ascii_lowercase();
         let is_meant = |word: &str| word == lower || SYNONYMS.contains(&(lower.as_str(), word));
         if let Some((_, known)) = words.iter().find(|(word, _)| is_meant(word)) {
             return Ok(*known);
         }
-        let all: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
         let hint = match nearest_name(&text, words.iter().map(|(word, _)| *word)) {
             Some(near) => format!("; did you mean {near:?}?"),
             None => String::new(),
         };
-        Err(format!("{text:?} is not one of {}{hint}", all.join(", ")))
-    }
+        Err(format!("{text:?} is not one of {all}{hint}"))
+    })
 }
 
 /// Parses a host name.

@@ -4,18 +4,28 @@
 use mailrook_types::Domain;
 use serde::Serialize;
 
-use super::{reader::TableReader, value};
+use super::{
+    declaration::settings,
+    value::{boolean, choice, hostname, parsed_string},
+};
 
-/// Settings of the public site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct WebConfig {
-    /// Host name that mail clients connect to; defaults to `hostname`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mail_host: Option<Domain>,
-    /// MTA-STS mode published for the hosted domains.
-    pub mta_sts: MtaStsConfig,
-    /// True if users may list and search the accounts and groups of their own domain.
-    pub directory_lookup: bool,
+settings! {
+    /// [Mail client autoconfiguration](mail-programs.md) and MTA-STS policies, served on
+    /// `listen.https`.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+    pub struct WebConfig for Plain("web") {
+        /// Host name that mail clients connect to, such as one that resolves to all nodes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        mail_host: Option<Domain>, parsed_string(hostname), reloadable, agree(Web),
+            default_is("the hostname"), example("mail.example.org");
+        /// Mode of the MTA-STS policy for the hosted domains, which asks senders to use verified
+        /// TLS. With `"testing"`, senders report failures but still deliver.
+        mta_sts: MtaStsConfig = "testing", choice(MTA_STS_MODES), reloadable, agree(Web);
+        /// Lets users [list and search](principals.md) the accounts and groups of their own domain,
+        /// in the webmail and over JMAP. Set it to `false` if unrelated users share a domain, as at
+        /// a mail provider.
+        directory_lookup: bool = true, boolean, reloadable, agree(Web);
+    }
 }
 
 /// Mode of the published MTA-STS policy (RFC 8461).
@@ -30,20 +40,11 @@ pub enum MtaStsConfig {
     Enforce,
 }
 
-pub(super) fn read(section: &TableReader<'_, '_>) -> WebConfig {
-    let modes = &[
-        ("off", MtaStsConfig::Off),
-        ("testing", MtaStsConfig::Testing),
-        ("enforce", MtaStsConfig::Enforce),
-    ];
-    let web = WebConfig {
-        mail_host: section.get("mail_host", value::parsed_string(value::hostname)),
-        mta_sts: section.get_or("mta_sts", MtaStsConfig::Testing, value::choice(modes)),
-        directory_lookup: section.get_or("directory_lookup", true, value::boolean),
-    };
-    section.report_unknown_keys();
-    web
-}
+const MTA_STS_MODES: &[(&str, MtaStsConfig)] = &[
+    ("off", MtaStsConfig::Off),
+    ("testing", MtaStsConfig::Testing),
+    ("enforce", MtaStsConfig::Enforce),
+];
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,7 @@
 //! sessions. Changes that need a restart are reported.
 
 use mailrook_admin_api::ReloadResult;
-use mailrook_config::{Config, SmtpConfig};
+use mailrook_config::{Config, TakesEffect};
 use mailrook_health::log_expiring_certificates;
 use mailrook_types::message_memory::smtp_memory_min;
 use serde_json::Value;
@@ -13,46 +13,6 @@ use crate::tls;
 
 /// Setting that can be reloaded only if the memory limit allows messages of the new size.
 const MESSAGE_SIZE_MAX: &str = "smtp.message_size_max";
-
-/// Settings that can be reloaded without a restart. A test compares them with the "(restart)"
-/// remarks in the example configuration.
-const LIVE: [&str; 32] = [
-    "tls.certificate",
-    MESSAGE_SIZE_MAX,
-    "smtp.recipients_max",
-    "smtp.messages_per_connection_max",
-    "smtp.bare_newlines",
-    "submission.authors",
-    "submission.messages_per_hour",
-    "submission.recipients_per_hour",
-    "rewrite",
-    "login.trusted",
-    "relay",
-    "web.mail_host",
-    "web.mta_sts",
-    "web.directory_lookup",
-    "log.level",
-    "backup.to",
-    "backup.recipients",
-    "backup.every",
-    "backup.at",
-    "backup.keep",
-    "backup.keep_daily",
-    "backup.keep_weekly",
-    "backup.keep_monthly",
-    "backup.verify_every",
-    "backup.rate_max",
-    "backup.s3_endpoint",
-    "backup.s3_region",
-    "backup.s3_access_key",
-    "backup.s3_secret_key_file",
-    "backup.s3_instance_role",
-    "backup.s3_virtual_hosted",
-    "backup.s3_ca_file",
-];
-
-/// Settings that apply only to a new data directory; even a restart does not apply them.
-const FIXED: [&str; 1] = ["store.shards"];
 
 impl RunningServer {
     /// Reloads everything. Returns the changed settings, and which of them need a restart or have
@@ -78,7 +38,8 @@ impl RunningServer {
         let waits = merged.smtp.message_size_max != new.smtp.message_size_max;
         needs_restart.extend(live.extract_if(.., |name| waits && name == MESSAGE_SIZE_MAX));
         needs_restart.sort();
-        let is_fixed = |name: &mut String| FIXED.contains(&name.as_str());
+        let fixed = TakesEffect::OnCreation.setting_names();
+        let is_fixed = |name: &mut String| fixed.contains(name);
         let without_effect: Vec<String> = needs_restart.extract_if(.., is_fixed).collect();
 
         let mut reloaded = Vec::new();
@@ -121,42 +82,17 @@ impl RunningServer {
     }
 }
 
-/// Effective configuration after a reload: new values for [`LIVE`] settings, and old values for the
-/// others until a restart. The next reload again reports those settings as needing a restart.
+/// Effective configuration after a reload: new values for reloadable settings, and old values for
+/// the others until a restart. The next reload again reports those settings as needing a restart.
 fn in_force(old: &Config, new: &Config, certificates: bool) -> Config {
     let mut merged = old.clone();
     if certificates {
         merged.tls = new.tls.clone();
     }
-    merged.log.level = new.log.level;
-    merged.login.trusted = new.login.trusted.clone();
-    merged.submission = new.submission.clone();
-    merged.rewrite = new.rewrite.clone();
-    merged.relay = new.relay.clone();
-    merged.backup = new.backup.clone();
-    merged.web = new.web.clone();
-    // All fields are listed, so that adding one forces a decision here.
-    let SmtpConfig {
-        message_size_max,
-        recipients_max,
-        messages_per_connection_max,
-        bare_newlines,
-        memory_max: _,
-        client_connections_max: _,
-        client_messages_per_minute: _,
-        client_recipients_per_minute: _,
-    } = new.smtp;
-    let fits = smtp_memory_min(message_size_max.0) <= old.smtp.memory_max.0;
-    merged.smtp = SmtpConfig {
-        message_size_max: match fits {
-            true => message_size_max,
-            false => old.smtp.message_size_max,
-        },
-        recipients_max,
-        messages_per_connection_max,
-        bare_newlines,
-        ..old.smtp
-    };
+    merged.reload(new);
+    if smtp_memory_min(new.smtp.message_size_max.0) > old.smtp.memory_max.0 {
+        merged.smtp.message_size_max = old.smtp.message_size_max;
+    }
     merged
 }
 
@@ -174,9 +110,8 @@ fn differences(old: &Config, new: &Config) -> (Vec<String>, Vec<String>) {
     };
     names.retain(|name| value(&old, name) != value(&new, name));
     names.retain(|name| !(alone && name.starts_with("cluster.")));
-    names
-        .into_iter()
-        .partition(|name| LIVE.contains(&name.as_str()))
+    let live = TakesEffect::OnReload.setting_names();
+    names.into_iter().partition(|name| live.contains(name))
 }
 
 /// Flattens the configuration into names and values, as in `smtp.recipients_max`.
@@ -244,9 +179,7 @@ mod tests {
         new.tls.certificate.clear();
         let (mut live, mut restart) = differences(&old, &new);
         assert_eq!(restart, ["hostname", "listen.pop3", "smtp.memory_max"]);
-        let mut all = LIVE;
-        all.sort_unstable();
-        assert_eq!(live, all);
+        assert_eq!(live, TakesEffect::OnReload.setting_names());
 
         let merged = in_force(&old, &new, true);
         assert_eq!(differences(&old, &merged), (live.clone(), Vec::new()));
@@ -274,10 +207,11 @@ mod tests {
         assert_eq!(larger, new.smtp.message_size_max);
     }
 
-    /// Each key of the example is either in [`LIVE`], or marked "(restart)", by itself or by its
+    /// Each key of the example is either reloadable, or marked "(restart)", by itself or by its
     /// table.
     #[test]
     fn the_example_says_what_needs_a_restart() {
+        let live = TakesEffect::OnReload.setting_names();
         let (mut table, mut table_restarts) = (String::new(), false);
         let mut comment = String::new();
         let (mut seen, mut after_key) = (0, false);
@@ -303,7 +237,7 @@ mod tests {
                     table => format!("{table}.{name}"),
                 };
                 let restarts = table_restarts || comment.contains("(restart)");
-                assert_ne!(LIVE.contains(&full.as_str()), restarts, "{full}: {comment}");
+                assert_ne!(live.contains(&full), restarts, "{full}: {comment}");
                 seen += 1;
                 after_key = true;
             } else {
@@ -315,8 +249,8 @@ mod tests {
             .into_iter()
             .map(|(name, _)| name)
             .collect();
-        for name in FIXED {
-            assert!(names.iter().any(|known| known == name), "{name}");
+        for name in TakesEffect::OnCreation.setting_names() {
+            assert!(names.contains(&name), "{name}");
         }
     }
 }
