@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_leave_imap_flags_alone() {
+    fn script_unescaping_leaves_imap_flag_backslashes_intact() {
         assert_eq!(unescaped("\\Seen \\x41\\r\\n"), b"\\Seen A\r\n");
     }
 }

@@ -145,7 +145,7 @@ fn restore_uses_the_new_name_of_a_renamed_domain() {
 
 #[test]
 #[ignore = "needs --system"]
-fn restored_domain_has_its_rules_before_its_accounts() {
+fn domain_restore_recreates_rules_before_accounts() {
     let mut machines = Machines::new(1);
     start(&mut machines);
     let node = &machines.nodes[0];

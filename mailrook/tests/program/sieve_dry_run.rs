@@ -225,7 +225,7 @@ fn redirected_bounce_is_also_kept() {
 }
 
 #[test]
-fn spam_causes_no_notification() {
+fn sieve_notify_is_suppressed_for_spam() {
     let script = r#"require "enotify"; notify "mailto:c@example.net";"#;
     let (_, report) = Files::new(script, format!("X-Spam-Status: Yes\n{MESSAGE}")).json("");
     assert_eq!(report["actions"][0]["suppressed"], "spam");

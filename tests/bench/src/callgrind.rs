@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn parser_reads_the_total_of_instructions() {
+    fn callgrind_parser_reads_the_instruction_total() {
         let dump = format!("{HEAD}totals: 12000129\n");
         assert_eq!(parse_instructions(&dump).unwrap(), 12_000_129);
         assert_eq!(
@@ -223,13 +223,13 @@ mod tests {
     }
 
     #[test]
-    fn count_excludes_the_idle_rate() {
+    fn instruction_count_subtracts_the_idle_rate() {
         let count = Count::new(window(1_000, 20), window(50, 4), 10).unwrap();
         assert_eq!((count.per_operation, count.idle_share), (75.0, 0.25));
     }
 
     #[test]
-    fn count_rejects_a_load_below_the_idle_rate() {
+    fn instruction_count_below_the_idle_rate_is_an_error() {
         assert!(Count::new(window(200, 20), window(50, 4), 10).is_err());
     }
 }

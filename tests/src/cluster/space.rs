@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn each_namespace_has_its_own_loopback() {
+    fn each_network_namespace_has_its_own_loopback() {
         let (one, two) = (Space::new().unwrap(), Space::new().unwrap());
         let listen = || TcpListener::bind("127.0.0.1:143").unwrap();
         let (first, _second) = (one.within(listen).unwrap(), two.within(listen).unwrap());
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn mount_is_invisible_outside_its_namespace() {
+    fn mount_is_invisible_outside_its_mount_namespace() {
         let (space, folder) = (Space::new().unwrap(), tempfile::tempdir().unwrap());
         let at = folder.path().to_str().unwrap();
         space.run(&["mount", "-t", "tmpfs", "none", at]).unwrap();

@@ -242,7 +242,7 @@ fn failed_login_returns_the_auth_response_code() {
 }
 
 #[test]
-fn sasl_plain() {
+fn auth_plain_logs_in_and_can_be_cancelled() {
     // RFC 5034 §4.
     let fixture = with_mail(0);
     script(&fixture).play("S: +OK ...\nC: AUTH PLAIN <<plain>>\nS: +OK...\nC: STAT\nS: +OK 0 0");

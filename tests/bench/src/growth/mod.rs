@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_factor_is_normalised_to_one_doubling_of_nodes() {
+    fn scaling_report_gives_the_cost_factor_per_doubling_of_nodes() {
         let costs = [cost(3, 10.0), cost(6, 11.0), cost(12, 40.0)];
         let factor = factor_when_doubled(&costs, |cost| cost.idle.mean.cpu_ms);
         assert_eq!(factor, Some(2.0));

@@ -154,7 +154,7 @@ mod tests {
     use super::path_of;
 
     #[test]
-    fn path_is_extracted_from_absolute_and_relative_urls() {
+    fn jmap_client_takes_the_path_from_absolute_and_relative_urls() {
         assert_eq!(path_of("https://localhost:8443/jmap/api"), "/jmap/api");
         assert_eq!(path_of("/jmap/"), "/jmap/");
     }

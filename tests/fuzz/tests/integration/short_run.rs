@@ -40,7 +40,7 @@ macro_rules! targets {
         })*
 
         #[test]
-        fn every_target_has_a_test() {
+        fn every_fuzz_target_has_a_test() {
             let tested = [$(stringify!($name)),*];
             assert!(TARGETS.iter().all(|target| tested.contains(&target.name)));
         }

@@ -55,7 +55,7 @@ pub fn cards_are_the_same_at_every_node_and_move_with_the_account(nodes: &Nodes)
 }
 
 #[test]
-fn restore_adds_missing_cards_and_overwrites_none() {
+fn restore_adds_missing_contact_cards_and_overwrites_none() {
     let node = Node::start(1).unwrap();
     let Account { user, password } = node.account(0);
     let login = || Jmap::login(node.ports().https, &node.info().ca, user, password).unwrap();

@@ -50,7 +50,7 @@ fn accounts_and_groups_are_synced_from_slapd() {
 
 #[test]
 #[ignore = "needs --system"]
-fn mistyped_attribute_in_the_disabled_filter_is_reported() {
+fn mistyped_attribute_in_ldap_disabled_filter_is_reported() {
     let slapd = Slapd::start(SlapdOptions {
         entries: &people(&["bob"]),
         ..SlapdOptions::default()

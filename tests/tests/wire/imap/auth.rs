@@ -87,7 +87,7 @@ fn capability_before_login_lists_sasl_mechanisms_and_starttls() {
 }
 
 #[test]
-fn login_with_atoms_quoted_strings_and_literals() {
+fn login_accepts_quoted_strings_and_literals() {
     fixture().imap().play(
         r#"S: * OK ...
          C: a1 LOGIN "<<user>>" "<<pass>>"
@@ -126,7 +126,7 @@ fn wrong_password_is_refused_and_the_connection_stays_open() {
 }
 
 #[test]
-fn authenticate_plain_with_and_without_initial_response() {
+fn authenticate_plain_logs_in_with_or_without_initial_response() {
     fixture()
         .imap()
         .play("S: * OK ...\nC: a1 AUTHENTICATE PLAIN <<plain>>\nS~ a1 OK ...");
@@ -136,7 +136,7 @@ fn authenticate_plain_with_and_without_initial_response() {
 }
 
 #[test]
-fn authenticate_login() {
+fn authenticate_login_mechanism_logs_in() {
     fixture().imap().play(
         "S: * OK ...
          C: a1 AUTHENTICATE LOGIN
@@ -297,7 +297,7 @@ fn starttls_allows_login_and_discards_pipelined_plaintext() {
 }
 
 #[test]
-fn implicit_tls() {
+fn imaps_port_serves_login_and_select_over_implicit_tls() {
     let fixture = fixture();
     fixture
         .named(Script::imap(fixture.server.ports().imaps))

@@ -42,7 +42,7 @@ fn line_without_a_tag_gets_untagged_bad() {
 }
 
 #[test]
-fn synchronising_and_non_synchronising_literals() {
+fn synchronising_and_non_synchronising_literals_are_accepted() {
     // RFC 7888; the module `storing` tests APPEND's literals.
     fixture().imap_in().play(
         "C: a1 SELECT {5}
@@ -126,7 +126,7 @@ fn enable_imap4rev2_changes_search_and_drops_recent() {
 }
 
 #[test]
-fn compress_deflate() {
+fn compress_deflate_compresses_the_session_and_cannot_be_repeated() {
     // RFC 4978 §3.
     selected(2).play(
         "C: a1 COMPRESS DEFLATE

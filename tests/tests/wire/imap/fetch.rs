@@ -142,7 +142,7 @@ fn fetch_binary_decodes_the_content_transfer_encoding() {
 }
 
 #[test]
-fn binary_append_with_literal8() {
+fn append_accepts_a_binary_literal8() {
     fixture().imap_in().play(
         "C- a1 APPEND INBOX ~{<<size1>>+}\\r\\n<<mail1>>\\r\\n
          S~ a1 OK [APPENDUID ...] ...",

@@ -82,7 +82,7 @@ fn list_supports_subscribed_as_selection_and_return_option() {
 }
 
 #[test]
-fn list_status() {
+fn list_return_status_sends_status_for_each_mailbox() {
     // RFC 5819 §2.
     tree().play(
         r#"C: a1 LIST "" (INBOX Tofu) RETURN (STATUS (MESSAGES UNSEEN))

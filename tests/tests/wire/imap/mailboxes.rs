@@ -3,7 +3,7 @@
 use crate::imap::{fixture, with_mail};
 
 #[test]
-fn create_delete_rename() {
+fn create_delete_and_rename_succeed_or_give_the_right_response_code() {
     // RFC 9051 §6.3.4 to §6.3.6.
     fixture().imap_in().play(
         r#"C: a1 CREATE owatagusiam/

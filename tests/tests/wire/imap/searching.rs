@@ -74,7 +74,7 @@ fn search_keys_match_the_expected_messages() {
 }
 
 #[test]
-fn esearch_return_options() {
+fn esearch_returns_min_max_count_and_all() {
     // RFC 4731 §3.
     selected(5).play(
         r#"C: a1 STORE 2,4:5 FLAGS.SILENT (\Seen)
@@ -101,7 +101,7 @@ fn esearch_return_options() {
 }
 
 #[test]
-fn esearch_with_modseq() {
+fn esearch_by_modseq_includes_modseq_in_the_result() {
     // RFC 7162 §3.1.6: MODSEQ of the found messages.
     selected(3).play(
         r#"C: a1 SEARCH RETURN (ALL) MODSEQ 1

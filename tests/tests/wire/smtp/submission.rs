@@ -24,7 +24,7 @@ fn auth_is_announced_and_required_before_mail_from() {
 }
 
 #[test]
-fn auth_plain_with_and_without_initial_response() {
+fn auth_plain_logs_in_with_or_without_initial_response() {
     // RFC 4954 §4.
     for text in [
         "C: AUTH PLAIN <<plain>>\nS: 235 2.7.0 ...",
@@ -53,7 +53,7 @@ fn auth_plain_with_and_without_initial_response() {
 }
 
 #[test]
-fn auth_login() {
+fn auth_login_mechanism_logs_in() {
     let (_, mut script) = submission();
     script.play("C: AUTH LOGIN\nS: 334 VXNlcm5hbWU6\nC: <<user64>>\nS: 334 UGFzc3dvcmQ6\nC: <<pass64>>\nS: 235 ...");
 }
@@ -130,7 +130,7 @@ fn remote_recipient_is_accepted_but_forged_from_header_is_rejected() {
 }
 
 #[test]
-fn starttls_and_implicit_tls() {
+fn submission_authenticates_over_starttls_and_implicit_tls() {
     let (fixture, mut script) = submission();
     script.play(
         "C: STARTTLS
