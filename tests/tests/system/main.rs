@@ -4,7 +4,7 @@ mod backends;
 mod backup;
 mod bad_input;
 mod checker;
-mod comes_back;
+mod client_reconnect;
 mod import_export;
 mod jmap;
 mod kill9;

@@ -8,8 +8,8 @@
 mod both_ways;
 mod front_end_lost;
 mod reports;
-mod room;
 mod shared_state;
+mod size_and_disk_limits;
 mod waiting;
 mod wrong_clock;
 

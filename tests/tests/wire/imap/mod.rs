@@ -6,12 +6,12 @@
 
 mod auth;
 mod basics;
+mod concurrent_sessions;
 mod condstore;
 mod fetch;
 mod listing;
 mod mailboxes;
 mod searching;
-mod several;
 mod sharing;
 mod storing;
 mod two_sessions;
