@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn parser_rejects_truncated_empty_and_malformed_dumps() {
+    fn callgrind_parser_rejects_truncated_empty_and_malformed_dumps() {
         for end in [
             "",
             "totals: 120",

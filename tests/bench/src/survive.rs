@@ -559,7 +559,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stall_is_the_longest_wait_after_the_event() {
+    fn client_stall_is_the_longest_wait_after_the_injected_fault() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
         let waits = [(0, 900), (1_000, 1_010), (2_000, 2_350), (3_000, 3_005)];

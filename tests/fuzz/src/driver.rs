@@ -189,7 +189,7 @@ mod tests {
     };
 
     #[test]
-    fn the_same_seed_gives_the_same_inputs() {
+    fn fuzzer_generates_the_same_inputs_from_the_same_seed() {
         let mut runs = Vec::new();
         for seed in [1, 1, 2] {
             run(&NOTING, seed, 300);

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_a_fetch_with_a_literal_and_a_section() {
+    fn test_client_parses_a_fetch_with_a_literal_and_a_section() {
         let line = b"* 3 FETCH (UID 7 FLAGS (\\Seen $x) BODY[HEADER.FIELDS (A B)] {4}\r\na)\"b MODSEQ (12))".to_vec();
         let reply = Reply {
             untagged: vec![line],

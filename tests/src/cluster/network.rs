@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs --system"]
-    fn packets_are_lost_at_random() {
+    fn test_network_drops_a_share_of_packets_at_random() {
         let network = Network::new(2).unwrap();
         echo(&network, 1);
         network.lose(1, 99).unwrap();

@@ -312,7 +312,7 @@ fn out_of_state_and_malformed_commands_get_err() {
 }
 
 #[test]
-fn second_login_to_a_locked_maildrop_gets_in_use() {
+fn second_login_to_a_locked_maildrop_gets_the_in_use_response_code() {
     // RFC 1939 §8; RFC 2449 §8.1.2. Dovecot locks the maildrop only if configured.
     let (_, mut script) = logged_in(1);
     script.play(

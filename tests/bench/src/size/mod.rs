@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn excess_growth_is_highlighted_unless_the_response_also_grows() {
+    fn size_table_flags_costs_that_grow_with_the_mailbox_unless_the_response_does() {
         let mut rows = Rows::default();
         for ms in [1.0, 2.0, 4.0] {
             rows.add("SELECT", Answer::Same, cost(ms));
