@@ -33,6 +33,7 @@ pub mod policies;
 mod prepared_message;
 pub mod quota;
 mod search_index;
+pub mod shared_state;
 mod shared_tables;
 mod sharing_owners;
 mod stall_observer;

@@ -6,12 +6,14 @@
 //! to the index before the access list is written, and removed by any reader that finds nothing
 //! shared. The index may therefore list extra owners, but never misses one.
 
-use mailrook_kv::{decode, encode};
-use mailrook_shard::{SharedTableOp, SharedTableReply};
 use mailrook_types::{AccountId, Domain, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{SharedTables, StoreError, table_ids::SHARING_OWNERS};
+use crate::{
+    SharedTables, StoreError,
+    shared_state::{Codec, Edit, Table},
+    table_ids::SHARING_OWNERS,
+};
 
 /// Maximum number of owners per entry. Every LIST queries each of them.
 pub const SHARING_OWNERS_MAX: usize = 1_000;
@@ -23,8 +25,7 @@ const REFRESH_AFTER_SECS: i64 = 3_600;
 /// relied on the entry has long since written its access list.
 const RETENTION_SECS: i64 = 24 * 3_600;
 
-/// Maximum attempts to update an entry that has concurrent writers.
-const TRIES_MAX: usize = 20;
+const INDEX: Table<Vec<SharingOwner>> = Table::new(SHARING_OWNERS, Codec::VERSIONED);
 
 /// Users with whom a mailbox is shared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +43,6 @@ impl ShareAudience {
             ShareAudience::Domain(domain) => [&[2], domain.to_string().as_bytes()].concat(),
         }
     }
-}
-
-/// Versioned storage format of an entry in the sharing index.
-#[derive(Debug, Serialize, Deserialize)]
-enum StoredSharingOwners {
-    V1(Vec<SharingOwner>),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -74,22 +69,11 @@ impl SharingOwners {
         audience: &ShareAudience,
     ) -> Result<SharingOwners, StoreError> {
         let key = audience.key();
-        let stored = shared.get(SHARING_OWNERS, key.clone()).await?;
-        SharingOwners::from_stored(key, stored)
-    }
-
-    fn from_stored(key: Vec<u8>, stored: Option<Vec<u8>>) -> Result<SharingOwners, StoreError> {
-        let sharers = match &stored {
-            None => Vec::new(),
-            Some(bytes) => match decode(bytes) {
-                Ok(StoredSharingOwners::V1(sharers)) => sharers,
-                Err(error) => return Err(StoreError::Internal(error.to_string())),
-            },
-        };
+        let row = INDEX.read(shared, &key).await?;
         Ok(SharingOwners {
             key,
-            stored,
-            sharers,
+            stored: row.stored,
+            sharers: row.value.unwrap_or_default(),
         })
     }
 
@@ -109,28 +93,23 @@ impl SharingOwners {
         owner: AccountId,
     ) -> Result<bool, StoreError> {
         let now = Timestamp::now().as_secs();
-        let mut read = SharingOwners::read(shared, audience).await?;
-        for _ in 0..TRIES_MAX {
-            let is_full = read.sharers.len() >= SHARING_OWNERS_MAX;
-            let known = read.sharers.iter_mut().find(|known| known.owner == owner);
-            match known {
-                Some(known) if now - known.noted_secs < REFRESH_AFTER_SECS => return Ok(true),
+        let record = |sharers: Option<Vec<SharingOwner>>| {
+            let mut sharers = sharers.unwrap_or_default();
+            let is_full = sharers.len() >= SHARING_OWNERS_MAX;
+            match sharers.iter_mut().find(|known| known.owner == owner) {
+                Some(known) if now - known.noted_secs < REFRESH_AFTER_SECS => {
+                    return (Edit::Keep, true);
+                }
                 Some(known) => known.noted_secs = now,
-                None if is_full => return Ok(false),
-                None => read.sharers.push(SharingOwner {
+                None if is_full => return (Edit::Keep, false),
+                None => sharers.push(SharingOwner {
                     owner,
                     noted_secs: now,
                 }),
             }
-            read = match read.compare_and_put(shared).await? {
-                None => return Ok(true),
-                Some(other) => other,
-            };
-        }
-        Err(StoreError::Unavailable(
-            "conflict with concurrent sharing of mailboxes with the same users; try again"
-                .to_owned(),
-        ))
+            (Edit::Put(sharers, None), true)
+        };
+        INDEX.update(shared, &audience.key(), record).await
     }
 
     /// Removes owners that no longer share any mailbox from the index entry, unless they were added
@@ -150,28 +129,9 @@ impl SharingOwners {
         });
         if self.sharers.len() < before {
             // If the entry has changed meanwhile, one of these owners may have been added again.
-            self.compare_and_put(shared).await?;
+            let change = INDEX.compare_and_put(&self.key, self.stored, &self.sharers, None);
+            change.ignore_result().apply(shared).await?;
         }
         Ok(())
-    }
-
-    /// Writes the entry unless it has changed since it was read, in which case the current entry is
-    /// returned.
-    async fn compare_and_put(
-        self,
-        shared: &dyn SharedTables,
-    ) -> Result<Option<SharingOwners>, StoreError> {
-        let change = SharedTableOp::CompareAndPut {
-            expected: self.stored,
-            value: encode(&StoredSharingOwners::V1(self.sharers)),
-            expires: None,
-        };
-        let replies = shared.update(vec![(SHARING_OWNERS, self.key.clone(), change)]);
-        match replies.await?.pop() {
-            Some(SharedTableReply::Mismatch(stored)) => {
-                SharingOwners::from_stored(self.key, stored).map(Some)
-            }
-            _ => Ok(None),
-        }
     }
 }

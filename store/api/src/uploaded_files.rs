@@ -9,13 +9,16 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
-use mailrook_kv::{decode, encode};
-use mailrook_shard::{BodyChunk, SharedTableId, SharedTableOp, SharedTableReply};
+use mailrook_shard::BodyChunk;
 use mailrook_types::{AccountId, Timestamp, UploadId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{SharedTables, StoreError, table_ids::UPLOADED_FILES};
+use crate::{
+    SharedTables, StoreError,
+    shared_state::{Change, Codec, Edit, Table},
+    table_ids::UPLOADED_FILES,
+};
 
 /// Retention time of a file. RFC 8620 §6 asks for at least 24 hours; the extra hour covers a
 /// message that is being composed from the file.
@@ -28,8 +31,10 @@ const FILES_MAX: usize = 1_000;
 /// Number of chunks written or read concurrently: 1 MiB per client.
 const CHUNKS_UNDER_WAY: usize = 4;
 
-/// Maximum attempts to update an account's file list during concurrent uploads.
-const TRIES_MAX: usize = 20;
+/// Files of each account, oldest first.
+const LISTS: Table<Vec<ListedFile>> = Table::new(UPLOADED_FILES, Codec::VERSIONED);
+
+const CHUNKS: Table<Vec<u8>> = Table::new(UPLOADED_FILES, Codec::BYTES);
 
 /// Uploaded files of all accounts.
 #[derive(Clone)]
@@ -64,13 +69,6 @@ pub enum UploadError {
     /// The store failed to write the file.
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// Versioned storage format of an account's list of uploaded files.
-#[derive(Serialize, Deserialize)]
-enum StoredFileList {
-    /// Oldest files first.
-    V1(Vec<ListedFile>),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -124,11 +122,11 @@ impl UploadedFiles {
         let chunks = into_chunks(content).enumerate().map(|(number, chunk)| {
             let expires = Some(since.saturating_add(RETENTION));
             async move {
-                let value = chunk?.to_vec();
-                let size = value.len() as u64;
-                let put = SharedTableOp::Put { value, expires };
-                let key = chunk_key(account, id, number as u64);
-                self.tables.update(vec![(UPLOADED_FILES, key, put)]).await?;
+                let chunk = Vec::from(chunk?);
+                let size = chunk.len() as u64;
+                let put = CHUNKS.put(&chunk_key(account, id, number as u64), &chunk, expires);
+                drop(chunk);
+                put.apply(&*self.tables).await?;
                 Ok::<u64, UploadError>(size)
             }
         });
@@ -155,7 +153,7 @@ impl UploadedFiles {
         account: AccountId,
         id: UploadId,
     ) -> Result<Option<UploadedFile>, StoreError> {
-        let (_, files) = self.read_list(account).await?;
+        let files = unexpired(LISTS.get(&*self.tables, &list_key(account)).await?);
         let found = files.iter().find(|file| file.id == id && file.is_complete);
         Ok(found.map(|file| UploadedFile {
             account,
@@ -182,43 +180,27 @@ impl UploadedFiles {
             .boxed()
     }
 
-    /// Reads an account's file list. Returns the raw stored value and the unexpired files.
-    async fn read_list(
-        &self,
-        account: AccountId,
-    ) -> Result<(Option<Vec<u8>>, Vec<ListedFile>), StoreError> {
-        let stored = self.tables.get(UPLOADED_FILES, list_key(account)).await?;
-        decode_list(stored)
-    }
-
     /// Adds a file to its account's list, or replaces its entry. Evicts the oldest files if there
     /// is no room.
     async fn list_file(&self, account: AccountId, file: ListedFile) -> Result<(), UploadError> {
-        let (mut stored, mut files) = self.read_list(account).await?;
-        for _ in 0..TRIES_MAX {
+        let edit = |files| {
+            let mut files = unexpired(files);
             match files.iter_mut().find(|known| known.id == file.id) {
                 Some(known) => *known = file.clone(),
                 None if file.is_complete => {
                     let text =
                         "newer uploads have used up this account's upload space; try again later";
-                    return Err(StoreError::Unavailable(text.to_owned()).into());
+                    return Err(StoreError::Unavailable(text.to_owned()));
                 }
                 None => files.push(file.clone()),
             }
             let removed = self.remove_oldest(&mut files);
-            let change = SharedTableOp::CompareAndPut {
-                expected: stored,
-                value: encode(&StoredFileList::V1(files)),
-                expires: Some(file.since.saturating_add(RETENTION)),
-            };
-            let change = vec![(UPLOADED_FILES, list_key(account), change)];
-            match self.tables.update(change).await?.pop() {
-                Some(SharedTableReply::Mismatch(other)) => (stored, files) = decode_list(other)?,
-                _ => return Ok(self.delete_chunks(account, &removed).await?),
-            }
-        }
-        let text = "conflict with concurrent uploads to this account; try again";
-        Err(StoreError::Unavailable(text.to_owned()).into())
+            let expires = file.since.saturating_add(RETENTION);
+            Ok((Edit::Put(files, Some(expires)), removed))
+        };
+        let key = list_key(account);
+        let removed = LISTS.try_update(&*self.tables, &key, edit).await?;
+        Ok(self.delete_chunks(account, &removed).await?)
     }
 
     /// Removes files from the front of the list until the rest fit. The last file is always kept.
@@ -241,32 +223,19 @@ impl UploadedFiles {
     ) -> Result<(), StoreError> {
         for file in files {
             let chunks = 0..file.size.div_ceil(BodyChunk::RAW_LEN as u64);
-            let delete = |number| {
-                let key = chunk_key(account, file.id, number);
-                (UPLOADED_FILES, key, SharedTableOp::Delete)
-            };
-            let changes: Vec<(SharedTableId, Vec<u8>, SharedTableOp)> =
-                chunks.map(delete).collect();
-            if !changes.is_empty() {
-                self.tables.update(changes).await?;
-            }
+            let deletes = chunks.map(|number| CHUNKS.delete(&chunk_key(account, file.id, number)));
+            Change::apply_all(&*self.tables, deletes.collect()).await?;
         }
         Ok(())
     }
 }
 
-/// Reads a stored list, without files that have expired.
-fn decode_list(stored: Option<Vec<u8>>) -> Result<(Option<Vec<u8>>, Vec<ListedFile>), StoreError> {
-    let mut files = match &stored {
-        None => Vec::new(),
-        Some(bytes) => match decode(bytes) {
-            Ok(StoredFileList::V1(files)) => files,
-            Err(error) => return Err(StoreError::Internal(error.to_string())),
-        },
-    };
+/// Returns a stored list without the files that have expired.
+fn unexpired(files: Option<Vec<ListedFile>>) -> Vec<ListedFile> {
+    let mut files = files.unwrap_or_default();
     let now = Timestamp::now();
     files.retain(|file| now.saturating_since(file.since) < RETENTION);
-    Ok((stored, files))
+    files
 }
 
 fn list_key(account: AccountId) -> Vec<u8> {

@@ -16,11 +16,12 @@ use crate::{
 calls! {
     MetaCommand => MetaReply;
 
-    /// Executes a command that is chosen at run time, and reports only its refusal.
+    /// Executes a command that is chosen at run time, and reports only its refusal. Not for
+    /// [`MetaCommand::CompareAndPutSetting`], whose conflict is neither success nor refusal.
     pub fn any(command: MetaCommand) -> Result<(), MetaRefusal> {
         command;
         MetaReply::Refused(refusal) => Err(refusal),
-        _ => Ok(()),
+        reply if !matches!(reply, MetaReply::SettingConflict(_)) => Ok(()),
     }
 
     /// Grants a client ID to a process.
