@@ -17,7 +17,7 @@ use mailrook_tests::harness::mailrook_bin;
 const PROGRAMS: &str = "MAILROOK_RELEASED_PROGRAMS";
 
 /// Highest feature level of the program under test.
-const LEVEL_HIGHEST: u64 = 13;
+const LEVEL_HIGHEST: u64 = 14;
 
 fn released_program(commit: &str) -> Option<PathBuf> {
     let program = PathBuf::from(std::env::var_os(PROGRAMS)?).join(commit);
@@ -32,19 +32,19 @@ fn feature_level(cluster: &Cluster) -> u64 {
 
 #[test]
 #[ignore = "needs --long"]
-fn a_cluster_of_fa0d0e2_is_upgraded_under_load() {
+fn cluster_of_release_fa0d0e2_is_upgraded_under_load() {
     upgrade_node_by_node("fa0d0e2");
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn a_cluster_of_f856f89_is_upgraded_under_load() {
+fn cluster_of_release_f856f89_is_upgraded_under_load() {
     upgrade_node_by_node("f856f89");
 }
 
 #[test]
 #[ignore = "needs --long"]
-fn a_cluster_of_0_2_0_is_upgraded_under_load() {
+fn cluster_of_release_0_2_0_is_upgraded_under_load() {
     upgrade_node_by_node("3f5eb1d");
 }
 

@@ -286,6 +286,7 @@ fn changes_leased_answers(command: &MetaCommand) -> bool {
             | MetaCommand::AddAlias { .. }
             | MetaCommand::RemoveAlias { .. }
             | MetaCommand::PutSetting { .. }
+            | MetaCommand::CompareAndPutSetting { .. }
             | MetaCommand::PutSharedScript { .. }
             | MetaCommand::ChangePolicies(_)
             | MetaCommand::Transact { .. }

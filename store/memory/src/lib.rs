@@ -33,7 +33,7 @@ use mailrook_mailbox::{
     SieveActions, TablePage, account_operation, shard_command, shard_query,
 };
 use mailrook_meta::{
-    AccountRecord, LEVEL_REVOCATIONS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
+    AccountRecord, LEVEL_CONDITIONAL_SETTINGS, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
     MetaStateMachine,
 };
 use mailrook_store_api::{
@@ -112,7 +112,7 @@ impl Default for MemoryCluster {
             .meta_command(&MetaCommand::SetShards(vec![ShardId(1)]))
             .expect("an empty directory accepts its first shard");
         let highest = MetaCommand::RaiseFeatureLevel {
-            to: LEVEL_REVOCATIONS,
+            to: LEVEL_CONDITIONAL_SETTINGS,
         };
         cluster
             .meta_command(&highest)

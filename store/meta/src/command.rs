@@ -13,6 +13,9 @@ use crate::{
 /// [`CredentialScope::Jmap`] and [`CredentialScope::Browser`].
 pub const LEVEL_APP_PASSWORDS: u32 = 12;
 
+/// Minimum feature level for [`MetaCommand::CompareAndPutSetting`].
+pub const LEVEL_CONDITIONAL_SETTINGS: u32 = 14;
+
 /// Command with an operation ID. It is executed once, and retries get the same reply, including
 /// refusals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -438,6 +441,17 @@ pub enum MetaCommand {
         epoch_before: u64,
         /// The transactions, at most [`TRANSACTIONS_MAX`](crate::TRANSACTIONS_MAX).
         transactions: Vec<crate::Transaction>,
+    },
+    /// Sets or removes a setting if it has the expected value. Otherwise answered by
+    /// [`MetaReply::SettingConflict`](crate::MetaReply::SettingConflict). Needs
+    /// [`LEVEL_CONDITIONAL_SETTINGS`].
+    CompareAndPutSetting {
+        /// Name of the setting.
+        name: String,
+        /// Expected value; `None` if the setting must not be set.
+        expected: Option<Vec<u8>>,
+        /// New value; `None` removes the setting.
+        value: Option<Vec<u8>>,
     },
 }
 

@@ -48,7 +48,8 @@ pub use cluster::{
 };
 pub use command::{
     AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, IdempotentMetaCommand,
-    LEVEL_APP_PASSWORDS, MetaCommand, NewAccount, PendingAccountRemoval,
+    LEVEL_APP_PASSWORDS, LEVEL_CONDITIONAL_SETTINGS, MetaCommand, NewAccount,
+    PendingAccountRemoval,
 };
 pub use domain_alias::{
     DOMAIN_ALIASES_MAX, DomainAliasRefusal, DomainRenameStep, LEVEL_DOMAIN_ALIASES,

@@ -38,6 +38,8 @@ pub enum MetaReply {
     DomainRenamed(crate::DomainRenameStep),
     /// Outcome of each transaction.
     Transacted(Vec<Result<crate::TransactionEffects, MetaRefusal>>),
+    /// Nothing changed, because the setting has this value instead of the expected one.
+    SettingConflict(Option<Vec<u8>>),
 }
 
 /// Reason why a command was refused. A refused command changes nothing.

@@ -151,7 +151,7 @@ impl CommandHandler<'_, '_> {
             self.log_revocation(&reply)?;
         }
         let touched = match &reply {
-            MetaReply::Refused(_) => Vec::new(),
+            MetaReply::Refused(_) | MetaReply::SettingConflict(_) => Vec::new(),
             _ if is_grant => Vec::new(),
             changed => self.record_change(changed)?,
         };
@@ -190,6 +190,14 @@ impl CommandHandler<'_, '_> {
             MetaCommand::AddAlias { address, targets } => self.add_alias(address, targets),
             MetaCommand::RemoveAlias { address, targets } => self.remove_alias(address, &targets),
             MetaCommand::PutSetting { name, value } => self.put_setting(&name, value),
+            MetaCommand::CompareAndPutSetting {
+                name,
+                expected,
+                value,
+            } => match self.tables().setting(&name)? {
+                found if found == expected => self.put_setting(&name, value),
+                found => Ok(MetaReply::SettingConflict(found)),
+            },
             MetaCommand::EndRemoval(account) => Ok(self.confirm_removal(account)),
             MetaCommand::AnnounceNode(node) => self.announce_node(node, None),
             MetaCommand::JoinNode { secret_hash, node } => self.join_node(secret_hash, node, None),

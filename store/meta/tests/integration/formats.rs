@@ -301,6 +301,17 @@ fn alias_domains_and_renames_keep_their_format() {
 }
 
 #[test]
+fn conditional_settings_keep_their_format() {
+    let command = MetaCommand::CompareAndPutSetting {
+        name: "a".to_owned(),
+        expected: None,
+        value: Some(vec![7]),
+    };
+    assert_eq!(hex(&command.encode()), "003c016100010107");
+    assert_eq!(hex(&MetaReply::SettingConflict(None).encode()), "000e00");
+}
+
+#[test]
 fn transactions_keep_their_format() {
     use mailrook_meta::{AccountHome, AliasTarget, DirectoryEdit as Edit, Transaction};
     let (account, a) = (AccountId(7), || address("u@a.test"));
