@@ -13,10 +13,15 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_shard::{SharedTableId, SharedTableOp, SharedTableReply};
+use mailrook_shard::SharedTableId;
 use mailrook_types::Timestamp;
 
-use crate::{SharedTables, StoreError, unexpected_reply};
+use crate::{
+    SharedTables, StoreError,
+    shared_state::{Codec, Table},
+};
+
+const COUNTER_KEY: &[u8] = b"h";
 
 /// Limit on the rows that one poll reads, per second of row lifetime; older rows are skipped. It
 /// equals the rate of two processes that send continuously, and bounds the work of a process that
@@ -37,7 +42,8 @@ const LATE_ROWS_MAX: i64 = 64;
 /// One process's handle for sending and receiving cluster broadcasts.
 pub struct ClusterBroadcast {
     shared: Arc<dyn SharedTables>,
-    table: SharedTableId,
+    counter: Table<i64>,
+    messages: Table<Vec<u8>>,
     retention: Duration,
     /// Number of the newest row when the table was last read.
     last_row_read: Option<i64>,
@@ -63,7 +69,8 @@ impl ClusterBroadcast {
     ) -> ClusterBroadcast {
         ClusterBroadcast {
             shared,
-            table,
+            counter: Table::new(table, Codec::COUNTER),
+            messages: Table::new(table, Codec::BYTES),
             retention: kept_for,
             last_row_read: None,
             pending_rows: Vec::new(),
@@ -76,20 +83,12 @@ impl ClusterBroadcast {
     /// # Errors
     /// The table is unreachable. Other processes may still receive the message.
     pub async fn publish(&mut self, row: Vec<u8>) -> Result<(), StoreError> {
-        let add = SharedTableOp::Add {
-            delta: 1,
-            expires: None,
-        };
-        let begun = self.update(b"h".to_vec(), add).await?;
-        let [SharedTableReply::Done(Some(number))] = begun.as_slice() else {
-            return Err(unexpected_reply(&begun));
-        };
-        self.own_rows.insert(*number);
-        let put = SharedTableOp::Put {
-            value: row,
-            expires: Some(Timestamp::now().saturating_add(self.retention)),
-        };
-        self.update(row_key(*number), put).await.map(|_| ())
+        let allocate = self.counter.add(COUNTER_KEY, 1, None);
+        let number = allocate.apply(&*self.shared).await??;
+        self.own_rows.insert(number);
+        let expires = Timestamp::now().saturating_add(self.retention);
+        let put = self.messages.put(&row_key(number), &row, Some(expires));
+        put.apply(&*self.shared).await
     }
 
     /// Returns the messages of other processes since the last call, in order; the first call
@@ -98,20 +97,9 @@ impl ClusterBroadcast {
     /// # Errors
     /// The table cannot be reached. The next call returns what was missed.
     pub async fn receive(&mut self) -> Result<Vec<Vec<u8>>, StoreError> {
-        let begun = match self.get(b"h".to_vec()).await? {
-            None => 0,
-            Some(value) => i64::from_le_bytes(
-                value
-                    .as_slice()
-                    .try_into()
-                    .map_err(|_| unexpected_reply(&value))?,
-            ),
-        };
-        self.schedule_rows(begun);
-        let rows = self
-            .pending_rows
-            .iter()
-            .map(|due| self.get(row_key(due.row)));
+        let begun = self.counter.get(&*self.shared, COUNTER_KEY).await?;
+        self.schedule_rows(begun.unwrap_or(0));
+        let rows = self.pending_rows.iter().map(|due| self.message(due.row));
         let rows: Vec<_> = stream::iter(rows.collect::<Vec<_>>())
             .buffered(READ_AHEAD)
             .try_collect()
@@ -154,16 +142,8 @@ impl ClusterBroadcast {
         self.own_rows.retain(|row| *row > begun);
     }
 
-    async fn get(&self, key: Vec<u8>) -> Result<Option<Vec<u8>>, StoreError> {
-        self.shared.get(self.table, key).await
-    }
-
-    async fn update(
-        &self,
-        key: Vec<u8>,
-        change: SharedTableOp,
-    ) -> Result<Vec<SharedTableReply>, StoreError> {
-        self.shared.update(vec![(self.table, key, change)]).await
+    async fn message(&self, row: i64) -> Result<Option<Vec<u8>>, StoreError> {
+        self.messages.get(&*self.shared, &row_key(row)).await
     }
 }
 
@@ -175,7 +155,7 @@ fn row_key(row: i64) -> Vec<u8> {
 mod tests {
     use std::ops::Range;
 
-    use mailrook_shard::TablePage;
+    use mailrook_shard::{SharedTableOp, SharedTableReply, TablePage};
 
     use super::*;
     use crate::StoreFuture;

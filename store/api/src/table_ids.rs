@@ -3,80 +3,110 @@
 
 use mailrook_shard::SharedTableId;
 
-/// Recent transmissions of queued mail, by deduplication key. Each entry is kept until the sender
-/// has received the acknowledgement. Written by the shards; other code only reads the table.
-pub const TRANSMISSIONS: SharedTableId = SharedTableId(1);
+/// Declares the IDs, and fails to compile unless they ascend, so that no two are equal.
+macro_rules! table_ids {
+    ($($(#[$doc:meta])* $name:ident = $id:expr;)*) => {
+        $($(#[$doc])* pub const $name: SharedTableId = $id;)*
 
-/// Greylisted senders, and senders that have passed greylisting: `filter/inbound`.
-pub const GREYLIST: SharedTableId = SharedTableId(2);
-/// Results of earlier mail by sender domain and network: `filter/inbound`.
-pub const REPUTATION: SharedTableId = SharedTableId(3);
-/// Failed logins by account and network: `auth`.
-pub const LOGIN_FAILURES: SharedTableId = SharedTableId(4);
-/// Counters of the rate limits: `smtp/server`.
-pub const RATES: SharedTableId = SharedTableId(5);
-/// Token frequencies in spam and ham: `bayes`.
-pub const BAYES: SharedTableId = SharedTableId(6);
-/// Data of the daily reports to other domains (DMARC, TLSRPT).
-pub const REPORTS: SharedTableId = SharedTableId(7);
-/// Senders of forwarded mail whose addresses are too long to be rewritten: `smtp/server`.
-pub const FORWARDED_SENDERS: SharedTableId = SharedTableId(8);
-/// Cluster broadcasts about high-volume SMTP clients: `smtp/server`.
-pub const BUSY_CLIENTS: SharedTableId = SharedTableId(9);
-/// Accounts that share mailboxes: [`crate::SharingOwners`].
-pub const SHARING_OWNERS: SharedTableId = SharedTableId(10);
-/// Broadcasts about addresses and users with many connections: `mailrook`.
-pub const CONNECTION_COUNTS: SharedTableId = SharedTableId(11);
-/// Last use of app passwords: `auth`.
-pub const APP_PASSWORD_USES: SharedTableId = SharedTableId(12);
-/// Sessions of users in a browser: `auth`.
-pub const BROWSER_SESSIONS: SharedTableId = SharedTableId::BROWSER_SESSIONS;
-/// Recently used or wrong second-factor codes: `auth`.
-pub const SECOND_FACTOR_CODES: SharedTableId = SharedTableId::SECOND_FACTOR_CODES;
-/// Files that users have uploaded to compose mail: [`crate::UploadedFiles`].
-pub const UPLOADED_FILES: SharedTableId = SharedTableId(15);
-/// Responses to JMAP requests that clients may not have received: `web/server`.
-pub const JMAP_ANSWERS: SharedTableId = SharedTableId(16);
-/// JMAP submissions that can still be cancelled (undo send): `web/jmap/submission`.
-pub const HELD_SUBMISSIONS: SharedTableId = SharedTableId::HELD_SUBMISSIONS;
-/// Certificates with their private keys, and pending ACME orders: `web/acme`.
-pub const CERTIFICATES: SharedTableId = SharedTableId(18);
-/// Migrations from external back ends: `migrate/service`.
-pub const MIGRATIONS: SharedTableId = SharedTableId(20);
-/// Checkpoints of the accounts that are being migrated: `migrate/sync`.
-pub const SYNC_CHECKPOINTS: SharedTableId = SharedTableId(21);
-/// Events of message traces: `store/trace`.
-pub const TRACE_SEGMENTS: SharedTableId = SharedTableId(22);
-/// Index of the message traces: `store/trace`.
-pub const TRACE_INDEX: SharedTableId = SharedTableId(23);
-/// Last logins and recent failed logins of accounts: `auth`.
-pub const LOGIN_HISTORY: SharedTableId = SharedTableId(24);
-/// Audit log of administrative commands: `store/trace`.
-pub const AUDIT_LOG: SharedTableId = SharedTableId(25);
-/// Hit counts of access rules: `filter/rules`.
-pub const RULE_HITS: SharedTableId = SharedTableId(26);
-/// Quota warnings that have been sent to users: `admin/server`.
-pub const QUOTA_WARNINGS: SharedTableId = SharedTableId(27);
-/// Progress of the quota sweep, and the clock of autoexpunge: `admin/server`.
-pub const QUOTA_SWEEP: SharedTableId = SharedTableId(28);
-/// Totals of the DMARC and TLS reports that other domains send: `smtp/reports`.
-pub const RECEIVED_REPORTS: SharedTableId = SharedTableId(31);
-/// Progress of reading the accounts that receive those reports: `smtp/reports`.
-pub const REPORT_CURSORS: SharedTableId = SharedTableId(32);
-/// Lease and results of the LDAP sync: `accounts/sync`.
-pub const LDAP_SYNC: SharedTableId = SharedTableId(33);
-/// Login names of synced accounts that differ from the account's address: `auth`.
-pub const LDAP_LOGIN_NAMES: SharedTableId = SharedTableId(34);
-/// Hashes of the passwords that LDAP last accepted or refused: `auth`.
-pub const LDAP_PASSWORDS: SharedTableId = SharedTableId::LDAP_PASSWORDS;
-/// OpenID Connect sign-ins: `auth`.
-pub const OIDC_SIGN_INS: SharedTableId = SharedTableId::OIDC_SIGN_INS;
-/// JMAP push subscriptions, the VAPID key, and the lease of the node that sends push messages:
-/// `web/server`.
-pub const PUSH: SharedTableId = SharedTableId(40);
-/// Tickets with which browsers open a JMAP WebSocket: `web/server`.
-pub const WEBSOCKET_TICKETS: SharedTableId = SharedTableId(41);
-/// Time series for the admin console's graphs: `admin/health`.
-pub const METRIC_HISTORY: SharedTableId = SharedTableId(42);
-/// Progress of folder restores, and the lease of the running restore: `admin/server`.
-pub const FOLDER_RESTORES: SharedTableId = SharedTableId(45);
+        const _: () = assert!(ascend(&[$($name),*]), "table IDs must be unique and ascending");
+    };
+}
+
+table_ids! {
+    /// Recent transmissions of queued mail, by deduplication key. Each entry is kept until the sender
+    /// has received the acknowledgement. Written by the shards; other code only reads the table.
+    TRANSMISSIONS = SharedTableId(1);
+
+    /// Greylisted senders, and senders that have passed greylisting: `filter/inbound`.
+    GREYLIST = SharedTableId(2);
+    /// Results of earlier mail by sender domain and network: `filter/inbound`.
+    REPUTATION = SharedTableId(3);
+    /// Failed logins by account and network: `auth`.
+    LOGIN_FAILURES = SharedTableId(4);
+    /// Counters of the rate limits: `smtp/server`.
+    RATES = SharedTableId(5);
+    /// Token frequencies in spam and ham: `bayes`.
+    BAYES = SharedTableId(6);
+    /// Data of the daily reports to other domains (DMARC, TLSRPT).
+    REPORTS = SharedTableId(7);
+    /// Senders of forwarded mail whose addresses are too long to be rewritten: `smtp/server`.
+    FORWARDED_SENDERS = SharedTableId(8);
+    /// Cluster broadcasts about high-volume SMTP clients: `smtp/server`.
+    BUSY_CLIENTS = SharedTableId(9);
+    /// Accounts that share mailboxes: [`crate::SharingOwners`].
+    SHARING_OWNERS = SharedTableId(10);
+    /// Broadcasts about addresses and users with many connections: `mailrook`.
+    CONNECTION_COUNTS = SharedTableId(11);
+    /// Last use of app passwords: `auth`.
+    APP_PASSWORD_USES = SharedTableId(12);
+    /// Sessions of users in a browser: `auth`.
+    BROWSER_SESSIONS = SharedTableId::BROWSER_SESSIONS;
+    /// Recently used or wrong second-factor codes: `auth`.
+    SECOND_FACTOR_CODES = SharedTableId::SECOND_FACTOR_CODES;
+    /// Files that users have uploaded to compose mail: [`crate::UploadedFiles`].
+    UPLOADED_FILES = SharedTableId(15);
+    /// Responses to JMAP requests that clients may not have received: `web/server`.
+    JMAP_ANSWERS = SharedTableId(16);
+    /// JMAP submissions that can still be cancelled (undo send): `web/jmap/submission`.
+    HELD_SUBMISSIONS = SharedTableId::HELD_SUBMISSIONS;
+    /// Certificates with their private keys, and pending ACME orders: `web/acme`.
+    CERTIFICATES = SharedTableId(18);
+    /// Migrations from external back ends: `migrate/service`.
+    MIGRATIONS = SharedTableId(20);
+    /// Checkpoints of the accounts that are being migrated: `migrate/sync`.
+    SYNC_CHECKPOINTS = SharedTableId(21);
+    /// Events of message traces: `store/trace`.
+    TRACE_SEGMENTS = SharedTableId(22);
+    /// Index of the message traces: `store/trace`.
+    TRACE_INDEX = SharedTableId(23);
+    /// Last logins and recent failed logins of accounts: `auth`.
+    LOGIN_HISTORY = SharedTableId(24);
+    /// Audit log of administrative commands: `store/trace`.
+    AUDIT_LOG = SharedTableId(25);
+    /// Hit counts of access rules: `filter/rules`.
+    RULE_HITS = SharedTableId(26);
+    /// Quota warnings that have been sent to users: `admin/server`.
+    QUOTA_WARNINGS = SharedTableId(27);
+    /// Progress of the quota sweep, and the clock of autoexpunge: `admin/server`.
+    QUOTA_SWEEP = SharedTableId(28);
+    /// Totals of the DMARC and TLS reports that other domains send: `smtp/reports`.
+    RECEIVED_REPORTS = SharedTableId(31);
+    /// Progress of reading the accounts that receive those reports: `smtp/reports`.
+    REPORT_CURSORS = SharedTableId(32);
+    /// Lease and results of the LDAP sync: `accounts/sync`.
+    LDAP_SYNC = SharedTableId(33);
+    /// Login names of synced accounts that differ from the account's address: `auth`.
+    LDAP_LOGIN_NAMES = SharedTableId(34);
+    /// Hashes of the passwords that LDAP last accepted or refused: `auth`.
+    LDAP_PASSWORDS = SharedTableId::LDAP_PASSWORDS;
+    /// OpenID Connect sign-ins: `auth`.
+    OIDC_SIGN_INS = SharedTableId::OIDC_SIGN_INS;
+    /// JMAP push subscriptions, the VAPID key, and the lease of the node that sends push messages:
+    /// `web/server`.
+    PUSH = SharedTableId(40);
+    /// Tickets with which browsers open a JMAP WebSocket: `web/server`.
+    WEBSOCKET_TICKETS = SharedTableId(41);
+    /// Time series for the admin console's graphs: `admin/health`.
+    METRIC_HISTORY = SharedTableId(42);
+    /// Progress of folder restores, and the lease of the running restore: `admin/server`.
+    FOLDER_RESTORES = SharedTableId(45);
+}
+
+const fn ascend(ids: &[SharedTableId]) -> bool {
+    let mut next = 1;
+    while next < ids.len() && ids[next - 1].0 < ids[next].0 {
+        next += 1;
+    }
+    next >= ids.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn duplicate_id_is_detected() {
+        assert!(!ascend(&[GREYLIST, RATES, RATES]));
+        assert!(!ascend(&[GREYLIST, RATES, GREYLIST]));
+    }
+}
