@@ -1,25 +1,22 @@
 //! The lease of the node that runs the migrations.
 //!
-//! The holder rewrites the lease regularly. Another node takes it when it has seen the same value
-//! for [`LEASE`] on its own clock, so clocks are never compared. The value also carries the summary
-//! that `mailrook status` shows.
+//! Its value also carries the summary that `mailrook status` shows.
 
 use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_api::{MigrationState, MigrationSummary};
-use mailrook_store_api::{AccountDirectory, SharedTables, StoreError, table_ids::MIGRATIONS};
+use mailrook_store_api::{
+    AccountDirectory, SharedTables, StoreError,
+    shared_state::{Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table},
+    table_ids::MIGRATIONS,
+};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::{
-    MigrationService,
-    scheduler::Scheduler,
-    service::SETTING_CHANGES,
-    table::{decode, encode},
-};
+use crate::{MigrationService, scheduler::Scheduler, service::SETTING_CHANGES};
 
 /// Time without a renewal after which another node may take the lease. Well below the 30 seconds
 /// that a login waits during a cutover or rollback.
@@ -31,10 +28,21 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Age of the last renewal at which `status` reports that no node runs the migrations.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
+const TERMS: LeaseTerms = LeaseTerms {
+    duration: LEASE,
+    renew_interval: RENEW_INTERVAL,
+    // While the store is unreachable, jobs continue: they cannot write either, and they are fenced
+    // if there is a new holder.
+    stop_after: None,
+    expiry: Expiry::Observed,
+};
+
 const KEY: &[u8] = b"l";
 
+pub(crate) const LEASE_ROWS: Table<LeaseRecord> = Table::new(MIGRATIONS, Codec::VERSIONED);
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lease {
+pub(crate) struct LeaseRecord {
     pub holder: Holder,
     /// Random number that makes each written lease value unique.
     pub nonce: u64,
@@ -70,8 +78,7 @@ pub async fn fetch_summary(
     let Some(changes) = directory.setting(SETTING_CHANGES).await? else {
         return Ok(None);
     };
-    let stored = tables.get(MIGRATIONS, KEY.to_vec()).await?;
-    let Some(lease) = stored.as_deref().map(decode::<Lease>).transpose()? else {
+    let Some(lease) = LEASE_ROWS.get(tables, KEY).await? else {
         return Ok(None);
     };
     let node = match lease.holder {
@@ -94,8 +101,7 @@ pub async fn fetch_summary(
 /// One node's part in the lease protocol.
 pub(crate) struct Runner {
     service: Arc<MigrationService>,
-    /// Last lease value that was read or written, and the time at which it was first seen.
-    seen: Option<(Vec<u8>, Instant)>,
+    lease: Lease<LeaseRow, RecordFormat>,
     /// Value of [`SETTING_CHANGES`] for which no work is left.
     idle_at: Option<Vec<u8>>,
     is_holder: bool,
@@ -104,12 +110,18 @@ pub(crate) struct Runner {
 
 impl Runner {
     pub fn new(service: Arc<MigrationService>) -> Runner {
+        let row = LeaseRow::new(Arc::clone(&service.table.0), MIGRATIONS, KEY);
+        let tally = Arc::default();
+        let format = RecordFormat {
+            node: service.node.clone(),
+            tally: Arc::clone(&tally),
+        };
         Runner {
             service,
-            seen: None,
+            lease: Lease::new(row, format, TERMS),
             idle_at: None,
             is_holder: false,
-            tally: Arc::default(),
+            tally,
         }
     }
 
@@ -128,7 +140,7 @@ impl Runner {
     /// Gives up the lease, so that another node need not wait for it to expire.
     pub async fn hand_over(&mut self) {
         if self.is_holder {
-            let _ = timeout(RENEW_INTERVAL, self.write(Holder::Vacant)).await;
+            let _ = timeout(RENEW_INTERVAL, self.release(Holder::Vacant)).await;
         }
     }
 
@@ -137,25 +149,16 @@ impl Runner {
         if changes.is_none() || changes == self.idle_at {
             return Ok(false);
         }
-        let stored = self.service.table.0.get(MIGRATIONS, KEY.to_vec()).await?;
-        if stored.as_ref() != self.seen.as_ref().map(|(value, _)| value) {
-            self.seen = stored.map(|value| (value, Instant::now()));
-        }
-        if let Some((value, since)) = &self.seen {
-            let lease: Lease = decode(value)?;
-            match lease.holder {
-                // A lease in this node's name is from before a restart.
-                Holder::Node(node) if node != self.service.node && since.elapsed() < LEASE => {
-                    return Ok(false);
-                }
-                Holder::Idle(handled) if Some(&handled) == changes.as_ref() => {
-                    self.idle_at = changes;
-                    return Ok(false);
-                }
-                _ => *self.tally.lock() = lease.tally,
+        self.lease.refresh().await?;
+        if let Some(record) = LEASE_ROWS.decode(self.lease.value())? {
+            if matches!(&record.holder, Holder::Idle(handled) if Some(handled) == changes.as_ref())
+            {
+                self.idle_at = changes;
+                return Ok(false);
             }
+            *self.tally.lock() = record.tally;
         }
-        self.write(Holder::Node(self.service.node.clone())).await
+        self.lease.try_acquire().await
     }
 
     /// Runs the scheduler until all migrations have ended or the lease is lost.
@@ -165,46 +168,49 @@ impl Runner {
         self.is_holder = true;
         let handled = tokio::select! {
             handled = scheduler.run() => Some(handled),
-            () = self.renew() => None,
+            () = self.lease.hold() => None,
         };
         self.is_holder = false;
         match handled {
             // After an error, the next round finds the lease in this node's name, and tries again.
-            Some(handled) => drop(self.write(Holder::Idle(handled)).await),
+            Some(handled) => drop(self.release(Holder::Idle(handled)).await),
             None => warn!("another node has taken over the cluster's migrations"),
         }
     }
 
-    /// Renews the lease until another node has it. While the store is unreachable, jobs continue:
-    /// they cannot write either, and they are fenced if there is a new holder.
-    async fn renew(&mut self) {
-        loop {
-            sleep(RENEW_INTERVAL).await;
-            let own = Holder::Node(self.service.node.clone());
-            if let Ok(false) = self.write(own.clone()).await {
-                // A renewal whose reply was lost also causes a mismatch.
-                let found = self.seen.as_ref().map(|(value, _)| decode::<Lease>(value));
-                if !matches!(found, Some(Ok(lease)) if lease.holder == own) {
-                    return;
-                }
-            }
+    async fn release(&mut self, successor: Holder) -> Result<(), StoreError> {
+        let tally = &self.tally;
+        (self.lease.release_as(|_| encode(successor.clone(), tally))).await
+    }
+}
+
+/// Lease format of one node.
+struct RecordFormat {
+    node: String,
+    tally: Arc<Mutex<Tally>>,
+}
+
+impl LeaseFormat for RecordFormat {
+    fn holder(&self, value: &[u8]) -> LeaseHolder {
+        let record = LEASE_ROWS.decode(Some(value)).ok().flatten();
+        match record.map(|record| record.holder) {
+            // This includes a lease from before a restart.
+            Some(Holder::Node(node)) if node == self.node => LeaseHolder::ThisNode,
+            Some(Holder::Vacant | Holder::Idle(_)) => LeaseHolder::Nobody,
+            Some(Holder::Node(_)) | None => LeaseHolder::Other,
         }
     }
 
-    /// Writes the lease by compare-and-swap against the last value seen.
-    async fn write(&mut self, holder: Holder) -> Result<bool, StoreError> {
-        let value = encode(&Lease {
-            holder,
-            nonce: rand::random(),
-            written: Timestamp::now(),
-            tally: self.tally.lock().clone(),
-        });
-        let expected = self.seen.as_ref().map(|(value, _)| value.clone());
-        let table = &self.service.table;
-        let swapped = table.swap(KEY, expected, value.clone(), None).await?;
-        let is_written = swapped.is_ok();
-        let current = swapped.err().unwrap_or(Some(value));
-        self.seen = current.map(|value| (value, Instant::now()));
-        Ok(is_written)
+    fn claim(&self, _: Option<&[u8]>) -> Vec<u8> {
+        encode(Holder::Node(self.node.clone()), &self.tally)
     }
+}
+
+fn encode(holder: Holder, tally: &Mutex<Tally>) -> Vec<u8> {
+    LEASE_ROWS.encode(&LeaseRecord {
+        holder,
+        nonce: rand::random(),
+        written: Timestamp::now(),
+        tally: tally.lock().clone(),
+    })
 }

@@ -12,7 +12,7 @@ use mailrook_dns::{DnsName, Resolve, resolve::LookupError};
 use mailrook_routing::tlsrpt::{DomainTlsResults, storage::TlsResultsKey};
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Change, Codec, Table},
     table_ids::REPORTS,
 };
 use mailrook_types::{Address, Timestamp};
@@ -33,6 +33,8 @@ use crate::{
     },
     tls::{self, HttpsReportPoster, ReportPoster},
 };
+
+const ROWS: Table<Vec<u8>> = Table::new(REPORTS, Codec::BYTES);
 
 /// Sends aggregate reports.
 pub struct AggregateReportSender {
@@ -229,6 +231,9 @@ impl AggregateReportSender {
     }
 
     /// Acquires the lease on a due report, unless another front end holds it.
+    ///
+    /// This is no [`Lease`](mailrook_store_api::shared_state::Lease): the row is the work item, and
+    /// the time in it also schedules the retry, so it is neither renewed nor released.
     async fn acquire_lease(
         &self,
         due_report: &DueReport,
@@ -244,13 +249,9 @@ impl AggregateReportSender {
             by: self.sender_id,
             until: now.saturating_add(LEASE_DURATION),
         };
-        let take = SharedTableOp::CompareAndPut {
-            expected: seen,
-            value: taken.encode(),
-            expires: Some(now.saturating_add(RETENTION)),
-        };
-        let replies = self.shared.update(vec![(REPORTS, due_report.key(), take)]);
-        Ok(matches!(replies.await?[..], [SharedTableReply::Done(_)]))
+        let expires = Some(now.saturating_add(RETENTION));
+        let take = ROWS.compare_and_put(&due_report.key(), seen, &taken.encode(), expires);
+        Ok(take.apply(&*self.shared).await?.is_written())
     }
 
     /// Merges all front ends' counts of a domain, sends the report, and deletes the counts.
@@ -381,14 +382,10 @@ impl AggregateReportSender {
             if pages.is_empty() {
                 break;
             }
-            let removed = pages
-                .into_iter()
-                .map(|(key, _)| (REPORTS, key, SharedTableOp::Delete));
-            self.shared.update(removed.collect()).await?;
+            let removed = pages.iter().map(|(key, _)| ROWS.delete(key)).collect();
+            Change::apply_all(&*self.shared, removed).await?;
         }
-        let removed = vec![(REPORTS, due_report.key(), SharedTableOp::Delete)];
-        self.shared.update(removed).await?;
-        Ok(())
+        ROWS.delete(&due_report.key()).apply(&*self.shared).await
     }
 }
 

@@ -23,7 +23,7 @@ pub use problems::CertificateProblem;
 
 use crate::{
     ChallengeKind, ExternalAccount, SharedState, StateError, answer,
-    lease::Lease,
+    lease::ordering_lease,
     order::{OrderError, OrderRequest},
     record::{
         self, CERTIFICATE, CertificateRecord, FailureRecord, ISSUED, IssuedFacts, IssuedRecord,
@@ -367,12 +367,18 @@ impl CertificateManager {
             return Ok(());
         }
         let timing = self.settings.timing;
-        let Some(lease) = Lease::take(&*self.state, timing.lease).await? else {
+        let mut lease = ordering_lease(&*self.state, timing.lease);
+        if !lease.try_acquire().await? {
             return Ok(());
+        }
+        let ordered = tokio::select! {
+            biased;
+            () = lease.hold() => None,
+            ordered = self.order_all(&due) => Some(ordered),
         };
-        let ordered = lease.hold(self.order_all(&due)).await;
         if ordered.is_some() {
-            lease.release().await;
+            // If this fails, the lease expires.
+            let _ = lease.release().await;
         }
         self.refresh().await?;
         ordered.unwrap_or(Ok(()))

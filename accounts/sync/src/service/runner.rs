@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_admin_api::{
+use mailrook_admin_types::{
     AccountSyncOptions, AccountSyncOutcome, AccountSyncReport, AccountSyncRun,
 };
 use mailrook_store_api::StoreError;
@@ -13,7 +13,12 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{Job, SyncService, lease::Lease, report::failed, state::has_synced_accounts};
+use super::{
+    Job, SyncService,
+    lease::{SyncLease, new_lease, record_and_release},
+    report::failed,
+    state::{State, has_synced_accounts},
+};
 use crate::{Progress, reconcile};
 
 /// Maximum interval between reads of the replicated sync state.
@@ -28,7 +33,7 @@ const LEASE_WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// Sync scheduler of one node.
 pub(super) struct Runner<'a> {
     service: &'a SyncService,
-    lease: Lease<'a>,
+    lease: SyncLease<'a>,
     since: Instant,
 }
 
@@ -36,7 +41,7 @@ impl<'a> Runner<'a> {
     pub fn new(service: &'a SyncService) -> Runner<'a> {
         Runner {
             service,
-            lease: Lease::new(service),
+            lease: new_lease(service),
             since: Instant::now(),
         }
     }
@@ -62,15 +67,16 @@ impl<'a> Runner<'a> {
         let service = self.service;
         self.lease.refresh().await?;
         // An administrator previews and starts the first sync.
-        if !self.lease.exists() && !has_synced_accounts(&*service.directory).await? {
+        if self.lease.value().is_none() && !has_synced_accounts(&*service.directory).await? {
             return Ok(POLL_INTERVAL);
         }
         let (now, uptime) = (service.now(), self.since.elapsed());
-        let due_in = (service.settings).due_in(&self.lease.state, &service.node, now, uptime);
+        let state = State::decode(self.lease.value());
+        let due_in = (service.settings).due_in(&state, &service.node, now, uptime);
         if !due_in.is_zero() {
             return Ok(due_in.min(POLL_INTERVAL));
         }
-        if self.lease.acquire().await? {
+        if self.lease.try_acquire().await? {
             let options = AccountSyncOptions::default();
             self.sync(super::new_id(), &options, Arc::default()).await;
         }
@@ -96,7 +102,7 @@ impl<'a> Runner<'a> {
         while since.elapsed() < LEASE_WAIT_MAX {
             let describe = |error: StoreError| error.to_string();
             self.lease.refresh().await.map_err(describe)?;
-            if self.lease.acquire().await.map_err(describe)? {
+            if self.lease.try_acquire().await.map_err(describe)? {
                 return Ok(());
             }
             sleep(CONTENDED_PAUSE).await;
@@ -127,7 +133,7 @@ impl<'a> Runner<'a> {
                 Ok(report) => report.into(),
                 Err(error) => failed(&format!("internal error: {error}")),
             },
-            () = self.lease.renew_until_lost(), if !dry_run => {
+            () = self.lease.hold(), if !dry_run => {
                 failed("another node has taken over the lease and will repeat the sync")
             }
         };
@@ -135,7 +141,7 @@ impl<'a> Runner<'a> {
         let run = self.describe(id, started, dry_run, report);
         if !dry_run {
             log(&run);
-            if let Err(error) = self.lease.release(&run).await {
+            if let Err(error) = record_and_release(service, &mut self.lease, &run).await {
                 warn!(%error, "cannot record the result of the LDAP sync; it will be repeated");
             }
         }

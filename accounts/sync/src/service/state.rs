@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use mailrook_admin_api::{AccountSyncRun, AccountSyncStatus};
+use mailrook_admin_types::{AccountSyncRun, AccountSyncStatus};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     meta::{MetaAnswer, MetaQuery, PolicyKind, PolicySelection, PolicySubject},
-    shard::SharedTableOp,
+    shared_state::{Codec, Table},
     table_ids::LDAP_SYNC,
     unexpected_reply,
 };
@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const STATE_KEY: &[u8] = b"s";
 const RUN_KEY: &[u8] = b"r";
+
+const RUNS: Table<AccountSyncRun> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
 
 /// Maximum size of a stored sync result, well below the limit for a table entry.
 const RUN_BYTES_MAX: usize = 256 << 10;
@@ -96,8 +98,7 @@ pub async fn fetch_status(
 /// Reads the sync state, including the changes and problems of the last sync.
 pub async fn fetch_last_result(tables: &dyn SharedTables) -> Result<AccountSyncStatus, StoreError> {
     let mut status = read_status(tables).await?;
-    let stored = tables.get(LDAP_SYNC, RUN_KEY.to_vec()).await?;
-    let run = stored.and_then(|stored| serde_json::from_slice::<AccountSyncRun>(&stored).ok());
+    let run = RUNS.get(tables, RUN_KEY).await?;
     if let (Some(run), Some(summary)) = (run, &mut status.last_run)
         && run.id == summary.id
     {
@@ -136,22 +137,15 @@ pub(super) async fn store_run(
     tables: &dyn SharedTables,
     mut run: AccountSyncRun,
 ) -> Result<(), StoreError> {
-    let mut value = encode(&run);
     let mut listed = run.report.changes.len().max(run.report.problems.len());
-    while value.len() > RUN_BYTES_MAX && listed > 0 {
+    while RUNS.encode(&run).len() > RUN_BYTES_MAX && listed > 0 {
         listed /= 2;
         run.report.changes.truncate(listed);
         run.report.problems.truncate(listed);
-        value = encode(&run);
     }
-    let put = SharedTableOp::Put {
-        value,
-        expires: None,
-    };
-    let change = (LDAP_SYNC, RUN_KEY.to_vec(), put);
-    tables.update(vec![change]).await.map(drop)
+    RUNS.put(RUN_KEY, &run, None).apply(tables).await
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn encode(value: &State) -> Vec<u8> {
     serde_json::to_vec(value).expect("the state has only string keys")
 }

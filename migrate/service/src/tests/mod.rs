@@ -20,11 +20,11 @@ use crate::{
     engine::Step,
     fetch_summary,
     job::REFUSED_DELAY,
-    lease::{Holder, LEASE, Lease, Tally},
+    lease::{Holder, LEASE, LEASE_ROWS, LeaseRecord, Tally},
     record::{Findings, Migration, Phase, Request},
     scheduler::FOLLOW_INTERVAL,
     switch::{ATTEMPTS_MAX, CUTOVER_TIMEOUT},
-    table::{decode, encode},
+    table::{FINDINGS_ROWS, RECORD_ROWS},
 };
 use world::{Node, PASSWORD, Trouble, World, add_account, at_backend};
 
@@ -297,10 +297,10 @@ async fn lease_that_nobody_renews_is_reported() {
     node.kill();
     sleep(Duration::from_secs(1)).await;
     let stored = world.cluster.get(MIGRATIONS, b"l".to_vec()).await.unwrap();
-    let mut lease: Lease = decode(stored.as_ref().unwrap()).unwrap();
+    let mut lease = LEASE_ROWS.decode(stored.as_deref()).unwrap().unwrap();
     lease.written.0 -= 120_000;
-    let swap = world.admin.table.swap(b"l", stored, encode(&lease), None);
-    swap.await.unwrap().unwrap();
+    let swap = LEASE_ROWS.compare_and_put(b"l", stored, &lease, None);
+    assert!(swap.apply(&world.cluster).await.unwrap().is_written());
     let summary = summary(&world).await.unwrap();
     assert!(summary.is_abandoned && summary.node.is_none());
 }
@@ -384,13 +384,18 @@ fn stored_values_of_version_0_are_readable() {
         failures: vec!["f".to_owned()],
         notes: vec!["n".to_owned()],
     };
-    let lease = Lease {
+    let lease = LeaseRecord {
         holder: Holder::Node("n1".to_owned()),
         nonce: 9,
         written: Timestamp(1),
         tally: Tally::default(),
     };
-    let stored = [encode(&record), encode(&findings), encode(&lease)].map(hex::encode);
+    let stored = [
+        RECORD_ROWS.encode(&record),
+        FINDINGS_ROWS.encode(&findings),
+        LEASE_ROWS.encode(&lease),
+    ]
+    .map(hex::encode);
     assert_eq!(
         stored,
         [

@@ -1,18 +1,21 @@
 //! The lease that lets only one node at a time send Web Push notifications.
 //!
-//! The holder regularly replaces the entry with new random bytes. Another node takes over when it
-//! has seen the same value for [`LEASE`] on its own clock, so clocks are never compared. The lease
-//! is held only while a [`SenderRequest`] exists, so a cluster without subscriptions writes nothing.
+//! The lease is held only while a [`SenderRequest`] exists, so a cluster without subscriptions writes
+//! nothing.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::Duration,
+};
 
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Expiry, Lease, LeaseFormat, LeaseHolder, LeaseRow, LeaseTerms, Table},
     table_ids::PUSH,
 };
 use mailrook_types::Timestamp;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 use crate::jmap::account_row::random_bytes;
 
@@ -21,23 +24,27 @@ const WANTED_KEY: &[u8] = b"w";
 
 const LEASE_KEY: &[u8] = b"l";
 
-/// Time after which a holder that has not renewed the lease is replaced.
-const LEASE: Duration = Duration::from_secs(10);
-
-/// Time after which a holder that cannot renew the lease stops sending. Shorter than [`LEASE`].
-const HELD_FOR: Duration = Duration::from_secs(9);
+const REQUESTS: Table<Vec<u8>> = Table::new(PUSH, Codec::BYTES);
 
 /// Interval at which the holder renews the lease, and at which other nodes read it.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+const TERMS: LeaseTerms = LeaseTerms {
+    duration: Duration::from_secs(10),
+    renew_interval: INTERVAL,
+    stop_after: Some(Duration::from_secs(9)),
+    expiry: Expiry::Observed,
+};
+
 /// One node's view of the lease.
 pub(super) struct SenderLease {
     tables: Arc<dyn SharedTables>,
-    /// Value of the lease entry as this node last read or wrote it.
-    value: Option<Vec<u8>>,
-    /// Time at which this node first read `value`, or began to write it.
-    since: Instant,
+    lease: Lease<LeaseRow, SenderId>,
 }
+
+/// Random ID of this process. A lease value is the holder's ID, then a big-endian count of writes.
+/// Release 0.2.0 writes 16 random bytes, which name another holder.
+struct SenderId([u8; 8]);
 
 /// Snapshot of the table entry that asks for a node to send push notifications. Each renewal writes
 /// new random bytes.
@@ -49,45 +56,30 @@ impl SenderRequest {
         tables: &dyn SharedTables,
         expires: Timestamp,
     ) -> Result<(), StoreError> {
-        let put = SharedTableOp::Put {
-            value: random_bytes::<16>()?.to_vec(),
-            expires: Some(expires),
-        };
-        tables
-            .update(vec![(PUSH, WANTED_KEY.to_vec(), put)])
-            .await?;
-        Ok(())
+        let value = random_bytes::<16>()?.to_vec();
+        let put = REQUESTS.put(WANTED_KEY, &value, Some(expires));
+        put.apply(tables).await
     }
 
     pub(super) async fn read(
         tables: &dyn SharedTables,
     ) -> Result<Option<SenderRequest>, StoreError> {
-        let value = tables.get(PUSH, WANTED_KEY.to_vec()).await?;
-        Ok(value.map(SenderRequest))
+        Ok(REQUESTS.get(tables, WANTED_KEY).await?.map(SenderRequest))
     }
 
     /// Deletes the request for a push sender, unless it has been renewed since it was read.
     pub(super) async fn withdraw(self, tables: &dyn SharedTables) -> Result<(), StoreError> {
-        // An entry that has already expired is not written.
-        let delete = SharedTableOp::CompareAndPut {
-            expected: Some(self.0),
-            value: Vec::new(),
-            expires: Some(Timestamp(0)),
-        };
-        tables
-            .update(vec![(PUSH, WANTED_KEY.to_vec(), delete)])
-            .await?;
-        Ok(())
+        let delete = REQUESTS.compare_and_delete(WANTED_KEY, self.0);
+        delete.apply(tables).await.map(drop)
     }
 }
 
 impl SenderLease {
     pub(super) fn new(tables: Arc<dyn SharedTables>) -> SenderLease {
-        SenderLease {
-            tables,
-            value: None,
-            since: Instant::now(),
-        }
+        let row = LeaseRow::new(Arc::clone(&tables), PUSH, LEASE_KEY);
+        let id = SenderId(RandomState::new().hash_one(LEASE_KEY).to_be_bytes());
+        let lease = Lease::new(row, id, TERMS);
+        SenderLease { tables, lease }
     }
 
     /// Waits until this node holds the lease.
@@ -104,50 +96,41 @@ impl SenderLease {
 
     /// Renews the lease until it is lost or no longer needed.
     pub(super) async fn hold(&mut self) {
-        loop {
-            let deadline = self.since + HELD_FOR;
-            let renewing = async {
+        let withdrawn = async {
+            loop {
                 sleep(INTERVAL).await;
-                Ok::<_, StoreError>(self.is_wanted().await? && self.write().await?)
-            };
-            if !matches!(timeout_at(deadline, renewing).await, Ok(Ok(true))) {
-                return;
+                if let Ok(None) = SenderRequest::read(&*self.tables).await {
+                    return;
+                }
             }
+        };
+        tokio::select! {
+            biased;
+            () = withdrawn => {}
+            () = self.lease.hold() => {}
         }
     }
 
     async fn try_acquire(&mut self) -> Result<bool, StoreError> {
-        if !self.is_wanted().await? {
+        if SenderRequest::read(&*self.tables).await?.is_none() {
             return Ok(false);
         }
-        let value = self.tables.get(PUSH, LEASE_KEY.to_vec()).await?;
-        if value != self.value {
-            (self.value, self.since) = (value, Instant::now());
+        self.lease.refresh().await?;
+        self.lease.try_acquire().await
+    }
+}
+
+impl LeaseFormat for SenderId {
+    fn holder(&self, value: &[u8]) -> LeaseHolder {
+        match value.starts_with(&self.0) {
+            true => LeaseHolder::ThisNode,
+            false => LeaseHolder::Other,
         }
-        let is_free = self.value.is_none() || self.since.elapsed() >= LEASE;
-        Ok(is_free && self.write().await?)
     }
 
-    async fn is_wanted(&self) -> Result<bool, StoreError> {
-        Ok(SenderRequest::read(&*self.tables).await?.is_some())
-    }
-
-    /// Replaces the lease entry, provided that it still has the value that this node last saw.
-    async fn write(&mut self) -> Result<bool, StoreError> {
-        let (value, began) = (random_bytes::<16>()?.to_vec(), Instant::now());
-        let swap = SharedTableOp::CompareAndPut {
-            expected: self.value.clone(),
-            value: value.clone(),
-            expires: None,
-        };
-        let replies = self
-            .tables
-            .update(vec![(PUSH, LEASE_KEY.to_vec(), swap)])
-            .await?;
-        let is_written = matches!(replies.as_slice(), [SharedTableReply::Done(_)]);
-        if is_written {
-            (self.value, self.since) = (Some(value), began);
-        }
-        Ok(is_written)
+    fn claim(&self, current: Option<&[u8]>) -> Vec<u8> {
+        let writes = current.and_then(<[u8]>::last_chunk);
+        let writes = writes.map_or(0, |writes| u64::from_be_bytes(*writes));
+        [self.0, writes.wrapping_add(1).to_be_bytes()].concat()
     }
 }
