@@ -36,7 +36,7 @@ pub use connection_counts::ConnectionCountExchange;
 pub use endpoint::{MailAccessEndpoint, MailAccessProtocol};
 pub use local_sessions::InProcessSessionHandler;
 pub use node_sessions::{ClusterHints, LocalSessions};
-pub use peers::{PeerAnswer, PeerNodes, PeerQuestion};
+pub use peers::{PeerAnswer, PeerNodes, PeerQuestion, peer_question};
 pub use selection::{SESSION_PAGE, SessionFilter, SessionTarget};
 pub use server::{AcceptedClient, MailAccessServer, SessionFuture, SessionHandler};
 pub use stall_log::StallLog;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mailrook_admin_api::{SessionDetail, SessionInfo, SessionStall};
+use mailrook_admin_types::{SessionDetail, SessionInfo, SessionStall};
 use mailrook_auth::REVOKED_SESSION_TIMEOUT;
 use mailrook_net::{
     SessionEndMessage, SessionEntry, SessionId, SessionRegistry, StalledCommand, TicketKeys,

@@ -1,6 +1,6 @@
 //! Session filters, as given by an administrator and forwarded between nodes.
 
-use mailrook_admin_api::SessionProtocol;
+use mailrook_admin_types::SessionProtocol;
 use mailrook_types::{AccountId, Address, Domain};
 use serde::{Deserialize, Serialize};
 

@@ -1,248 +1,110 @@
 //! Requests and replies of `mailrook account sync` and `mailrook account unlink`.
 
-use std::collections::BTreeMap;
+use crate::{
+    AccountSyncOptions, AccountSyncReply, AccountSyncReport, AccountSyncRun, AccountSyncSelection,
+    AccountSyncStatus, AccountSyncStep, Secret, Target, audit::some, operation::operations,
+};
 
-use mailrook_types::Address;
-use serde::{Deserialize, Serialize};
+operations! {
+    command: "account-sync" => AccountSync;
+    replies: AccountSyncReply in AccountSync { account_sync_reply } => *account_sync_reply;
 
-use crate::{Secret, subject::some};
-
-/// Request about the sync of accounts from LDAP.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum AccountSyncRequest {
-    /// Starts a sync on this node, and waits a few seconds for its result.
-    Start(AccountSyncOptions),
-    /// Waits a few seconds for the result of a sync that was started on this node.
-    Poll { id: String },
-    /// Shows the result of the last sync.
-    Status,
-    /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
-    /// is given.
-    Explain {
-        login: String,
-        #[serde(default)]
-        password: Option<Secret>,
-    },
-    /// Unlinks synced accounts and groups from LDAP, so that the sync no longer changes them.
-    Unlink {
-        select: AccountSyncSelection,
-        #[serde(default)]
-        dry_run: bool,
-    },
-}
-
-/// Options of one sync.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct AccountSyncOptions {
-    pub dry_run: bool,
-    /// True to proceed even if many accounts would be disabled.
-    pub force: bool,
-    /// Local accounts and aliases to link to the LDAP entries with the same addresses.
-    pub adopt: Option<AccountSyncSelection>,
-}
-
-/// Accounts, aliases and groups that a request applies to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum AccountSyncSelection {
-    All,
-    Only(Vec<Address>),
-}
-
-/// Reply to an [`AccountSyncRequest`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum AccountSyncReply {
-    /// The sync is running, or is waiting for another sync to end. Poll for its result.
-    Pending {
-        id: String,
-        done: u64,
-        planned: u64,
-    },
-    Run(AccountSyncRun),
-    Status(AccountSyncStatus),
-    Explanation(Vec<AccountSyncStep>),
-    Unlinked(AccountSyncReport),
-}
-
-/// Finished sync.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountSyncRun {
-    pub id: String,
-    pub node: String,
-    /// Start time (RFC 3339).
-    pub started: String,
-    /// End time (RFC 3339).
-    pub finished: String,
-    pub dry_run: bool,
-    #[serde(flatten)]
-    pub report: AccountSyncReport,
-}
-
-/// Changes and problems of a sync or an unlink.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct AccountSyncReport {
-    pub outcome: AccountSyncOutcome,
-    /// Cause of any outcome other than `completed`.
-    pub error: Option<String>,
-    /// URL of the LDAP server that returned the entries.
-    pub server: String,
-    pub users: u64,
-    pub groups: u64,
-    /// Number of LDAP entries that were skipped because they have no address in a local domain.
-    pub skipped: u64,
-    /// Number of changes by kind. In a dry run or a stopped sync, the changes were not applied.
-    pub counts: BTreeMap<String, u64>,
-    /// List of the changes, truncated if there are many.
-    pub changes: Vec<AccountSyncChange>,
-    pub problem_count: u64,
-    /// Conflicts, unusable LDAP entries and failed changes, truncated if there are many.
-    pub problems: Vec<AccountSyncProblem>,
-}
-
-/// Outcome of a sync.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum AccountSyncOutcome {
-    /// All LDAP entries were processed, except those that are reported as problems.
-    Completed,
-    /// Nothing was changed, because too many accounts would have been disabled.
-    Stopped,
-    /// An error ended the sync, or the outcome is unknown to this version.
-    #[default]
-    #[serde(other)]
-    Failed,
-}
-
-/// Change to an account, an alias or a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountSyncChange {
-    /// Kind of change, such as `account_added`.
-    pub kind: String,
-    pub subject: Address,
-    pub detail: String,
-}
-
-/// LDAP entry or address that could not be synced. Both fields may contain unescaped LDAP data.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountSyncProblem {
-    /// Distinguished name or address.
-    pub subject: String,
-    pub text: String,
-}
-
-/// State of the cluster's account sync from LDAP.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct AccountSyncStatus {
-    /// Node that is syncing now.
-    pub running_on: Option<String>,
-    /// End of the last completed sync (RFC 3339).
-    pub last_success: Option<String>,
-    /// `last_success` as a Unix timestamp.
-    pub last_success_timestamp_seconds: Option<i64>,
-    /// True if no sync has completed within the last three sync intervals.
-    pub is_stale: bool,
-    /// Last sync that was not a dry run. In a server's status, it lists no changes and only one
-    /// problem.
-    pub last_run: Option<AccountSyncRun>,
-}
-
-/// Step of the login lookup that `explain` traces.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AccountSyncStep {
-    pub action: String,
-    pub ok: bool,
-    /// Result of the step or, if it failed, the cause and a suggested fix.
-    pub result: String,
-}
-
-impl AccountSyncRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            AccountSyncRequest::Start(_) => "account-sync",
-            AccountSyncRequest::Poll { .. } => "account-sync-poll",
-            AccountSyncRequest::Status => "account-sync-status",
-            AccountSyncRequest::Explain { .. } => "account-sync-explain",
-            AccountSyncRequest::Unlink { .. } => "account-unlink",
-        }
-    }
-
-    /// Describes the request for the log.
-    pub fn subject(&self) -> Option<String> {
-        let describe = |selection: &AccountSyncSelection| match selection {
-            AccountSyncSelection::All => "all".to_owned(),
-            AccountSyncSelection::Only(addresses) => some(addresses),
-        };
-        match self {
-            AccountSyncRequest::Start(options) => {
+    /// Request about the sync of accounts from LDAP.
+    pub enum AccountSyncRequest {
+        /// Starts a sync on this node, and waits a few seconds for its result.
+        Start(options: AccountSyncOptions) => {
+            operation: write "start" in Ldap;
+            call: start -> AccountSyncProgress;
+            reply: Pending { id, done, planned } =>
+                    AccountSyncProgress::Pending { id, done, planned },
+                Run(run) => AccountSyncProgress::Finished(Box::new(run));
+            permission: Site;
+            targets: [Target::Site];
+            audit: !options.dry_run;
+            subject: {
                 let mut parts = vec!["from LDAP".to_owned()];
                 parts.extend(options.force.then(|| "forced".to_owned()));
-                let adopted = options.adopt.iter().map(describe);
+                let adopted = options.adopt.iter().map(describe_selection);
                 parts.extend(adopted.map(|adopted| format!("adopting {adopted}")));
                 parts.extend(options.dry_run.then(|| "dry run".to_owned()));
                 Some(parts.join(", "))
-            }
-            AccountSyncRequest::Explain { login, .. } => Some(format!("{login:?}")),
-            AccountSyncRequest::Unlink { select, .. } => Some(describe(select)),
-            AccountSyncRequest::Poll { .. } | AccountSyncRequest::Status => None,
+            };
+            log_name: "account-sync";
         }
-    }
 
-    /// True if the request may change something, or tries a user's password.
-    pub fn is_audited(&self) -> bool {
-        match self {
-            AccountSyncRequest::Start(AccountSyncOptions { dry_run, .. })
-            | AccountSyncRequest::Unlink { dry_run, .. } => !dry_run,
-            AccountSyncRequest::Explain { password, .. } => password.is_some(),
-            AccountSyncRequest::Poll { .. } | AccountSyncRequest::Status => false,
+        /// Waits a few seconds for the result of a sync that was started on this node.
+        Poll { id: String } => {
+            operation: read "poll" in Ldap;
+            call: poll -> AccountSyncProgress;
+            reply: Pending { id, done, planned } =>
+                    AccountSyncProgress::Pending { id, done, planned },
+                Run(run) => AccountSyncProgress::Finished(Box::new(run));
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+
+        /// Shows the result of the last sync.
+        Status => {
+            operation: read "status" in Ldap;
+            call: status -> AccountSyncStatus;
+            reply: Status(status) => status;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+
+        /// Traces the lookup of a login name in LDAP and the account directory, and binds if a password
+        /// is given.
+        Explain {
+            login: String,
+            #[serde(default)]
+            password: Option<Secret>,
+        } => {
+            operation: read "explain" in Ldap;
+            call: explain -> Vec<AccountSyncStep>;
+            reply: Explanation(explanation) => explanation;
+            permission: Site;
+            targets: [Target::Site];
+            audit: password.is_some();
+            subject: Some(format!("{login:?}"));
+            deadline: None;
+        }
+
+        /// Unlinks synced accounts and groups from LDAP, so that the sync no longer changes them.
+        Unlink {
+            select: AccountSyncSelection,
+            #[serde(default)]
+            dry_run: bool,
+        } => {
+            operation: write "unlink" in Ldap;
+            call: unlink -> AccountSyncReport;
+            reply: Unlinked(unlinked) => unlinked;
+            permission: Site;
+            targets: [Target::Site];
+            audit: !dry_run;
+            subject: Some(describe_selection(select));
+            log_name: "account-unlink";
+            deadline: None;
         }
     }
 }
 
-impl AccountSyncReply {
-    /// Describes the result for the audit log.
-    pub(crate) fn audit_detail(&self) -> Option<String> {
-        match self {
-            AccountSyncReply::Pending { id, .. } => Some(format!("started as {id}")),
-            AccountSyncReply::Run(AccountSyncRun { report, .. })
-            | AccountSyncReply::Unlinked(report) => Some(report.summary()),
-            AccountSyncReply::Status(_) | AccountSyncReply::Explanation(_) => None,
-        }
-    }
+/// State of a sync that was started or polled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AccountSyncProgress {
+    /// The sync is still running; poll it by `id`.
+    Pending { id: String, done: u64, planned: u64 },
+    /// The sync has ended.
+    Finished(Box<AccountSyncRun>),
 }
 
-impl AccountSyncReport {
-    /// Returns the number of changes.
-    pub fn change_count(&self) -> u64 {
-        self.counts.values().sum()
-    }
-
-    /// Describes the outcome in a few words, without text from LDAP.
-    pub fn summary(&self) -> String {
-        let (changes, problems) = (self.change_count(), self.problem_count);
-        match self.outcome {
-            AccountSyncOutcome::Completed => {
-                format!("completed; changes: {changes}, problems: {problems}")
-            }
-            AccountSyncOutcome::Stopped => "stopped without changes".to_owned(),
-            AccountSyncOutcome::Failed => format!("failed; changes: {changes}"),
-        }
+fn describe_selection(selection: &AccountSyncSelection) -> String {
+    match selection {
+        AccountSyncSelection::All => "all".to_owned(),
+        AccountSyncSelection::Only(addresses) => some(addresses),
     }
 }
 

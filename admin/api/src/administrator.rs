@@ -3,38 +3,108 @@
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-use crate::{RoleGrant, Secret};
+use crate::{RoleGrant, Secret, Target, operation::operations};
 
 /// Prefix of every API token, which lets secret scanners recognize it.
 pub const ADMIN_TOKEN_PREFIX: &str = "mailrook_admin_";
 
-/// Request about administrators or API tokens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum AdministratorRequest {
-    /// Lists all administrators.
-    List,
-    /// Gives an account a role, or replaces the one that it has.
-    Set { address: Address, grant: RoleGrant },
-    /// Removes an account's role and ends its console sessions. The account stays.
-    Remove { address: Address },
-    /// Turns on an administrator's second factor, and returns the key, which cannot be read again.
-    /// The account's mail clients then need app passwords.
-    SecondFactor { address: Address },
-    /// Creates an API token and returns its secret, which cannot be read again.
-    TokenAdd {
-        /// Token name for listings and the audit log: up to 64 ASCII letters, digits and `._-`.
-        name: String,
-        grant: RoleGrant,
-        /// Lifetime of the token. If omitted, the token is valid until it is removed.
-        #[serde(default)]
-        lifetime_seconds: Option<u64>,
-    },
-    /// Lists all API tokens, including expired ones.
-    TokenList,
-    /// Revokes an API token.
-    TokenRemove { name: String },
+operations! {
+    command: "administrator" => Administrator;
+
+    /// Request about administrators or API tokens.
+    pub enum AdministratorRequest {
+        /// Lists all administrators.
+        List => {
+            operation: read "list" in Administrators;
+            call: list -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+            log_name: "admin-list";
+        }
+
+        /// Gives an account a role, or replaces the one that it has.
+        Set { address: Address, grant: RoleGrant } => {
+            operation: write "set" in Administrators;
+            call: set -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{address}: {grant}"));
+            log_name: "admin-set";
+        }
+
+        /// Removes an account's role and ends its console sessions. The account stays.
+        Remove { address: Address } => {
+            operation: write "remove" in Administrators;
+            call: remove -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+            log_name: "admin-remove";
+        }
+
+        /// Turns on an administrator's second factor, and returns the key, which cannot be read again.
+        /// The account's mail clients then need app passwords.
+        SecondFactor { address: Address } => {
+            operation: write "second-factor" in Administrators;
+            call: second_factor -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+            log_name: "admin-second-factor";
+        }
+
+        /// Creates an API token and returns its secret, which cannot be read again.
+        TokenAdd {
+            /// Token name for listings and the audit log: up to 64 ASCII letters, digits and `._-`.
+            name: String,
+            grant: RoleGrant,
+            /// Lifetime of the token. If omitted, the token is valid until it is removed.
+            #[serde(default)]
+            lifetime_seconds: Option<u64>,
+        } => {
+            operation: write "token-add" in Administrators;
+            call: token_add -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: loggable(name).map(|name| format!("{name:?}: {grant}"));
+            log_name: "admin-token-add";
+        }
+
+        /// Lists all API tokens, including expired ones.
+        TokenList => {
+            operation: read "token-list" in Administrators;
+            call: token_list -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+            log_name: "admin-token-list";
+        }
+
+        /// Revokes an API token.
+        TokenRemove { name: String } => {
+            operation: write "token-remove" in Administrators;
+            call: token_remove -> AdministratorReply;
+            reply: Administrator { administrator_reply } => *administrator_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: loggable(name).map(|name| format!("{name:?}"));
+            log_name: "admin-token-remove";
+        }
+    }
 }
 
 /// Reply to a request about administrators or API tokens.
@@ -89,44 +159,7 @@ pub struct NewSecondFactor {
     pub recovery_codes: Vec<Secret>,
 }
 
-impl AdministratorRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            AdministratorRequest::List => "admin-list",
-            AdministratorRequest::Set { .. } => "admin-set",
-            AdministratorRequest::Remove { .. } => "admin-remove",
-            AdministratorRequest::SecondFactor { .. } => "admin-second-factor",
-            AdministratorRequest::TokenAdd { .. } => "admin-token-add",
-            AdministratorRequest::TokenList => "admin-token-list",
-            AdministratorRequest::TokenRemove { .. } => "admin-token-remove",
-        }
-    }
-
-    /// Describes the administrator or token for the log.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            AdministratorRequest::List | AdministratorRequest::TokenList => return None,
-            AdministratorRequest::Set { address, grant } => format!("{address}: {grant}"),
-            AdministratorRequest::Remove { address }
-            | AdministratorRequest::SecondFactor { address } => address.to_string(),
-            // A token that was given in place of its name must not be logged.
-            AdministratorRequest::TokenAdd { name, .. }
-            | AdministratorRequest::TokenRemove { name }
-                if name.contains(ADMIN_TOKEN_PREFIX) =>
-            {
-                return None;
-            }
-            AdministratorRequest::TokenAdd { name, grant, .. } => format!("{name:?}: {grant}"),
-            AdministratorRequest::TokenRemove { name } => format!("{name:?}"),
-        })
-    }
-
-    /// True if the request belongs in the audit log.
-    pub fn is_audited(&self) -> bool {
-        !matches!(
-            self,
-            AdministratorRequest::List | AdministratorRequest::TokenList
-        )
-    }
+/// Returns a token's name, unless the token itself was given in its place.
+fn loggable(name: &str) -> Option<&str> {
+    (!name.contains(ADMIN_TOKEN_PREFIX)).then_some(name)
 }

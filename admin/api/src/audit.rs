@@ -1,8 +1,14 @@
-//! Selection and description of the requests that the audit log records.
+//! Descriptions of requests and replies for the log. They contain what an administrator needs for
+//! auditing, and never a password, token or message.
 
-use std::fs;
+use std::{fmt::Display, fs};
 
-use crate::{AdminReply, AdminRequest, LimitSetting, RestoreStep, RuleInfo, RuleReply};
+use mailrook_types::Address;
+
+use crate::{AdminReply, LimitSetting, RuleInfo, RuleReply};
+
+/// Maximum number of list items to show.
+const NAMED_MAX: usize = 5;
 
 /// HTTP header in which a client on the Unix socket reports its login UID, because a sandboxed
 /// server cannot read that UID from the kernel.
@@ -16,110 +22,37 @@ pub fn login_uid(process: &str) -> Option<u32> {
     text.trim().parse().ok().filter(|uid| *uid != u32::MAX)
 }
 
-impl AdminRequest {
-    /// True if the request may change something, or reads users' mail or scripts. A request that is
-    /// not listed here is audited.
-    pub fn is_audited(&self) -> bool {
-        match self {
-            AdminRequest::Trace(request) => request.is_audited(),
-            AdminRequest::Rule(request) => request.is_audited(),
-            AdminRequest::AccountSync(request) => request.is_audited(),
-            AdminRequest::Delegation(request) => request.is_audited(),
-            AdminRequest::Lifecycle(request) => request.is_audited(),
-            AdminRequest::Report(request) => request.is_audited(),
-            AdminRequest::DkimRotation(request) => request.is_audited(),
-            AdminRequest::Quota(request) => request.is_audited(),
-            AdminRequest::Sending(request) => request.is_audited(),
-            AdminRequest::Administrator(request) => request.is_audited(),
-            AdminRequest::Journal(request) => request.is_audited(),
-            AdminRequest::Message(request) => request.is_audited(),
-            AdminRequest::FolderRestore(request) => request.is_audited(),
-            AdminRequest::Restore { step, .. } => !matches!(
-                step,
-                RestoreStep::List { .. }
-                    | RestoreStep::FindRestored { .. }
-                    | RestoreStep::Policy { add: false, .. }
-                    | RestoreStep::Cards { add: false, .. }
-            ),
-            AdminRequest::AccountImport { dry_run, .. }
-            | AdminRequest::MailboxMove { dry_run, .. }
-            | AdminRequest::MigrationStart { dry_run, .. }
-            | AdminRequest::MigrationChange { dry_run, .. }
-            | AdminRequest::BackupPrune { dry_run, .. }
-            | AdminRequest::Rebalance { plan: dry_run } => !dry_run,
-            AdminRequest::DomainList { .. }
-            | AdminRequest::DomainDns { .. }
-            | AdminRequest::DomainDnsCheck { .. }
-            | AdminRequest::BackendList
-            | AdminRequest::BackendShow { .. }
-            | AdminRequest::BackendCheck { user: None, .. }
-            | AdminRequest::DkimList { .. }
-            | AdminRequest::AccountList { .. }
-            | AdminRequest::AccountShow { .. }
-            | AdminRequest::PasswordList { .. }
-            | AdminRequest::AppPasswordList { .. }
-            | AdminRequest::AliasList { .. }
-            | AdminRequest::MailboxList { .. }
-            | AdminRequest::MailboxWhere { .. }
-            | AdminRequest::MailboxShares { .. }
-            | AdminRequest::MoveList { .. }
-            | AdminRequest::MoveShow { .. }
-            | AdminRequest::MovePins { .. }
-            | AdminRequest::MigrationList { .. }
-            | AdminRequest::NodeList
-            | AdminRequest::ClusterVerify
-            | AdminRequest::BayesStats { .. }
-            | AdminRequest::BayesScore { .. }
-            | AdminRequest::SessionList { .. }
-            | AdminRequest::SessionShow { .. }
-            | AdminRequest::QueueList { .. }
-            | AdminRequest::QueueShow { .. }
-            | AdminRequest::QueueFind { .. }
-            | AdminRequest::QueueSummary { .. }
-            | AdminRequest::Doctor { .. }
-            | AdminRequest::BackupRun { .. }
-            | AdminRequest::Status
-            | AdminRequest::Health
-            | AdminRequest::Overview
-            | AdminRequest::MetricHistory { .. }
-            | AdminRequest::SieveShow { .. }
-            | AdminRequest::SieveList { .. } => false,
-            _ => true,
-        }
+/// Formats a truncated list, such as `a, b and 40 more`.
+pub(crate) fn some(all: &[impl Display]) -> String {
+    let named: Vec<String> = all
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
+    let named = named.join(", ");
+    match all.len().saturating_sub(NAMED_MAX) {
+        0 => named,
+        more => format!("{named} and {more} more"),
     }
+}
 
-    /// True if one CLI command sends many requests of this kind, which then share an audit entry.
-    pub fn is_part_of_series(&self) -> bool {
-        matches!(
-            self,
-            AdminRequest::Restore { .. }
-                | AdminRequest::QueueRead { .. }
-                | AdminRequest::Message(crate::MessageRequest::Read { .. })
-                | AdminRequest::BayesLearn { .. }
-                | AdminRequest::BayesLearnMailbox { .. }
-        )
-    }
+/// Describes the limits that `account-quota` sets.
+pub(crate) fn describe_quota(
+    address: &Address,
+    bytes: Option<Option<u64>>,
+    messages: Option<Option<u64>>,
+) -> String {
+    let [bytes, messages] = [bytes, messages].map(|limit| match limit {
+        Some(stored) => LimitSetting::from_stored(stored).to_string(),
+        None => "unchanged".to_owned(),
+    });
+    format!("{address}: bytes {bytes}, messages {messages}")
+}
 
-    /// Like [`AdminRequest::subject`], but also includes the new quota or rate limit values.
-    pub fn audit_subject(&self) -> Option<String> {
-        let limit = |value: &Option<u64>| value.map_or("unlimited".to_owned(), |n| n.to_string());
-        match self {
-            AdminRequest::AccountQuota {
-                address,
-                quota_bytes,
-                quota_messages,
-            } => {
-                let [bytes, messages] =
-                    [*quota_bytes, *quota_messages].map(LimitSetting::from_stored);
-                Some(format!("{address}: bytes {bytes}, messages {messages}"))
-            }
-            AdminRequest::MoveRate { bytes_per_second }
-            | AdminRequest::MigrationRate { bytes_per_second } => {
-                Some(format!("{} B/s", limit(bytes_per_second)))
-            }
-            _ => self.subject(),
-        }
-    }
+/// Describes a rate limit.
+pub(crate) fn describe_rate(bytes_per_second: Option<u64>) -> String {
+    let rate = bytes_per_second.map_or("unlimited".to_owned(), |rate| rate.to_string());
+    format!("{rate} B/s")
 }
 
 impl AdminReply {
@@ -143,5 +76,35 @@ impl AdminReply {
             }
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::AdminRequest;
+
+    #[test]
+    fn the_log_says_whom_and_no_secret() {
+        let told = |request| {
+            let request: AdminRequest = serde_json::from_value(request).unwrap();
+            (request.name(), request.subject().unwrap_or_default())
+        };
+        assert_eq!(
+            told(json!({"command": "account-enable", "address": "a@b.test", "enabled": false})),
+            ("account-disable", "a@b.test".to_owned())
+        );
+        assert_eq!(
+            told(
+                json!({"command": "password-set", "address": "a@b.test", "name": "phone", "password": "s3cret"})
+            ),
+            ("password-set", "\"phone\" of a@b.test".to_owned())
+        );
+        assert_eq!(
+            told(json!({"command": "move-cancel", "ids": [1, 2, 3, 4, 5, 6, 7]})),
+            ("move-cancel", "1, 2, 3, 4, 5 and 2 more".to_owned())
+        );
+        assert_eq!(told(json!({"command": "stop"})), ("stop", String::new()));
     }
 }

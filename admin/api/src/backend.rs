@@ -138,18 +138,6 @@ pub struct BackendInfo {
     pub domains: u64,
 }
 
-/// Result of probing one of a back end's servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BackendProbe {
-    /// Probed service: `imap`, `pop3`, `managesieve`, `lmtp`, `smtp`, or `login` (a master login).
-    pub service: String,
-    /// Host and port of the server; for a `login` probe, the user name.
-    pub address: String,
-    /// Reason for the failure; `None` if the probe succeeded.
-    pub error: Option<String>,
-}
-
 /// External back end that hosts an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

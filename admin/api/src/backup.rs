@@ -9,6 +9,7 @@ use crate::Secret;
 /// Backup repository to use instead of the configured one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct BackupDestination {
     /// Directory, or `s3://BUCKET/PREFIX`.
     pub to: String,
@@ -24,6 +25,7 @@ pub struct BackupDestination {
 /// Connection settings and credentials for an S3-compatible store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct S3Access {
     /// URL of the store; defaults to Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]

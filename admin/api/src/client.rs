@@ -9,12 +9,13 @@ use std::{
 
 use hyper::{Request, StatusCode, body::Bytes, header, http::request::Builder};
 use mailrook_net::{HttpResponse, send_http_request};
+use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 use tokio::{net::UnixStream, time::timeout};
 
 use crate::{
-    AdminReply, AdminRequest, ConsoleSession, ErrorBody, RESTORE_BYTES_MAX, RemoteServer,
-    remote::PORT_ADVICE,
+    AdminCall, AdminReply, AdminRequest, ConsoleSession, ErrorBody, Pages, RESTORE_BYTES_MAX,
+    RemoteServer, remote::PORT_ADVICE,
 };
 
 /// Maximum response size. A page of accounts is about 250 KB; the largest is a page of aliases with
@@ -58,6 +59,14 @@ pub enum AdminClientError {
     Refused(String),
 }
 
+impl From<UnexpectedReply> for AdminClientError {
+    fn from(error: UnexpectedReply) -> AdminClientError {
+        AdminClientError::Refused(format!(
+            "{error}; is the server running a different version?"
+        ))
+    }
+}
+
 impl AdminClient {
     /// Creates a client for the server at `socket`.
     pub fn new(socket: &Path) -> AdminClient {
@@ -75,11 +84,34 @@ impl AdminClient {
 
     /// Returns the name and the role that the server assigns to this client.
     pub async fn session(&self) -> Result<ConsoleSession, AdminClientError> {
-        let sent = self.send(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);
+        let sent = self.send_http(Request::get("/v1/session"), Vec::new(), REPLY_BYTES_MAX);
         match timeout(SESSION_TIMEOUT, sent).await {
             Ok(body) => serde_json::from_slice(&body?).map_err(|error| self.unparsable(&error)),
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
         }
+    }
+
+    /// Sends a typed call and returns its result.
+    pub async fn send<T>(&self, call: AdminCall<T>) -> Result<T, AdminClientError> {
+        Ok(call.decoder.decode(self.call(&call.request).await?)?)
+    }
+
+    /// Fetches the next page of a list; `None` after the last page.
+    pub async fn next_page<T>(&self, pages: &mut Pages<T>) -> Result<Option<T>, AdminClientError> {
+        let Some(request) = pages.request() else {
+            return Ok(None);
+        };
+        let reply = self.call(request).await?;
+        Ok(Some(pages.accept(reply)?))
+    }
+
+    /// Fetches all records of a list, starting at the page that `first` requests.
+    pub async fn collect<T>(&self, first: AdminCall<Vec<T>>) -> Result<Vec<T>, AdminClientError> {
+        let (mut pages, mut all) = (Pages::new(first), Vec::new());
+        while let Some(page) = self.next_page(&mut pages).await? {
+            all.extend(page);
+        }
+        Ok(all)
     }
 
     /// Sends a request and waits for the reply.
@@ -108,7 +140,7 @@ impl AdminClient {
     pub async fn mail(&self, request: Vec<u8>) -> Result<Bytes, AdminClientError> {
         let http =
             Request::post("/v1/mail").header(header::CONTENT_TYPE, "application/octet-stream");
-        let sent = self.send(http, request, RESTORE_BYTES_MAX);
+        let sent = self.send_http(http, request, RESTORE_BYTES_MAX);
         match timeout(RESTORE_DEADLINE, sent).await {
             Ok(result) => result,
             Err(_) => Err(self.unreachable("the request timed out".to_owned())),
@@ -128,7 +160,7 @@ impl AdminClient {
         body: Vec<u8>,
     ) -> Result<AdminReply, AdminClientError> {
         let http = Request::post(path).header(header::CONTENT_TYPE, content_type);
-        let reply = self.send(http, body, REPLY_BYTES_MAX).await?;
+        let reply = self.send_http(http, body, REPLY_BYTES_MAX).await?;
         AdminReply::from_json(&reply).map_err(|error| self.unparsable(&error))
     }
 
@@ -143,7 +175,7 @@ impl AdminClient {
 
     /// Sends a request, and returns the body of a successful response. The future is boxed so that
     /// the HTTP client is compiled here, and not in each crate that awaits a request.
-    fn send(
+    fn send_http(
         &self,
         request: Builder,
         body: Vec<u8>,

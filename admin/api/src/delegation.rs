@@ -5,93 +5,131 @@ use std::fmt;
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
-/// Request about grants. A grantee or member is an account, or an alias that serves as a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum DelegationRequest {
-    /// Lets the grantee send from the address of an account or alias.
-    SendAsAdd { grantee: Address, address: Address },
-    /// Revokes a grant that `send-as-add` made.
-    SendAsRemove { grantee: Address, address: Address },
-    /// Lists the grants to send from another address: all, or those in which a given address is the
-    /// grantee or the sender address.
-    SendAsList { address: Option<Address> },
-    /// Gives the grantee access to all present and future mailboxes of an account.
-    Share {
-        owner: Address,
-        grantee: Address,
-        #[serde(default)]
-        read_only: bool,
-    },
-    /// Revokes the access that `share` granted.
-    Unshare { owner: Address, grantee: Address },
-    /// Lists the shares of whole accounts: all, or those in which a given address is the owner or
-    /// the grantee.
-    Shares { address: Option<Address> },
-    /// Creates a team account without a login unless the account exists, gives the members full
-    /// access to it, and lets them send from its address.
-    TeamAdd {
-        address: Address,
-        members: Vec<Address>,
-    },
-    /// Revokes the given members' access to a team account and their permission to send as it.
-    TeamRemove {
-        address: Address,
-        members: Vec<Address>,
-    },
-}
+use crate::{Target, operation::operations};
 
-impl DelegationRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            DelegationRequest::SendAsAdd { .. } => "send-as-add",
-            DelegationRequest::SendAsRemove { .. } => "send-as-remove",
-            DelegationRequest::SendAsList { .. } => "send-as-list",
-            DelegationRequest::Share { .. } => "account-share",
-            DelegationRequest::Unshare { .. } => "account-unshare",
-            DelegationRequest::Shares { .. } => "account-shares",
-            DelegationRequest::TeamAdd { .. } => "team-add",
-            DelegationRequest::TeamRemove { .. } => "team-remove",
+operations! {
+    command: "delegation" => Delegation;
+
+    /// Request about grants. A grantee or member is an account, or an alias that serves as a group.
+    pub enum DelegationRequest {
+        /// Lets the grantee send from the address of an account or alias.
+        SendAsAdd { grantee: Address, address: Address } => {
+            operation: write "send-as-add" in Sharing;
+            call: send_as_add -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: [Target::Subject(address), Target::Grantee(grantee)];
+            audit: true;
+            subject: Some(format!("{grantee} as {address}"));
+            log_name: "send-as-add";
         }
-    }
 
-    /// Owner, grantee and permission of the grant, for the log. It names every member of a team.
-    pub fn subject(&self) -> Option<String> {
-        match self {
-            DelegationRequest::SendAsAdd { grantee, address }
-            | DelegationRequest::SendAsRemove { grantee, address } => {
-                Some(format!("{grantee} as {address}"))
-            }
-            DelegationRequest::SendAsList { address } | DelegationRequest::Shares { address } => {
-                address.as_ref().map(Address::to_string)
-            }
-            DelegationRequest::Share {
-                owner,
-                grantee,
-                read_only,
-            } => {
+        /// Revokes a grant that `send-as-add` made.
+        SendAsRemove { grantee: Address, address: Address } => {
+            operation: write "send-as-remove" in Sharing;
+            call: send_as_remove -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: [Target::Subject(address), Target::Grantee(grantee)];
+            audit: true;
+            subject: Some(format!("{grantee} as {address}"));
+            log_name: "send-as-remove";
+        }
+
+        /// Lists the grants to send from another address: all, or those in which a given address is the
+        /// grantee or the sender address.
+        SendAsList { address: Option<Address> } => {
+            operation: read "send-as-list" in Sharing;
+            call: send_as_list -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Lookup;
+            targets: address.iter().map(Target::Subject);
+            audit: false;
+            subject: address.as_ref().map(Address::to_string);
+            log_name: "send-as-list";
+        }
+
+        /// Gives the grantee access to all present and future mailboxes of an account.
+        Share {
+            owner: Address,
+            grantee: Address,
+            #[serde(default)]
+            read_only: bool,
+        } => {
+            operation: write "share" in Sharing;
+            call: share -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: [Target::Subject(owner), Target::Grantee(grantee)];
+            audit: true;
+            subject: {
                 let access = if *read_only { "read" } else { "full" };
                 Some(format!("{owner} with {grantee}: {access}"))
-            }
-            DelegationRequest::Unshare { owner, grantee } => {
-                Some(format!("{owner} with {grantee}"))
-            }
-            DelegationRequest::TeamAdd { address, members }
-            | DelegationRequest::TeamRemove { address, members } => {
+            };
+            log_name: "account-share";
+        }
+
+        /// Revokes the access that `share` granted.
+        Unshare { owner: Address, grantee: Address } => {
+            operation: write "unshare" in Sharing;
+            call: unshare -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: [Target::Subject(owner), Target::Grantee(grantee)];
+            audit: true;
+            subject: Some(format!("{owner} with {grantee}"));
+            log_name: "account-unshare";
+        }
+
+        /// Lists the shares of whole accounts: all, or those in which a given address is the owner or
+        /// the grantee.
+        Shares { address: Option<Address> } => {
+            operation: read "shares" in Sharing;
+            call: shares -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Lookup;
+            targets: address.iter().map(Target::Subject);
+            audit: false;
+            subject: address.as_ref().map(Address::to_string);
+            log_name: "account-shares";
+        }
+
+        /// Creates a team account without a login unless the account exists, gives the members full
+        /// access to it, and lets them send from its address.
+        TeamAdd {
+            address: Address,
+            members: Vec<Address>,
+        } => {
+            operation: write "team-add" in Sharing;
+            call: team_add -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: Target::Subject(address).and(members.iter().map(Target::Grantee));
+            audit: true;
+            subject: {
                 let members: Vec<String> = members.iter().map(Address::to_string).collect();
                 Some(format!("{address}: {}", members.join(", ")))
-            }
+            };
+            log_name: "team-add";
         }
-    }
 
-    /// True if the request changes something.
-    pub fn is_audited(&self) -> bool {
-        !matches!(
-            self,
-            DelegationRequest::SendAsList { .. } | DelegationRequest::Shares { .. }
-        )
+        /// Revokes the given members' access to a team account and their permission to send as it.
+        TeamRemove {
+            address: Address,
+            members: Vec<Address>,
+        } => {
+            operation: write "team-remove" in Sharing;
+            call: team_remove -> DelegationReply;
+            reply: Delegation { delegation_reply } => *delegation_reply;
+            permission: Manage;
+            targets: Target::Subject(address).and(members.iter().map(Target::Grantee));
+            audit: true;
+            subject: {
+                let members: Vec<String> = members.iter().map(Address::to_string).collect();
+                Some(format!("{address}: {}", members.join(", ")))
+            };
+            log_name: "team-remove";
+        }
     }
 }
 

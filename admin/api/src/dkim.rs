@@ -3,6 +3,8 @@
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
 
+use crate::{Target, operation::operations};
+
 /// Algorithm of a DKIM key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -56,50 +58,46 @@ pub enum DkimRotationStep {
     DeleteRecord,
 }
 
-/// Request to change a domain's automatic key rotation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum DkimRotationRequest {
-    /// Sets the schedule, starts a rotation, or both.
-    Start {
-        domain: Domain,
-        /// Age at which a key is rotated; `None` leaves the schedule unchanged.
-        #[serde(default)]
-        every_seconds: Option<u64>,
-        /// True to replace the active keys whatever their age.
-        #[serde(default)]
-        now: bool,
-    },
-    /// Cancels the rotation schedule and any rotation in progress. The keys are left unchanged.
-    Off { domain: Domain },
-}
+operations! {
+    command: "dkim-rotation" => DkimRotation;
 
-impl DkimRotationRequest {
-    /// Name of the command, for the log.
-    pub fn name(&self) -> &'static str {
-        "dkim-rotate"
-    }
-
-    /// Domain and new setting, for the log.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            DkimRotationRequest::Off { domain } => format!("{domain}: off"),
-            DkimRotationRequest::Start {
-                domain,
-                every_seconds,
-                now,
-            } => {
+    /// Request to change a domain's automatic key rotation.
+    pub enum DkimRotationRequest {
+        /// Sets the schedule, starts a rotation, or both.
+        Start {
+            domain: Domain,
+            /// Age at which a key is rotated; `None` leaves the schedule unchanged.
+            #[serde(default)]
+            every_seconds: Option<u64>,
+            /// True to replace the active keys whatever their age.
+            #[serde(default)]
+            now: bool,
+        } => {
+            operation: write "start" in Dkim;
+            call: start -> DkimRotationReply;
+            reply: DkimRotation { dkim_rotation } => *dkim_rotation;
+            permission: Manage;
+            targets: [Target::Domain(domain)];
+            audit: true;
+            subject: {
                 let every = every_seconds.map(|seconds| format!(" every {}d", seconds / 86_400));
                 let now = if *now { " now" } else { "" };
-                format!("{domain}:{}{now}", every.unwrap_or_default())
-            }
-        })
-    }
+                Some(format!("{domain}:{}{now}", every.unwrap_or_default()))
+            };
+            log_name: "dkim-rotate";
+        }
 
-    /// True if the request belongs in the audit log.
-    pub fn is_audited(&self) -> bool {
-        true
+        /// Cancels the rotation schedule and any rotation in progress. The keys are left unchanged.
+        Off { domain: Domain } => {
+            operation: write "off" in Dkim;
+            call: off -> DkimRotationReply;
+            reply: DkimRotation { dkim_rotation } => *dkim_rotation;
+            permission: Manage;
+            targets: [Target::Domain(domain)];
+            audit: true;
+            subject: Some(format!("{domain}: off"));
+            log_name: "dkim-rotate";
+        }
     }
 }
 

@@ -3,31 +3,68 @@
 use mailrook_types::{Address, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::Secret;
+use crate::{Secret, Target, operation::operations};
 
-/// Request to read the configured backup repository.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum FolderRestoreRequest {
-    /// Lists the snapshots, newest first. Does not require the backup's secret key.
-    Snapshots,
-    /// Starts a dry run, which lists an account's folders at a point in time and counts the
-    /// messages that are missing now.
-    Preview {
-        /// Contents of the backup's secret key file, kept in memory until the job ends.
-        key: Secret,
-        selection: FolderSelection,
-    },
-    /// Starts restoring the missing messages. A cluster runs only one restore job at a time, and
-    /// repeating a job creates no duplicates.
-    Start {
-        /// Contents of the backup's secret key file, kept in memory until the job ends.
-        key: Secret,
-        selection: FolderSelection,
-    },
-    /// Shows a job's progress. Any node can answer, until an hour after the job has ended.
-    Progress { id: String },
+operations! {
+    command: "folder-restore" => FolderRestore;
+    replies: FolderRestoreReply in FolderRestore { folder_restore_reply } => folder_restore_reply;
+
+    /// Request to read the configured backup repository.
+    pub enum FolderRestoreRequest {
+        /// Lists the snapshots, newest first. Does not require the backup's secret key.
+        Snapshots => {
+            operation: read "snapshots" in Backups;
+            call: snapshots -> Vec<RecoveryPoint>;
+            reply: Snapshots(snapshots) => snapshots;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+
+        /// Starts a dry run, which lists an account's folders at a point in time and counts the
+        /// messages that are missing now.
+        Preview {
+            /// Contents of the backup's secret key file, kept in memory until the job ends.
+            key: Secret,
+            selection: FolderSelection,
+        } => {
+            operation: write "preview" in Backups;
+            call: preview -> Box<FolderRestoreJob>;
+            reply: Job(job) => job;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(selection.describe());
+        }
+
+        /// Starts restoring the missing messages. A cluster runs only one restore job at a time, and
+        /// repeating a job creates no duplicates.
+        Start {
+            /// Contents of the backup's secret key file, kept in memory until the job ends.
+            key: Secret,
+            selection: FolderSelection,
+        } => {
+            operation: write "start" in Backups;
+            call: start -> Box<FolderRestoreJob>;
+            reply: Job(job) => job;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(selection.describe());
+        }
+
+        /// Shows a job's progress. Any node can answer, until an hour after the job has ended.
+        Progress { id: String } => {
+            operation: read "progress" in Backups;
+            call: progress -> Box<FolderRestoreJob>;
+            reply: Job(job) => job;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+    }
 }
 
 /// Mail to compare or restore.
@@ -119,41 +156,16 @@ pub struct RestoredFolder {
     pub restored: u64,
 }
 
-impl FolderRestoreRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            FolderRestoreRequest::Snapshots => "folder-restore-snapshots",
-            FolderRestoreRequest::Preview { .. } => "folder-restore-preview",
-            FolderRestoreRequest::Start { .. } => "folder-restore-start",
-            FolderRestoreRequest::Progress { .. } => "folder-restore-progress",
-        }
-    }
-
+impl FolderSelection {
     /// Describes the selection for the log.
-    pub fn subject(&self) -> Option<String> {
-        let selection = self.selection()?;
-        let mut text = format!("{} at {}", selection.account, selection.at.rfc3339());
-        let FolderSelection {
-            folder,
-            into_folder,
-            ..
-        } = selection;
-        text.extend(folder.iter().map(|name| format!(", folder {name:?}")));
-        text.extend(into_folder.iter().map(|name| format!(", into {name:?}")));
-        Some(text)
-    }
-
-    /// True if the request uses the secret key.
-    pub fn is_audited(&self) -> bool {
-        self.selection().is_some()
-    }
-
-    fn selection(&self) -> Option<&FolderSelection> {
-        match self {
-            FolderRestoreRequest::Preview { selection, .. }
-            | FolderRestoreRequest::Start { selection, .. } => Some(selection),
-            FolderRestoreRequest::Snapshots | FolderRestoreRequest::Progress { .. } => None,
-        }
+    fn describe(&self) -> String {
+        let mut text = format!("{} at {}", self.account, self.at.rfc3339());
+        text.extend(self.folder.iter().map(|name| format!(", folder {name:?}")));
+        text.extend(
+            self.into_folder
+                .iter()
+                .map(|name| format!(", into {name:?}")),
+        );
+        text
     }
 }

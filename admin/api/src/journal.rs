@@ -5,17 +5,46 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-/// Request about journals.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum JournalRequest {
-    /// Starts journaling: sending a copy of each message, with its envelope, to an archive.
-    Add(JournalInfo),
-    /// Stops journaling. Journal reports that are already queued are still delivered.
-    Remove(JournalInfo),
-    /// Lists all journals.
-    List,
+use crate::{Target, operation::operations};
+
+operations! {
+    command: "journal" => Journal;
+
+    /// Request about journals.
+    pub enum JournalRequest {
+        /// Starts journaling: sending a copy of each message, with its envelope, to an archive.
+        Add(journal: JournalInfo) => {
+            operation: write "add" in Messages;
+            call: add -> JournalReply;
+            reply: Journal { journal_reply } => *journal_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(journal.to_string());
+        }
+
+        /// Stops journaling. Journal reports that are already queued are still delivered.
+        Remove(journal: JournalInfo) => {
+            operation: write "remove" in Messages;
+            call: remove -> JournalReply;
+            reply: Journal { journal_reply } => *journal_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(journal.to_string());
+        }
+
+        /// Lists all journals.
+        List => {
+            operation: read "list" in Messages;
+            call: list -> JournalReply;
+            reply: Journal { journal_reply } => *journal_reply;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+    }
 }
 
 /// Journal for a domain, for an account or, if neither is set, for the whole site.
@@ -51,32 +80,6 @@ pub struct JournalBacklog {
     pub reports: u64,
     /// Result of the last delivery attempt for one report; `None` if all are on hold and untried.
     pub last_error: Option<String>,
-}
-
-impl JournalRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            JournalRequest::Add(_) => "journal-add",
-            JournalRequest::Remove(_) => "journal-remove",
-            JournalRequest::List => "journal-list",
-        }
-    }
-
-    /// Describes the journal for the log.
-    pub fn subject(&self) -> Option<String> {
-        match self {
-            JournalRequest::Add(journal) | JournalRequest::Remove(journal) => {
-                Some(journal.to_string())
-            }
-            JournalRequest::List => None,
-        }
-    }
-
-    /// True if the request belongs in the audit log.
-    pub fn is_audited(&self) -> bool {
-        !matches!(self, JournalRequest::List)
-    }
 }
 
 impl JournalInfo {

@@ -3,41 +3,137 @@
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::SessionsEnded;
+use crate::{AccountInfo, SessionsEnded, Target, operation::operations};
 
-/// Request that manages an alias domain, renames a domain or an account, or offboards a user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum LifecycleRequest {
-    /// Makes a new or empty domain an alias of `domain`, and gives it DKIM keys.
-    DomainAliasAdd { alias: Domain, domain: Domain },
-    /// Removes an alias domain with its DKIM keys.
-    DomainAliasRemove { alias: Domain },
-    /// Describes a rename without changing anything.
-    DomainRenamePlan { from: Domain, to: Domain },
-    /// Runs the next step of a domain rename. Repeat the request until the reply reports that the
-    /// rename is complete.
-    DomainRename { from: Domain, to: Domain },
-    /// Changes an account's address. `to` may be an alias whose only target is the account.
-    AccountRename {
-        from: Address,
-        to: Address,
-        /// True to keep `from` as an alias of `to`.
-        #[serde(default)]
-        keep_old_address: bool,
-    },
-    /// Locks a user out permanently, and forwards or hands over their mail.
-    AccountOffboard(OffboardingRequest),
-    /// Describes the settings that depend on these accounts and aliases.
-    AddressSettings {
-        addresses: Vec<Address>,
-        /// True to include forwarding settings, which requires reading every account.
-        #[serde(default)]
-        forwardings: bool,
-    },
-    /// Describes the settings and forwardings that depend on this domain.
-    DomainSettings { domain: Domain },
+operations! {
+    command: "lifecycle" => Lifecycle;
+    replies: LifecycleReply in Lifecycle { lifecycle_reply } => *lifecycle_reply;
+
+    /// Request that manages an alias domain, renames a domain or an account, or offboards a user.
+    pub enum LifecycleRequest {
+        /// Makes a new or empty domain an alias of `domain`, and gives it DKIM keys.
+        DomainAliasAdd { alias: Domain, domain: Domain } => {
+            operation: write "domain-alias-add" in Domains;
+            call: domain_alias_add -> DomainAliasChange;
+            reply: DomainAlias(alias) => alias;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{alias} for {domain}"));
+            log_name: "domain-alias-add";
+        }
+
+        /// Removes an alias domain with its DKIM keys.
+        DomainAliasRemove { alias: Domain } => {
+            operation: write "domain-alias-remove" in Domains;
+            call: domain_alias_remove -> DomainAliasChange;
+            reply: DomainAlias(alias) => alias;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(alias.to_string());
+            log_name: "domain-alias-remove";
+        }
+
+        /// Describes a rename without changing anything.
+        DomainRenamePlan { from: Domain, to: Domain } => {
+            operation: read "domain-rename-plan" in Domains;
+            call: domain_rename_plan -> DomainRenamePlan;
+            reply: DomainRenamePlan(plan) => plan;
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: Some(format!("{from} to {to}"));
+            log_name: "domain-rename-plan";
+        }
+
+        /// Runs the next step of a domain rename. Repeat the request until the reply reports that the
+        /// rename is complete.
+        DomainRename { from: Domain, to: Domain } => {
+            operation: write "domain-rename" in Domains;
+            call: domain_rename -> DomainRenameProgress;
+            reply: DomainRename(rename) => rename;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{from} to {to}"));
+            log_name: "domain-rename";
+        }
+
+        /// Changes an account's address. `to` may be an alias whose only target is the account.
+        AccountRename {
+            from: Address,
+            to: Address,
+            /// True to keep `from` as an alias of `to`.
+            #[serde(default)]
+            keep_old_address: bool,
+        } => {
+            operation: write "account-rename" in Accounts;
+            call: account_rename -> AccountInfo;
+            top_level_reply: Account { account, .. } => account;
+            permission: Manage;
+            targets: [Target::Subject(from), Target::Subject(to)];
+            audit: true;
+            subject: Some(match keep_old_address {
+                true => format!("{from} to {to}, keeping the old address"),
+                false => format!("{from} to {to}"),
+            });
+            log_name: "account-rename";
+        }
+
+        /// Locks a user out permanently, and forwards or hands over their mail.
+        AccountOffboard(request: OffboardingRequest) => {
+            operation: write "account-offboard" in Accounts;
+            call: account_offboard -> Offboarding;
+            reply: Offboarding(offboarding) => offboarding;
+            permission: Manage;
+            targets: {
+                let destinations = request.forward_to.iter().map(Target::Destination);
+                let successor = request.hand_over_to.iter().map(Target::Grantee);
+                Target::Subject(&request.address).and(destinations.chain(successor))
+            };
+            audit: !request.dry_run;
+            subject: {
+                let mut parts = vec![request.address.to_string()];
+                let forward_to = request.forward_to.iter();
+                parts.extend(forward_to.map(|target| format!("forward to {target}")));
+                parts.extend(request.auto_reply.iter().map(|_| "auto-reply".to_owned()));
+                let hand_over_to = request.hand_over_to.iter();
+                parts.extend(hand_over_to.map(|successor| format!("hand over to {successor}")));
+                Some(parts.join(", "))
+            };
+            log_name: "account-offboard";
+        }
+
+        /// Describes the settings that depend on these accounts and aliases.
+        AddressSettings {
+            addresses: Vec<Address>,
+            /// True to include forwarding settings, which requires reading every account.
+            #[serde(default)]
+            forwardings: bool,
+        } => {
+            operation: read "address-settings" in Accounts;
+            call: address_settings -> DependentSettings;
+            reply: Settings(settings) => settings;
+            permission: Lookup;
+            targets: addresses.iter().map(Target::Subject);
+            audit: false;
+            subject: addresses.first().map(ToString::to_string);
+            log_name: "address-settings";
+        }
+
+        /// Describes the settings and forwardings that depend on this domain.
+        DomainSettings { domain: Domain } => {
+            operation: read "domain-settings" in Domains;
+            call: domain_settings -> DependentSettings;
+            reply: Settings(settings) => settings;
+            permission: SiteLookup;
+            targets: [Target::Site];
+            audit: false;
+            subject: Some(domain.to_string());
+            log_name: "domain-settings";
+        }
+    }
 }
 
 /// Settings to apply to the account of a user who is being offboarded.
@@ -57,62 +153,6 @@ pub struct OffboardingRequest {
     pub hand_over_to: Option<Address>,
     #[serde(default)]
     pub dry_run: bool,
-}
-
-impl LifecycleRequest {
-    /// Name of the command in the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            LifecycleRequest::DomainAliasAdd { .. } => "domain-alias-add",
-            LifecycleRequest::DomainAliasRemove { .. } => "domain-alias-remove",
-            LifecycleRequest::DomainRenamePlan { .. } => "domain-rename-plan",
-            LifecycleRequest::DomainRename { .. } => "domain-rename",
-            LifecycleRequest::AccountRename { .. } => "account-rename",
-            LifecycleRequest::AccountOffboard(_) => "account-offboard",
-            LifecycleRequest::AddressSettings { .. } => "address-settings",
-            LifecycleRequest::DomainSettings { .. } => "domain-settings",
-        }
-    }
-
-    /// Describes the request for the log.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            LifecycleRequest::DomainAliasAdd { alias, domain } => format!("{alias} for {domain}"),
-            LifecycleRequest::DomainAliasRemove { alias } => alias.to_string(),
-            LifecycleRequest::AddressSettings { addresses, .. } => addresses.first()?.to_string(),
-            LifecycleRequest::DomainSettings { domain } => domain.to_string(),
-            LifecycleRequest::DomainRenamePlan { from, to }
-            | LifecycleRequest::DomainRename { from, to } => format!("{from} to {to}"),
-            LifecycleRequest::AccountRename {
-                from,
-                to,
-                keep_old_address,
-            } => match keep_old_address {
-                true => format!("{from} to {to}, keeping the old address"),
-                false => format!("{from} to {to}"),
-            },
-            LifecycleRequest::AccountOffboard(request) => {
-                let mut parts = vec![request.address.to_string()];
-                let forward_to = request.forward_to.iter();
-                parts.extend(forward_to.map(|target| format!("forward to {target}")));
-                parts.extend(request.auto_reply.iter().map(|_| "auto-reply".to_owned()));
-                let hand_over_to = request.hand_over_to.iter();
-                parts.extend(hand_over_to.map(|successor| format!("hand over to {successor}")));
-                parts.join(", ")
-            }
-        })
-    }
-
-    /// True if the request changes anything.
-    pub fn is_audited(&self) -> bool {
-        match self {
-            LifecycleRequest::DomainRenamePlan { .. }
-            | LifecycleRequest::AddressSettings { .. }
-            | LifecycleRequest::DomainSettings { .. } => false,
-            LifecycleRequest::AccountOffboard(request) => !request.dry_run,
-            _ => true,
-        }
-    }
 }
 
 /// Reply to a [`LifecycleRequest`]. An account rename returns the renamed account instead.

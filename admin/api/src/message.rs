@@ -3,32 +3,80 @@
 use mailrook_types::{AccountId, Address, Domain, MailboxId, Timestamp, Uid, UidSet, UidValidity};
 use serde::{Deserialize, Serialize};
 
+use crate::{Target, operation::operations};
+
 /// Maximum number of messages that one request removes.
 pub const MESSAGES_REMOVED_MAX: usize = 1000;
 
-/// Request to search, read or remove stored messages across accounts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum MessageRequest {
-    /// Searches for messages, and returns one page of results.
-    Search(Box<MessageSearch>),
-    /// Like `Search`, for messages that the client is going to export.
-    Export(Box<MessageSearch>),
-    /// Reads at most 1 MiB of a message that a search has found, without marking it as read.
-    Read {
-        location: MailboxLocation,
-        uid: Uid,
-        /// Byte offset to read from: `next` from the previous chunk.
-        #[serde(default)]
-        offset: u32,
-    },
-    /// Expunges messages that a search has found.
-    Remove {
-        location: MailboxLocation,
-        /// UIDs of the messages to expunge, at most 1,000.
-        uids: UidSet,
-    },
+operations! {
+    command: "message" => Message;
+    replies: MessageReply in Message { message_reply } => *message_reply;
+
+    /// Request to search, read or remove stored messages across accounts.
+    pub enum MessageRequest {
+        /// Searches for messages, and returns one page of results.
+        Search(search: Box<MessageSearch>) => {
+            operation: read "search" in Messages;
+            call: search -> MessagePage;
+            reply: Found(found) => found;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(search.describe());
+            next_page: Found(page) => search.after = Some(page.next?);
+        }
+
+        /// Like `Search`, for messages that the client is going to export.
+        Export(search: Box<MessageSearch>) => {
+            operation: read "export" in Messages;
+            call: export -> MessagePage;
+            reply: Found(found) => found;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(search.describe());
+            next_page: Found(page) => search.after = Some(page.next?);
+        }
+
+        /// Reads at most 1 MiB of a message that a search has found, without marking it as read.
+        Read {
+            location: MailboxLocation,
+            uid: Uid,
+            /// Byte offset to read from: `next` from the previous chunk.
+            #[serde(default)]
+            offset: u32,
+        } => {
+            operation: read "read" in Messages;
+            call: read -> MessageChunk;
+            reply: Chunk(chunk) => chunk;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!(
+                "{}, mailbox {:?}, UIDVALIDITY {}, UID {uid}",
+                location.account, location.mailbox, location.uid_validity
+            ));
+            series: true;
+        }
+
+        /// Expunges messages that a search has found.
+        Remove {
+            location: MailboxLocation,
+            /// UIDs of the messages to expunge, at most 1,000.
+            uids: UidSet,
+        } => {
+            operation: write "remove" in Messages;
+            call: remove -> UidSet;
+            reply: Removed(removed) => removed;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!(
+                "{}, mailbox {:?}, UIDVALIDITY {}, UIDs {uids}",
+                location.account, location.mailbox, location.uid_validity
+            ));
+        }
+    }
 }
 
 /// Search in a domain, in specific accounts or, if neither is set, in all accounts.
@@ -58,6 +106,7 @@ pub struct MessageSearch {
 /// Progress of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct MessageCursor {
     /// Last account that has been searched completely.
     pub account: Option<Address>,
@@ -139,38 +188,6 @@ pub struct UnsearchedMail {
     /// Address of the account, or `@domain` for users who have no account in this cluster.
     pub account: String,
     pub reason: String,
-}
-
-impl MessageRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            MessageRequest::Search(_) => "message-search",
-            MessageRequest::Export(_) => "message-export",
-            MessageRequest::Read { .. } => "message-read",
-            MessageRequest::Remove { .. } => "message-remove",
-        }
-    }
-
-    /// Describes the search, or the messages to read or remove, for the log.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            MessageRequest::Search(search) | MessageRequest::Export(search) => search.describe(),
-            MessageRequest::Read { location, uid, .. } => format!(
-                "{}, mailbox {:?}, UIDVALIDITY {}, UID {uid}",
-                location.account, location.mailbox, location.uid_validity
-            ),
-            MessageRequest::Remove { location, uids } => format!(
-                "{}, mailbox {:?}, UIDVALIDITY {}, UIDs {uids}",
-                location.account, location.mailbox, location.uid_validity
-            ),
-        })
-    }
-
-    /// True, because each of these requests reads or changes users' mail.
-    pub fn is_audited(&self) -> bool {
-        true
-    }
 }
 
 impl MessageSearch {

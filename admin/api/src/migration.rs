@@ -28,7 +28,7 @@ pub struct MigrationAccount {
 /// Change to a running migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum MigrationAction {
     /// Switches the account from its back end to this cluster.
     Cutover {

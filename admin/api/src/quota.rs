@@ -5,102 +5,134 @@ use std::fmt;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{AccountInfo, AccountUsage};
+use crate::{AccountInfo, AccountUsage, Target, operation::operations};
 
 /// Value in `account-quota` that means unlimited, regardless of the default quota. With `null`, the
 /// account uses the default.
 pub const QUOTA_UNLIMITED: u64 = u64::MAX;
 
-/// Request about quotas or autoexpunge. Omitted settings are left unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum QuotaRequest {
-    /// Lists the default quotas of the site and of all domains, or of the site and one domain.
-    DefaultList { domain: Option<Domain> },
-    /// Changes the default quota of a domain, or of the site. It takes effect for the accounts on
-    /// `apply`, or otherwise in the background.
-    DefaultSet {
-        domain: Option<Domain>,
-        bytes: Option<LimitSetting>,
-        messages: Option<LimitSetting>,
-    },
-    /// Lists a page of accounts with their usage.
-    Usage {
-        domain: Option<Domain>,
-        after: Option<Address>,
-        /// Address prefix, matched case-insensitively.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        prefix: Option<String>,
-        /// Maximum number of records, if fewer than a full page are wanted.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(test, schemars(range(min = 1)))]
-        limit: Option<u32>,
-    },
-    /// Like `usage`, but also makes the shards enforce the current quotas of the listed accounts.
-    Apply {
-        domain: Option<Domain>,
-        after: Option<Address>,
-    },
-    /// Lists the autoexpunge settings.
-    AutoexpungeList,
-    /// Changes the autoexpunge setting of an account, of a domain, or of the site.
-    AutoexpungeSet {
-        domain: Option<Domain>,
-        account: Option<Address>,
-        trash_days: Option<LimitSetting>,
-        junk_days: Option<LimitSetting>,
-    },
-}
+operations! {
+    command: "quota" => Quota;
+    replies: QuotaReply in Quota { quota_reply } => *quota_reply;
 
-impl QuotaRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            QuotaRequest::DefaultList { .. } => "quota-default-list",
-            QuotaRequest::DefaultSet { .. } => "quota-default-set",
-            QuotaRequest::Usage { .. } => "quota-usage",
-            QuotaRequest::Apply { .. } => "quota-apply",
-            QuotaRequest::AutoexpungeList => "autoexpunge-list",
-            QuotaRequest::AutoexpungeSet { .. } => "autoexpunge-set",
+    /// Request about quotas or autoexpunge. Omitted settings are left unchanged.
+    pub enum QuotaRequest {
+        /// Lists the default quotas of the site and of all domains, or of the site and one domain.
+        DefaultList { domain: Option<Domain> } => {
+            operation: read "default-list" in Quotas;
+            call: default_list -> Vec<DefaultQuotaInfo>;
+            reply: Defaults(defaults) => defaults;
+            permission: Lookup;
+            targets: domain.iter().map(Target::Domain);
+            audit: false;
+            subject: None;
         }
-    }
 
-    /// Describes the target and the new values for the log.
-    pub fn subject(&self) -> Option<String> {
-        let (domain, account, values) = match self {
-            QuotaRequest::DefaultSet {
+        /// Changes the default quota of a domain, or of the site. It takes effect for the accounts on
+        /// `apply`, or otherwise in the background.
+        DefaultSet {
+            domain: Option<Domain>,
+            bytes: Option<LimitSetting>,
+            messages: Option<LimitSetting>,
+        } => {
+            operation: write "default-set" in Quotas;
+            call: default_set -> (DefaultQuotaInfo, bool);
+            reply: DefaultSet { default, changed } => (default, changed);
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(describe_limits(
                 domain,
-                bytes,
-                messages,
-            } => (domain, None, [("bytes", bytes), ("messages", messages)]),
-            QuotaRequest::AutoexpungeSet {
+                &None,
+                [("bytes", bytes), ("messages", messages)],
+            ));
+        }
+
+        /// Lists a page of accounts with their usage.
+        Usage {
+            domain: Option<Domain>,
+            after: Option<Address>,
+            /// Address prefix, matched case-insensitively.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            prefix: Option<String>,
+            /// Maximum number of records, if fewer than a full page are wanted.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[cfg_attr(test, schemars(range(min = 1)))]
+            limit: Option<u32>,
+        } => {
+            operation: read "usage" in Quotas;
+            call: usage -> (Vec<AccountWithUsage>, Option<Address>);
+            reply: Usage { accounts, next } => (accounts, next);
+            permission: Lookup;
+            targets: domain.iter().map(Target::Domain);
+            audit: false;
+            subject: None;
+            next_page: Usage { next, .. } => *after = Some(next?);
+        }
+
+        /// Like `usage`, but also makes the shards enforce the current quotas of the listed accounts.
+        Apply {
+            domain: Option<Domain>,
+            after: Option<Address>,
+        } => {
+            operation: write "apply" in Quotas;
+            call: apply -> (Vec<AccountWithUsage>, Option<Address>);
+            reply: Usage { accounts, next } => (accounts, next);
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+            next_page: Usage { next, .. } => *after = Some(next?);
+        }
+
+        /// Lists the autoexpunge settings.
+        AutoexpungeList => {
+            operation: read "autoexpunge-list" in Quotas;
+            call: autoexpunge_list -> Vec<AutoexpungeInfo>;
+            reply: Autoexpunge(autoexpunge) => autoexpunge;
+            permission: Lookup;
+            targets: [];
+            audit: false;
+            subject: None;
+            log_name: "autoexpunge-list";
+        }
+
+        /// Changes the autoexpunge setting of an account, of a domain, or of the site.
+        AutoexpungeSet {
+            domain: Option<Domain>,
+            account: Option<Address>,
+            trash_days: Option<LimitSetting>,
+            junk_days: Option<LimitSetting>,
+        } => {
+            operation: write "autoexpunge-set" in Quotas;
+            call: autoexpunge_set -> (AutoexpungeInfo, bool);
+            reply: AutoexpungeSet { setting, changed } => (setting, changed);
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(describe_limits(
                 domain,
                 account,
-                trash_days,
-                junk_days,
-            } => {
-                let values = [("trash days", trash_days), ("junk days", junk_days)];
-                (domain, account.as_ref(), values)
-            }
-            _ => return None,
-        };
-        let owner = account.map(Address::to_string);
-        let owner = owner.or_else(|| domain.as_ref().map(Domain::to_string));
-        let values: Vec<String> = (values.into_iter())
-            .filter_map(|(name, value)| value.map(|value| format!("{name} {value}")))
-            .collect();
-        let owner = owner.as_deref().unwrap_or("site");
-        Some(format!("{owner}: {}", values.join(", ")))
+                [("trash days", trash_days), ("junk days", junk_days)],
+            ));
+            log_name: "autoexpunge-set";
+        }
     }
+}
 
-    /// True if the request changes a setting.
-    pub fn is_audited(&self) -> bool {
-        matches!(
-            self,
-            QuotaRequest::DefaultSet { .. } | QuotaRequest::AutoexpungeSet { .. }
-        )
-    }
+/// Describes the owner and the new values of a setting for the log.
+fn describe_limits(
+    domain: &Option<Domain>,
+    account: &Option<Address>,
+    values: [(&str, &Option<LimitSetting>); 2],
+) -> String {
+    let owner = account.as_ref().map(Address::to_string);
+    let owner = owner.or_else(|| domain.as_ref().map(Domain::to_string));
+    let values: Vec<String> = (values.into_iter())
+        .filter_map(|(name, value)| value.map(|value| format!("{name} {value}")))
+        .collect();
+    let owner = owner.as_deref().unwrap_or("site");
+    format!("{owner}: {}", values.join(", "))
 }
 
 /// Reply to a [`QuotaRequest`].

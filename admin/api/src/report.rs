@@ -5,39 +5,112 @@ use std::{collections::BTreeSet, net::IpAddr};
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
+use crate::{Target, operation::operations};
+
 /// Maximum size of an imported file, chosen so that its Base64 encoding fits in a request.
 pub const REPORT_FILE_BYTES_MAX: usize = 1_500_000;
 /// Maximum number of rows in each list of a report summary.
 pub const REPORT_ROWS_MAX: u32 = 10_000;
 
-/// Request about received DMARC and TLS reports.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum ReportRequest {
-    /// Processes new mail in the report mailboxes, for a few seconds at most.
-    CatchUp {
-        /// Cursor: `next` from the previous reply.
-        #[serde(default)]
-        from: Option<u64>,
-    },
-    /// Summarises DMARC reports.
-    Dmarc { selection: ReportSelection },
-    /// Summarises TLS reports.
-    Tls { selection: ReportSelection },
-    /// Imports the reports that a file or message contains.
-    Import {
-        /// Name of the file, for the log.
-        name: String,
-        /// Content in base64.
-        content: String,
-    },
-    /// Starts reading reports from the accounts that receive mail for an address.
-    MailboxAdd { address: Address },
-    /// Undoes `MailboxAdd`.
-    MailboxRemove { address: Address },
-    /// Lists the accounts whose mail is searched for DMARC and TLS reports.
-    MailboxList,
+operations! {
+    command: "report" => Report;
+    replies: ReportReply in Report { report_reply } => *report_reply;
+
+    /// Request about received DMARC and TLS reports.
+    pub enum ReportRequest {
+        /// Processes new mail in the report mailboxes, for a few seconds at most.
+        CatchUp {
+            /// Cursor: `next` from the previous reply.
+            #[serde(default)]
+            from: Option<u64>,
+        } => {
+            operation: write "catch-up" in Reports;
+            call: catch_up -> (Option<u64>, Vec<String>);
+            reply: CatchUp { next, errors } => (next, errors);
+            permission: Site;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+            next_page: CatchUp { next, .. } => *from = Some(next?);
+        }
+
+        /// Summarises DMARC reports.
+        Dmarc { selection: ReportSelection } => {
+            operation: read "dmarc" in Reports;
+            call: dmarc -> DmarcSummary;
+            reply: Dmarc(dmarc) => dmarc;
+            permission: Lookup;
+            targets: [selection
+                .domain
+                .as_ref()
+                .map_or(Target::Site, Target::Domain)];
+            audit: false;
+            subject: selection.domain.as_ref().map(ToString::to_string);
+        }
+
+        /// Summarises TLS reports.
+        Tls { selection: ReportSelection } => {
+            operation: read "tls" in Reports;
+            call: tls -> TlsSummary;
+            reply: Tls(tls) => tls;
+            permission: Lookup;
+            targets: [selection
+                .domain
+                .as_ref()
+                .map_or(Target::Site, Target::Domain)];
+            audit: false;
+            subject: selection.domain.as_ref().map(ToString::to_string);
+        }
+
+        /// Imports the reports that a file or message contains.
+        Import {
+            /// Name of the file, for the log.
+            name: String,
+            /// Content in base64.
+            content: String,
+        } => {
+            operation: write "import" in Reports;
+            call: import -> Vec<ImportedReport>;
+            reply: Imported(imported) => imported;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(format!("{:?}", name.chars().take(200).collect::<String>()));
+        }
+
+        /// Starts reading reports from the accounts that receive mail for an address.
+        MailboxAdd { address: Address } => {
+            operation: write "mailbox-add" in Reports;
+            call: mailbox_add -> Vec<Address>;
+            reply: MailboxesChanged(changed) => changed;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+        }
+
+        /// Undoes `MailboxAdd`.
+        MailboxRemove { address: Address } => {
+            operation: write "mailbox-remove" in Reports;
+            call: mailbox_remove -> Vec<Address>;
+            reply: MailboxesChanged(changed) => changed;
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+        }
+
+        /// Lists the accounts whose mail is searched for DMARC and TLS reports.
+        MailboxList => {
+            operation: read "mailbox-list" in Reports;
+            call: mailbox_list -> Vec<ReportMailbox>;
+            reply: Mailboxes(mailboxes) => mailboxes;
+            permission: SiteLookup;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+    }
 }
 
 /// Reports to summarise.
@@ -52,47 +125,6 @@ pub struct ReportSelection {
     pub since: i64,
     /// Maximum number of rows in each list.
     pub limit: u32,
-}
-
-impl ReportRequest {
-    /// Name of the command, for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            ReportRequest::CatchUp { .. } => "report-catch-up",
-            ReportRequest::Dmarc { .. } => "report-dmarc",
-            ReportRequest::Tls { .. } => "report-tls",
-            ReportRequest::Import { .. } => "report-import",
-            ReportRequest::MailboxAdd { .. } => "report-mailbox-add",
-            ReportRequest::MailboxRemove { .. } => "report-mailbox-remove",
-            ReportRequest::MailboxList => "report-mailbox-list",
-        }
-    }
-
-    /// Target of the request, for the log.
-    pub fn subject(&self) -> Option<String> {
-        match self {
-            ReportRequest::CatchUp { .. } | ReportRequest::MailboxList => None,
-            ReportRequest::Dmarc { selection } | ReportRequest::Tls { selection } => {
-                selection.domain.as_ref().map(ToString::to_string)
-            }
-            ReportRequest::Import { name, .. } => {
-                Some(format!("{:?}", name.chars().take(200).collect::<String>()))
-            }
-            ReportRequest::MailboxAdd { address } | ReportRequest::MailboxRemove { address } => {
-                Some(address.to_string())
-            }
-        }
-    }
-
-    /// True if the request belongs in the audit log.
-    pub fn is_audited(&self) -> bool {
-        matches!(
-            self,
-            ReportRequest::Import { .. }
-                | ReportRequest::MailboxAdd { .. }
-                | ReportRequest::MailboxRemove { .. }
-        )
-    }
 }
 
 /// Reply to a [`ReportRequest`].

@@ -9,9 +9,6 @@ use crate::{ForwardingInfo, PasswordScope, Secret};
 /// Maximum size of a batch, and thus of a message: the store's limit plus 1 MiB for metadata.
 pub const RESTORE_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
-/// Prefix of the temporary address under which a removed account is restored.
-pub const RESTORE_STAGING_PREFIX: &str = "restoring-";
-
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -85,9 +82,32 @@ pub enum RestoreStep {
     },
 }
 
+impl RestoreStep {
+    /// True if the step may change something.
+    pub(crate) fn is_change(&self) -> bool {
+        !matches!(
+            self,
+            RestoreStep::List { .. }
+                | RestoreStep::FindRestored { .. }
+                | RestoreStep::Policy { add: false, .. }
+                | RestoreStep::Cards { add: false, .. }
+        )
+    }
+
+    /// Moves the cursor of a listing past the page in `reply`. Returns `None` if no page follows.
+    pub(crate) fn advance(&mut self, reply: &RestoreReply) -> Option<()> {
+        let (RestoreStep::List { after, .. }, RestoreReply::Messages(page)) = (self, reply) else {
+            return None;
+        };
+        *after = Some(page.last()?.uid);
+        Some(())
+    }
+}
+
 /// Policy record from a backup, such as a rule or a grant, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RestoredPolicy {
     pub kind: u8,
     pub owner: RestoredSubject,
@@ -122,6 +142,7 @@ pub enum PolicyState {
 /// POP3 UIDL that a message had on another server, with its position in the maildrop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RestoredUidl {
     pub uid: Uid,
     pub order: u32,
@@ -131,6 +152,7 @@ pub struct RestoredUidl {
 /// Contact card from a backup, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RestoredCard {
     pub key: u64,
     pub content: String,
@@ -139,6 +161,7 @@ pub struct RestoredCard {
 /// Password of a restored account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RestoredPassword {
     pub name: String,
     pub scopes: Vec<PasswordScope>,
@@ -149,6 +172,7 @@ pub struct RestoredPassword {
 /// Second factor of a restored account, in the store's format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RestoredSecondFactor {
     /// TOTP key, in Base64.
     pub totp_key: Secret,

@@ -5,36 +5,94 @@ use std::net::IpAddr;
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-/// Request about access rules. Patterns are sent unparsed, as the administrator typed them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum RuleRequest {
-    /// Adds a rule, or updates the existing rule with the same scope and conditions.
-    Add { rule: Box<NewRule> },
-    /// Lists rules in ID order: all rules, or those of a given domain or account.
-    List {
-        #[serde(default)]
-        scope: RuleScope,
-        #[serde(default)]
-        after: Option<String>,
-    },
-    /// Removes the given rules. If any ID is unknown, no rule is removed.
-    Remove { ids: Vec<String> },
-    /// Reports which rules would apply to a message.
-    Test { message: Box<RuleTestMessage> },
-    /// Replaces the senders who may send mail to an alias; if the list is empty, only returns the
-    /// current ones.
-    AliasSenders {
-        alias: Address,
-        #[serde(default)]
-        senders: Vec<String>,
-    },
+use crate::{Permission, Target, operation::operations};
+
+operations! {
+    command: "rule" => Rule;
+    replies: RuleReply in Rule { rule_reply } => *rule_reply;
+
+    /// Request about access rules. Patterns are sent unparsed, as the administrator typed them.
+    pub enum RuleRequest {
+        /// Adds a rule, or updates the existing rule with the same scope and conditions.
+        Add { rule: Box<NewRule> } => {
+            operation: write "add" in Rules;
+            call: add -> (RuleChange, Box<RuleInfo>, Option<String>);
+            reply: Added { change, rule, warning } => (change, rule, warning);
+            permission: Manage;
+            targets: match rule.scope == RuleScope::default() {
+                true => vec![Target::Site],
+                false => rule.scope.targets(),
+            };
+            audit: true;
+            subject: Some(rule.subject());
+        }
+
+        /// Lists rules in ID order: all rules, or those of a given domain or account.
+        List {
+            #[serde(default)]
+            scope: RuleScope,
+            #[serde(default)]
+            after: Option<String>,
+        } => {
+            operation: read "list" in Rules;
+            call: list -> Vec<RuleInfo>;
+            reply: Rules { rules } => rules;
+            permission: Lookup;
+            targets: scope.targets();
+            audit: false;
+            subject: None;
+            next_page: Rules { rules } => *after = Some(rules.last()?.id.clone());
+        }
+
+        /// Removes the given rules. If any ID is unknown, no rule is removed.
+        Remove { ids: Vec<String> } => {
+            operation: write "remove" in Rules;
+            call: remove -> Vec<RuleInfo>;
+            reply: Removed { removed } => removed;
+            permission: Manage;
+            targets: [Target::Rules(ids)];
+            audit: true;
+            subject: Some(format!("{ids:?}"));
+        }
+
+        /// Reports which rules would apply to a message.
+        Test { message: Box<RuleTestMessage> } => {
+            operation: read "test" in Rules;
+            call: test -> (Option<String>, bool, Vec<RuleTestDestination>, usize);
+            reply: Tested { alias_refusal, rejected_at_rcpt, destinations, omitted } =>
+                (alias_refusal, rejected_at_rcpt, destinations, omitted);
+            permission: Lookup;
+            targets:
+                Target::Subject(&message.recipient).and(message.login.iter().map(Target::Subject));
+            audit: false;
+            subject: None;
+        }
+
+        /// Replaces the senders who may send mail to an alias; if the list is empty, only returns the
+        /// current ones.
+        AliasSenders {
+            alias: Address,
+            #[serde(default)]
+            senders: Vec<String>,
+        } => {
+            operation: write "alias-senders" in Rules;
+            call: alias_senders -> (Address, Vec<String>, bool);
+            reply: AliasSenders { alias, senders, changed } => (alias, senders, changed);
+            permission: Lookup;
+            targets: Target::Subject(alias).and(senders.iter().map(|entry| Target::Senders(entry)));
+            audit: !senders.is_empty();
+            subject: Some(format!("{alias}: {senders:?}"));
+            log_name: "alias-senders";
+            argument_permission: (!senders.is_empty())
+                .then_some((Permission::Manage, "changing the senders of an alias"));
+        }
+    }
 }
 
 /// Recipients that a rule applies to; the whole site if neither field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct RuleScope {
     pub domain: Option<Domain>,
     pub account: Option<Address>,
@@ -226,35 +284,14 @@ impl RuleScope {
     }
 }
 
-impl RuleRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            RuleRequest::Add { .. } => "rule-add",
-            RuleRequest::List { .. } => "rule-list",
-            RuleRequest::Remove { .. } => "rule-remove",
-            RuleRequest::Test { .. } => "rule-test",
-            RuleRequest::AliasSenders { .. } => "alias-senders",
-        }
-    }
-
-    /// Target and new value, for the audit log.
-    pub fn subject(&self) -> Option<String> {
-        match self {
-            RuleRequest::Add { rule } => Some(rule.subject()),
-            RuleRequest::Remove { ids } => Some(format!("{ids:?}")),
-            RuleRequest::AliasSenders { alias, senders } => Some(format!("{alias}: {senders:?}")),
-            RuleRequest::List { .. } | RuleRequest::Test { .. } => None,
-        }
-    }
-
-    /// True if the request changes anything.
-    pub fn is_audited(&self) -> bool {
-        match self {
-            RuleRequest::Add { .. } | RuleRequest::Remove { .. } => true,
-            RuleRequest::AliasSenders { senders, .. } => !senders.is_empty(),
-            RuleRequest::List { .. } | RuleRequest::Test { .. } => false,
-        }
+impl RuleScope {
+    fn targets(&self) -> Vec<Target<'_>> {
+        let account = self.account.iter().map(Target::Subject);
+        self.domain
+            .iter()
+            .map(Target::Domain)
+            .chain(account)
+            .collect()
     }
 }
 

@@ -5,49 +5,147 @@ use std::{fmt, str::FromStr};
 use mailrook_types::{Address, Domain};
 use serde::{Deserialize, Serialize};
 
-use crate::{ScriptOwner, Secret};
+use crate::{Permission, ScriptOwner, Secret, Target, operation::operations};
 
-/// Request about sending limits, holds on outbound mail, or sender-dependent relay hosts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum SendingRequest {
-    /// Returns the limits of an account, a domain or the site, after applying any changes.
-    Limits {
-        owner: ScriptOwner,
-        #[serde(default)]
-        changes: PerLimit<Option<LimitChange>>,
-    },
-    /// Lists the accounts and domains, and the site, that have limits of their own.
-    LimitList,
-    /// Puts an account's outbound mail on hold. Jobs that are already queued are held when they
-    /// become due; `queue-change` holds them at once.
-    Hold {
-        address: Address,
-        #[serde(default)]
-        reason: String,
-    },
-    /// Returns the hold on an account's outbound mail.
-    HoldShow { address: Address },
-    /// Lists the accounts whose outbound mail is on hold.
-    HoldList,
-    /// Ends a hold. The held jobs stay held until `queue-change` releases them.
-    Release { address: Address },
-    /// Sets the relay host of a sender.
-    RelaySet {
-        sender: RelaySender,
-        host: Domain,
-        port: u16,
-        /// TLS policy; defaults to `verified` if a login is given, and to `policy` otherwise.
-        #[serde(default)]
-        tls: Option<RelayTlsPolicy>,
-        #[serde(default)]
-        login: Option<RelayLogin>,
-    },
-    /// Removes the relay host of a sender.
-    RelayRemove { sender: RelaySender },
-    /// Lists the relay hosts.
-    RelayList,
+operations! {
+    command: "sending" => Sending;
+    replies: SendingReply in Sending { sending_reply } => *sending_reply;
+
+    /// Request about sending limits, holds on outbound mail, or sender-dependent relay hosts.
+    pub enum SendingRequest {
+        /// Returns the limits of an account, a domain or the site, after applying any changes.
+        Limits {
+            owner: ScriptOwner,
+            #[serde(default)]
+            changes: PerLimit<Option<LimitChange>>,
+        } => {
+            operation: write "limits" in Sending;
+            call: limits -> (ScriptOwner, Box<PerLimit<LimitInfo>>, Option<HoldInfo>, bool);
+            reply: Limits { owner, limits, hold, changed } => (owner, limits, hold, changed);
+            permission: Lookup;
+            targets: [owner.target()];
+            audit: *changes != PerLimit::default();
+            subject: {
+                let set = (changes.named().into_iter())
+                    .filter_map(|(name, change)| change.map(|to| format!(" --{name} {to}")));
+                Some(format!("{owner}{}", set.collect::<String>()))
+            };
+            argument_permission: (*changes != PerLimit::default())
+                .then_some((Permission::Site, "changing sending limits"));
+        }
+
+        /// Lists the accounts and domains, and the site, that have limits of their own.
+        LimitList => {
+            operation: read "limit-list" in Sending;
+            call: limit_list -> (Vec<OwnerLimits>, u64);
+            reply: LimitList { owners, omitted } => (owners, omitted);
+            permission: Lookup;
+            targets: [];
+            audit: false;
+            subject: None;
+            log_name: "sending-limits";
+        }
+
+        /// Puts an account's outbound mail on hold. Jobs that are already queued are held when they
+        /// become due; `queue-change` holds them at once.
+        Hold {
+            address: Address,
+            #[serde(default)]
+            reason: String,
+        } => {
+            operation: write "hold" in Sending;
+            call: hold -> (Address, Option<HoldInfo>, bool);
+            reply: Hold { user, hold, changed } => (user, hold, changed);
+            permission: Manage;
+            targets: [Target::Subject(address)];
+            audit: true;
+            subject: Some(format!("{address}: {reason:?}"));
+        }
+
+        /// Returns the hold on an account's outbound mail.
+        HoldShow { address: Address } => {
+            operation: read "hold-show" in Sending;
+            call: hold_show -> (Address, Option<HoldInfo>, bool);
+            reply: Hold { user, hold, changed } => (user, hold, changed);
+            permission: Lookup;
+            targets: [Target::Subject(address)];
+            audit: false;
+            subject: Some(address.to_string());
+            log_name: "sending-holds";
+        }
+
+        /// Lists the accounts whose outbound mail is on hold.
+        HoldList => {
+            operation: read "hold-list" in Sending;
+            call: hold_list -> (Vec<HoldInfo>, u64);
+            reply: HoldList { holds, omitted } => (holds, omitted);
+            permission: Lookup;
+            targets: [];
+            audit: false;
+            subject: None;
+            log_name: "sending-holds";
+        }
+
+        /// Ends a hold. The held jobs stay held until `queue-change` releases them.
+        Release { address: Address } => {
+            operation: write "release" in Sending;
+            call: release -> (Address, Option<HoldInfo>, bool);
+            reply: Hold { user, hold, changed } => (user, hold, changed);
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(address.to_string());
+        }
+
+        /// Sets the relay host of a sender.
+        RelaySet {
+            sender: RelaySender,
+            host: Domain,
+            port: u16,
+            /// TLS policy; defaults to `verified` if a login is given, and to `policy` otherwise.
+            #[serde(default)]
+            tls: Option<RelayTlsPolicy>,
+            #[serde(default)]
+            login: Option<RelayLogin>,
+        } => {
+            operation: write "relay-set" in Sending;
+            call: relay_set -> (RelayInfo, bool, Option<String>);
+            reply: Relay { relay, changed, warning } => (relay, changed, warning);
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: {
+                let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
+                let user = (login.as_ref()).map(|login| format!(" --user {:?}", login.user));
+                Some(format!(
+                    "{sender}: {host}:{port}{tls}{}",
+                    user.unwrap_or_default()
+                ))
+            };
+        }
+
+        /// Removes the relay host of a sender.
+        RelayRemove { sender: RelaySender } => {
+            operation: write "relay-remove" in Sending;
+            call: relay_remove -> (RelayInfo, bool, Option<String>);
+            reply: Relay { relay, changed, warning } => (relay, changed, warning);
+            permission: Site;
+            targets: [Target::Site];
+            audit: true;
+            subject: Some(sender.to_string());
+        }
+
+        /// Lists the relay hosts.
+        RelayList => {
+            operation: read "relay-list" in Sending;
+            call: relay_list -> (Vec<RelayInfo>, u64);
+            reply: RelayList { relays, omitted } => (relays, omitted);
+            permission: SiteLookup;
+            targets: [Target::Site];
+            audit: false;
+            subject: None;
+        }
+    }
 }
 
 /// Reply to a [`SendingRequest`].
@@ -200,66 +298,6 @@ pub struct RelayInfo {
     pub tls: RelayTlsPolicy,
     /// User name for SMTP AUTH.
     pub user: Option<String>,
-}
-
-impl SendingRequest {
-    /// Name of the request for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            SendingRequest::Limits { .. } | SendingRequest::LimitList => "sending-limits",
-            SendingRequest::Hold { .. } => "sending-hold",
-            SendingRequest::HoldShow { .. } | SendingRequest::HoldList => "sending-holds",
-            SendingRequest::Release { .. } => "sending-release",
-            SendingRequest::RelaySet { .. } => "sending-relay-set",
-            SendingRequest::RelayRemove { .. } => "sending-relay-remove",
-            SendingRequest::RelayList => "sending-relay-list",
-        }
-    }
-
-    /// Describes the request's target and new values, without a password.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            SendingRequest::Limits { owner, changes } => {
-                let set = (changes.named().into_iter())
-                    .filter_map(|(name, change)| change.map(|to| format!(" --{name} {to}")));
-                format!("{owner}{}", set.collect::<String>())
-            }
-            SendingRequest::Hold { address, reason } => format!("{address}: {reason:?}"),
-            SendingRequest::HoldShow { address } | SendingRequest::Release { address } => {
-                address.to_string()
-            }
-            SendingRequest::RelaySet {
-                sender,
-                host,
-                port,
-                tls,
-                login,
-            } => {
-                let tls = tls.map(|tls| format!(" --tls {tls}")).unwrap_or_default();
-                let user = (login.as_ref()).map(|login| format!(" --user {:?}", login.user));
-                format!("{sender}: {host}:{port}{tls}{}", user.unwrap_or_default())
-            }
-            SendingRequest::RelayRemove { sender } => sender.to_string(),
-            SendingRequest::LimitList | SendingRequest::HoldList | SendingRequest::RelayList => {
-                return None;
-            }
-        })
-    }
-
-    /// True if the request changes anything.
-    pub fn is_audited(&self) -> bool {
-        match self {
-            SendingRequest::Limits { changes, .. } => *changes != PerLimit::default(),
-            SendingRequest::Hold { .. }
-            | SendingRequest::Release { .. }
-            | SendingRequest::RelaySet { .. }
-            | SendingRequest::RelayRemove { .. } => true,
-            SendingRequest::LimitList
-            | SendingRequest::HoldShow { .. }
-            | SendingRequest::HoldList
-            | SendingRequest::RelayList => false,
-        }
-    }
 }
 
 impl<T> PerLimit<T> {

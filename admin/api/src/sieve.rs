@@ -68,7 +68,7 @@ pub struct SieveScriptInfo {
 /// Vacation response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct VacationInfo {
     pub enabled: bool,
     /// Start (RFC 3339), inclusive.
@@ -83,6 +83,7 @@ pub struct VacationInfo {
 /// Forwarding of an account's mail; off if there are no targets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct ForwardingInfo {
     pub targets: Vec<Address>,
     pub keep_copy: bool,

@@ -5,73 +5,89 @@ use std::net::IpAddr;
 use mailrook_types::Address;
 use serde::{Deserialize, Serialize};
 
+use crate::{Permission, Target, operation::operations};
+
 /// Maximum number of messages in one trace.
 pub const TRACED_MESSAGES_MAX: u32 = 500;
 
-/// Request about past events. Times are milliseconds since 1970, and inclusive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
-pub enum TraceRequest {
-    /// Shows the traces of the latest matching messages.
-    Search {
-        /// Address, domain, `Message-ID`, log ID, queue ID or IP address.
-        query: String,
-        #[serde(default)]
-        since_ms: Option<i64>,
-        #[serde(default)]
-        until_ms: Option<i64>,
-        /// Maximum number of messages to show, at most 500.
-        limit: u32,
-    },
-    /// Shows the retention of trace events, or sets it; 0 turns tracing off.
-    Retention {
-        #[serde(default)]
-        days: Option<u32>,
-    },
-    /// Shows an account's last logins and recent failed logins.
-    Logins { address: Address },
-    /// Lists a page of the audit log, the newest entries first.
-    Audit {
-        /// Text that an entry must contain, in any letter case.
-        #[serde(default)]
-        text: Option<String>,
-        #[serde(default)]
-        since_ms: Option<i64>,
-        /// Pagination cursor: `next_until_ms` from the previous page.
-        #[serde(default)]
-        until_ms: Option<i64>,
-    },
-}
+operations! {
+    command: "trace" => Trace;
+    replies: TraceReply in Trace { trace_reply } => *trace_reply;
 
-impl TraceRequest {
-    /// Command name for the log.
-    pub fn name(&self) -> &'static str {
-        match self {
-            TraceRequest::Search { .. } => "trace",
-            TraceRequest::Retention { .. } => "trace-retention",
-            TraceRequest::Logins { .. } => "account-logins",
-            TraceRequest::Audit { .. } => "audit",
+    /// Request about past events. Times are milliseconds since 1970, and inclusive.
+    pub enum TraceRequest {
+        /// Shows the traces of the latest matching messages.
+        Search {
+            /// Address, domain, `Message-ID`, log ID, queue ID or IP address.
+            query: String,
+            #[serde(default)]
+            since_ms: Option<i64>,
+            #[serde(default)]
+            until_ms: Option<i64>,
+            /// Maximum number of messages to show, at most 500.
+            limit: u32,
+        } => {
+            operation: read "search" in Trace;
+            call: search -> TraceResult;
+            reply: Trace(trace) => trace;
+            permission: Lookup;
+            targets: [];
+            audit: true;
+            subject: Some(format!("{query:?}"));
+            log_name: "trace";
         }
-    }
 
-    /// Target of the request, for the log.
-    pub fn subject(&self) -> Option<String> {
-        match self {
-            TraceRequest::Search { query, .. } => Some(format!("{query:?}")),
-            TraceRequest::Retention { days: Some(0) } => Some("off".to_owned()),
-            TraceRequest::Retention { days } => days.map(|days| format!("{days}d")),
-            TraceRequest::Logins { address } => Some(address.to_string()),
-            TraceRequest::Audit { .. } => None,
+        /// Shows the retention of trace events, or sets it; 0 turns tracing off.
+        Retention {
+            #[serde(default)]
+            days: Option<u32>,
+        } => {
+            operation: write "retention" in Trace;
+            call: retention -> TraceRetention;
+            reply: Retention(retention) => retention;
+            permission: Lookup;
+            targets: [];
+            audit: days.is_some();
+            subject: days.map(|days| match days {
+                0 => "off".to_owned(),
+                days => format!("{days}d"),
+            });
+            argument_permission: days.map(|_| (Permission::Site, "changing the trace retention"));
         }
-    }
 
-    /// True if the request changes the retention, or shows users' correspondents and subjects.
-    pub fn is_audited(&self) -> bool {
-        matches!(
-            self,
-            TraceRequest::Search { .. } | TraceRequest::Retention { days: Some(_) }
-        )
+        /// Shows an account's last logins and recent failed logins.
+        Logins { address: Address } => {
+            operation: read "logins" in Trace;
+            call: logins -> AccountLoginsInfo;
+            reply: Logins(logins) => logins;
+            permission: Lookup;
+            targets: [Target::Subject(address)];
+            audit: false;
+            subject: Some(address.to_string());
+            log_name: "account-logins";
+        }
+
+        /// Lists a page of the audit log, the newest entries first.
+        Audit {
+            /// Text that an entry must contain, in any letter case.
+            #[serde(default)]
+            text: Option<String>,
+            #[serde(default)]
+            since_ms: Option<i64>,
+            /// Pagination cursor: `next_until_ms` from the previous page.
+            #[serde(default)]
+            until_ms: Option<i64>,
+        } => {
+            operation: read "audit" in Trace;
+            call: audit -> (Vec<AuditEntryInfo>, Option<i64>);
+            reply: Audit { entries, next_until_ms } => (entries, next_until_ms);
+            permission: Lookup;
+            targets: [];
+            audit: false;
+            subject: None;
+            log_name: "audit";
+            next_page: Audit { next_until_ms, .. } => *until_ms = Some(next_until_ms?);
+        }
     }
 }
 

@@ -76,7 +76,7 @@ impl RequestHandler {
             }
             AdminRequest::AccountQuota {
                 address,
-                quota_bytes,
+                quota_bytes: Some(quota_bytes),
                 ..
             } => {
                 let differs = |(record, link): (Box<AccountRecord>, Option<Link>)| {

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use mailrook_admin_api::{
-    AccountHomeInfo, AdminReply, BackendChange, BackendDeliveryTarget, BackendInfo, BackendLogin,
-    BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod, RESTORE_STAGING_PREFIX,
+    AccountHomeInfo, AdminReply, AdminRequest, BackendChange, BackendDeliveryTarget, BackendInfo,
+    BackendLogin, BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
+    RESTORE_STAGING_PREFIX,
 };
 use mailrook_store_api::meta::{
     AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
@@ -15,9 +16,42 @@ use mailrook_store_api::meta::{
 use mailrook_types::{Address, Domain};
 use murder_proxy::{BackendConnector, check_backend, check_backend_login};
 
-use crate::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
+use crate::request_handler::{
+    AdminError, AdminResult, RequestHandler, no_handler, unexpected_answer,
+};
 
 impl RequestHandler {
+    /// Handles a request about back ends.
+    pub(super) async fn handle_backend(&self, request: AdminRequest) -> AdminResult {
+        match request {
+            AdminRequest::DomainBackend { domain, backend } => {
+                self.change(MetaCommand::SetDomainBackend { domain, backend })
+                    .await
+            }
+            AdminRequest::BackendAdd { name, settings } => {
+                self.put_backend(name, *settings, true).await
+            }
+            AdminRequest::BackendSet { name, settings } => {
+                self.put_backend(name, *settings, false).await
+            }
+            AdminRequest::BackendList => self.list_backends().await,
+            AdminRequest::BackendShow { name } => self.show_backend(&name).await,
+            AdminRequest::BackendCheck { name, user } => {
+                Box::pin(self.check_backend(&name, user)).await
+            }
+            AdminRequest::BackendRemove { name } => {
+                self.change(MetaCommand::RemoveBackend(name)).await
+            }
+            AdminRequest::AccountHome {
+                address,
+                backend,
+                login,
+                force,
+            } => self.set_account_home(address, backend, login, force).await,
+            other => Err(no_handler(&other)),
+        }
+    }
+
     /// Adds a back end, or changes an existing one.
     pub(super) async fn put_backend(
         &self,

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use mailrook_admin_api::{AdminReply, AdminRequest, BackupDestination, BackupPruned, BackupRun};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 
 /// Backup operations of the running server.
 pub trait BackupHost: Send + Sync + 'static {
@@ -40,7 +40,7 @@ impl RequestHandler {
                 let backup_pruned = backups.prune(destination, dry_run).await?;
                 return Ok(AdminReply::BackupPruned { backup_pruned });
             }
-            other => return Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => return Err(no_handler(&other)),
         };
         Ok(AdminReply::BackupRun { backup_run })
     }

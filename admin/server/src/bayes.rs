@@ -6,7 +6,7 @@ use mailrook_admin_api::{
 use mailrook_bayes::{MessageTokens, TrainingSample, read_message_tokens};
 use mailrook_types::{AccountId, Address, MailboxName, TrainingLabel, Uid, UidSet};
 
-use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
+use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler};
 
 /// Number of a mailbox's messages that the classifier learns per request; 20 take tens of
 /// milliseconds.
@@ -51,7 +51,7 @@ impl RequestHandler {
                 self.bayes.forget(self.account_of(user).await?).await?;
                 Ok(DONE)
             }
-            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => Err(no_handler(&other)),
         }
     }
 

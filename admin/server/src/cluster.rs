@@ -17,7 +17,7 @@ use super::{
     auto_rebalance::auto_rebalance_commands,
     node_name::find_node,
     request_handler::{
-        AdminError, AdminResult, ClusterHost, DONE, RequestHandler, unexpected_answer,
+        AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler, unexpected_answer,
     },
 };
 
@@ -138,7 +138,7 @@ impl RequestHandler {
                     shards,
                 })
             }
-            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => Err(no_handler(&other)),
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use super::{
     dkim_schedule::DkimSchedule,
     records::{SiteHost, apply_rotation, host_spf_records, mx_hosts, publish},
-    request_handler::{AdminError, AdminResult, DONE, RequestHandler},
+    request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler},
 };
 
 /// Serializes the read-modify-write of a domain's keys on this node. A change by another node is
@@ -84,7 +84,7 @@ impl RequestHandler {
                     .await
             }
             AdminRequest::DomainDns { domain } => self.records(&domain).await,
-            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => Err(no_handler(&other)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, AdminReply,
-    ClusterStatus,
+    AdminRequest, ClusterStatus,
 };
 use mailrook_store_api::meta::{
     AccountMove, AccountMoveState, AccountRecord, LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX,
@@ -16,13 +16,35 @@ use mailrook_types::{AccountId, Address, ShardId};
 use super::{
     account_pins::PlacedBy,
     node_name::find_node,
-    request_handler::{AdminError, AdminResult, DONE, PAGE, RequestHandler, unexpected_answer},
+    request_handler::{
+        AdminError, AdminResult, DONE, PAGE, RequestHandler, no_handler, unexpected_answer,
+    },
 };
 
 /// Number of account addresses looked up concurrently.
 const NAMES_AT_ONCE: usize = 32;
 
 impl RequestHandler {
+    /// Handles a request about moves.
+    pub(super) async fn handle_move(&self, request: AdminRequest) -> AdminResult {
+        match request {
+            AdminRequest::MailboxMove { users, to, dry_run } => {
+                self.move_accounts(users, to, dry_run).await
+            }
+            AdminRequest::MoveList { pending, after } => self.moves(pending, after).await,
+            AdminRequest::MoveShow { ids } => self.show_moves(ids).await,
+            AdminRequest::MovePause { ids, paused } => self.pause_moves(ids, paused).await,
+            AdminRequest::MoveCancel { ids } => self.cancel_moves(ids).await,
+            AdminRequest::MovePins { after } => self.pins(after).await,
+            AdminRequest::MoveUnpin { address } => self.unpin_account(&address).await,
+            AdminRequest::MoveRate { bytes_per_second } => {
+                self.set_move_rate(bytes_per_second).await
+            }
+            AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
+            other => Err(no_handler(&other)),
+        }
+    }
+
     /// Moves accounts, or in a dry run reports which would move.
     pub(super) async fn move_accounts(
         &self,

@@ -7,8 +7,8 @@ use mailrook_account_sync::service::SyncService;
 use mailrook_admin_api::{
     AccountInfo, AccountLocation, AccountUsage, AdminReply, AdminRequest, AliasInfo, ClusterStatus,
     DomainInfo, ErasureReport, FIRST_PASSWORD, HistoryRange, LocalClusterView, MailboxInfo,
-    MetricHistory, Overview, PasswordInfo, PasswordScope, ReloadResult, Secret, ServerHealth,
-    ServerStatus, ShardVerification,
+    MetricHistory, Overview, PasswordInfo, PasswordScope, ReloadResult, Secret, Section,
+    ServerHealth, ServerStatus, ShardVerification,
 };
 use mailrook_auth::hash_password;
 use mailrook_bayes::JunkClassifier;
@@ -23,7 +23,7 @@ use mailrook_store_api::{
     },
     quota::finite,
 };
-use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
+use mailrook_types::{Address, Domain, SpecialUse, Timestamp, UnexpectedReply};
 use thiserror::Error;
 
 use super::{
@@ -204,6 +204,12 @@ impl From<StoreError> for AdminError {
     }
 }
 
+impl From<UnexpectedReply> for AdminError {
+    fn from(error: UnexpectedReply) -> AdminError {
+        AdminError::Internal(error.to_string())
+    }
+}
+
 impl From<MetaRefusal> for AdminError {
     fn from(refusal: MetaRefusal) -> AdminError {
         AdminError::Refused(refusal.to_string())
@@ -239,36 +245,7 @@ impl RequestHandler {
                 self.change(MetaCommand::SetCatchAll { domain, target })
                     .await
             }
-            AdminRequest::DomainBackend { domain, backend } => {
-                self.change(MetaCommand::SetDomainBackend { domain, backend })
-                    .await
-            }
-            AdminRequest::BackendAdd { name, settings } => {
-                self.put_backend(name, *settings, true).await
-            }
-            AdminRequest::BackendSet { name, settings } => {
-                self.put_backend(name, *settings, false).await
-            }
-            AdminRequest::BackendList => self.list_backends().await,
-            AdminRequest::BackendShow { name } => self.show_backend(&name).await,
-            AdminRequest::BackendCheck { name, user } => {
-                Box::pin(self.check_backend(&name, user)).await
-            }
-            AdminRequest::BackendRemove { name } => {
-                self.change(MetaCommand::RemoveBackend(name)).await
-            }
-            AdminRequest::AccountHome {
-                address,
-                backend,
-                login,
-                force,
-            } => self.set_account_home(address, backend, login, force).await,
-            AdminRequest::DomainDns { .. }
-            | AdminRequest::DkimCreate { .. }
-            | AdminRequest::DkimList { .. }
-            | AdminRequest::DkimActivate { .. }
-            | AdminRequest::DkimRetire { .. }
-            | AdminRequest::DkimRemove { .. } => self.handle_dkim(request).await,
+            AdminRequest::DomainDns { .. } => self.handle_dkim(request).await,
             AdminRequest::AliasAdd { address, targets } => {
                 Box::pin(self.add_alias(address, targets)).await
             }
@@ -316,22 +293,6 @@ impl RequestHandler {
                 self.set_special_use(&address, &mailbox, special_use.as_deref())
                     .await
             }
-            AdminRequest::MailboxMove { users, to, dry_run } => {
-                self.move_accounts(users, to, dry_run).await
-            }
-            AdminRequest::MoveList { pending, after } => self.moves(pending, after).await,
-            AdminRequest::MoveShow { ids } => self.show_moves(ids).await,
-            AdminRequest::MovePause { ids, paused } => self.pause_moves(ids, paused).await,
-            AdminRequest::MoveCancel { ids } => self.cancel_moves(ids).await,
-            AdminRequest::MovePins { after } => self.pins(after).await,
-            AdminRequest::MoveUnpin { address } => self.unpin_account(&address).await,
-            AdminRequest::MoveRate { bytes_per_second } => {
-                self.set_move_rate(bytes_per_second).await
-            }
-            AdminRequest::MigrationStart { .. }
-            | AdminRequest::MigrationChange { .. }
-            | AdminRequest::MigrationList { .. }
-            | AdminRequest::MigrationRate { .. } => self.handle_migration(request).await,
             AdminRequest::Report(request) => Box::pin(self.handle_report(request)).await,
             AdminRequest::DkimRotation(request) => {
                 Box::pin(self.handle_dkim_rotation(request)).await
@@ -339,33 +300,6 @@ impl RequestHandler {
             AdminRequest::Sending(request) => {
                 Box::pin(self.handle_sending(&DomainScope::SITE, request)).await
             }
-            AdminRequest::Rebalance { plan } => self.rebalance(plan).await,
-            AdminRequest::NodeToken { .. }
-            | AdminRequest::NodeList
-            | AdminRequest::NodeDrain { .. }
-            | AdminRequest::NodeRemove { .. }
-            | AdminRequest::NodeReplace { .. }
-            | AdminRequest::ClusterRotateCa
-            | AdminRequest::ClusterUpgrade
-            | AdminRequest::ClusterSet { .. }
-            | AdminRequest::ClusterVerify => self.handle_cluster(request).await,
-            AdminRequest::BackupCreate { .. }
-            | AdminRequest::BackupRun { .. }
-            | AdminRequest::BackupPrune { .. } => self.handle_backup(request).await,
-            AdminRequest::BayesLearn { .. }
-            | AdminRequest::BayesLearnMailbox { .. }
-            | AdminRequest::BayesStats { .. }
-            | AdminRequest::BayesScore { .. }
-            | AdminRequest::BayesForget { .. } => self.handle_bayes(request).await,
-            AdminRequest::SieveShow { .. }
-            | AdminRequest::SieveList { .. }
-            | AdminRequest::SieveGet { .. }
-            | AdminRequest::SievePut { .. }
-            | AdminRequest::SieveActivate { .. }
-            | AdminRequest::SieveRemove { .. }
-            | AdminRequest::VacationSet { .. }
-            | AdminRequest::VacationOff { .. }
-            | AdminRequest::ForwardSet { .. } => self.handle_sieve(request).await,
             AdminRequest::Status => Ok(AdminReply::Status(Box::new(self.host.status().await))),
             AdminRequest::Overview => Ok(AdminReply::Overview {
                 overview: Box::new(self.host.overview().await),
@@ -378,15 +312,6 @@ impl RequestHandler {
             AdminRequest::Health => Ok(AdminReply::Health {
                 health: self.host.health(),
             }),
-            AdminRequest::SessionList { .. }
-            | AdminRequest::SessionShow { .. }
-            | AdminRequest::SessionKill { .. } => self.handle_sessions(request).await,
-            AdminRequest::QueueList { .. }
-            | AdminRequest::QueueShow { .. }
-            | AdminRequest::QueueFind { .. }
-            | AdminRequest::QueueRead { .. }
-            | AdminRequest::QueueChange { .. }
-            | AdminRequest::QueueSummary { .. } => self.handle_queue(request).await,
             AdminRequest::Trace(request) => Box::pin(self.handle_trace(request)).await,
             AdminRequest::Doctor { domain, try_out } => self.diagnose(domain, try_out).await,
             AdminRequest::CertificateRenew { name, new_key } => {
@@ -430,7 +355,26 @@ impl RequestHandler {
                 let reply = self.handle_account(account).await?;
                 self.with_effective_quota(reply).await
             }
-            account => self.handle_account(account).await,
+            request => self.handle_by_section(request).await,
+        }
+    }
+
+    /// Passes a request to the handler of its section.
+    async fn handle_by_section(&self, request: AdminRequest) -> AdminResult {
+        match request.operation().section {
+            Section::Accounts | Section::Quotas => self.handle_account(request).await,
+            Section::Backends => self.handle_backend(request).await,
+            Section::Backups => self.handle_backup(request).await,
+            Section::Cluster => self.handle_cluster(request).await,
+            Section::Connections => self.handle_sessions(request).await,
+            Section::Dkim => self.handle_dkim(request).await,
+            Section::Migrations => self.handle_migration(request).await,
+            Section::Moves => self.handle_move(request).await,
+            Section::Passwords => self.handle_password(request).await,
+            Section::Queue => self.handle_queue(request).await,
+            Section::Sieve => self.handle_sieve(request).await,
+            Section::Spam => self.handle_bayes(request).await,
+            _ => Err(no_handler(&request)),
         }
     }
 
@@ -526,14 +470,22 @@ impl RequestHandler {
                 quota_bytes,
                 quota_messages,
             } => {
+                let (storage_bytes, messages) = match quota_bytes.zip(quota_messages) {
+                    Some(both) => both,
+                    None => {
+                        let current = self.known_account(&address).await?;
+                        let bytes = quota_bytes.unwrap_or(current.quota_storage_bytes);
+                        (bytes, quota_messages.unwrap_or(current.quota_messages))
+                    }
+                };
                 let command = MetaCommand::SetQuota {
                     address,
-                    storage_bytes: quota_bytes,
-                    messages: quota_messages,
+                    storage_bytes,
+                    messages,
                 };
                 self.change(command).await
             }
-            other => self.handle_password(other).await,
+            other => Err(no_handler(&other)),
         }
     }
 
@@ -745,6 +697,11 @@ impl RequestHandler {
             other => Err(unexpected_answer(&other)),
         }
     }
+}
+
+/// Error for an operation that is declared but not handled.
+pub(super) fn no_handler(request: &AdminRequest) -> AdminError {
+    AdminError::Internal(format!("no handler for {}", request.operation_id()))
 }
 
 pub(super) fn unexpected_answer(answer: &dyn std::fmt::Debug) -> AdminError {

@@ -13,7 +13,7 @@ use murder_proxy::{SessionFilter, SessionTarget};
 
 use super::{
     browser_sessions::account_of_browser_id,
-    request_handler::{AdminError, AdminResult, RequestHandler},
+    request_handler::{AdminError, AdminResult, RequestHandler, no_handler},
 };
 
 /// Sessions of all nodes. Responses list the nodes that did not respond.
@@ -130,7 +130,7 @@ impl RequestHandler {
                 };
                 ended.map(AdminReply::Ended)
             }
-            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => Err(no_handler(&other)),
         }
     }
 

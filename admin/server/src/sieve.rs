@@ -13,7 +13,7 @@ use mailrook_sieve_store::{
 use mailrook_store_api::meta::MetaRefusal;
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
 
-use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
+use crate::request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler};
 
 /// Place where an owner's scripts are stored.
 enum Scope<'a> {
@@ -85,10 +85,7 @@ impl RequestHandler {
                 self.sieve_reply(account, had_effect(changed) && !stays_off)
                     .await
             }
-            other => Err(AdminError::Internal(format!(
-                "{} is not a Sieve request",
-                other.name()
-            ))),
+            other => Err(no_handler(&other)),
         }
     }
 

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream};
-use mailrook_admin_api::{BackendProbe, Finding, Severity, Subsystem};
+use mailrook_admin_types::{BackendProbe, Finding, Severity, Subsystem};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_store_api::{AccountDirectory, meta::BackendRecord};

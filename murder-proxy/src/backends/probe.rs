@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use mailrook_admin_api::BackendProbe;
+use mailrook_admin_types::BackendProbe;
 use mailrook_imap_client::{ClientError, ImapClient, Io, Pop3Client, SieveClient};
 use mailrook_imap_server::ProxiedProtocol;
 use mailrook_net::proxy_protocol;

@@ -5,7 +5,7 @@ use std::{
     iter::once,
 };
 
-use mailrook_admin_api::RESTORE_STAGING_PREFIX;
+use mailrook_admin_types::RESTORE_STAGING_PREFIX;
 use mailrook_ldap::{Group, Snapshot, User};
 use mailrook_store_api::meta::{SETTING_ABUSE, SETTING_POSTMASTER};
 use mailrook_types::{Address, Domain, LocalPart};

@@ -2,7 +2,7 @@
 
 use std::iter::once;
 
-use mailrook_admin_api::{
+use mailrook_admin_types::{
     AccountSyncChange, AccountSyncOptions, AccountSyncReport, AccountSyncStep,
 };
 use mailrook_ldap::{EntryId, User};

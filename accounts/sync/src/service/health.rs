@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_admin_api::{AccountSyncOutcome, AccountSyncStatus, Finding, Severity, Subsystem};
+use mailrook_admin_types::{AccountSyncOutcome, AccountSyncStatus, Finding, Severity, Subsystem};
 use mailrook_ldap::LdapClient;
 use mailrook_metrics::{MetricKind, MetricsPage};
 use mailrook_net::ShutdownSignal;

@@ -1,6 +1,6 @@
 //! Conversions between the types of the sync and those of the admin API.
 
-use mailrook_admin_api::{
+use mailrook_admin_types::{
     AccountSyncChange, AccountSyncOutcome, AccountSyncProblem, AccountSyncReport,
     AccountSyncSelection,
 };

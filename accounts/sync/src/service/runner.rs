@@ -47,7 +47,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs scheduled and requested syncs. Never returns.
-    pub async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+    pub async fn run(mut self, jobs: &mut mpsc::Receiver<Job>) {
         loop {
             let pause = self.sync_if_due().await.unwrap_or_else(|error| {
                 // Debug level is enough: `mailrook status` reports an unreachable store and a

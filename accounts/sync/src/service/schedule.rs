@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mailrook_admin_api::AccountSyncOutcome;
+use mailrook_admin_types::AccountSyncOutcome;
 use mailrook_config::LdapConfig;
 use mailrook_types::{Domain, Timestamp};
 use serde_json::json;

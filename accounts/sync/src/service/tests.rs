@@ -1,6 +1,6 @@
 //! Several nodes on one in-memory store, with paused time.
 
-use mailrook_admin_api::{AccountSyncOutcome, AccountSyncSelection, AccountSyncStatus};
+use mailrook_admin_types::{AccountSyncOutcome, AccountSyncSelection, AccountSyncStatus};
 use mailrook_store_api::{
     meta::{MetaCommand, NewAccount},
     table_ids::LDAP_SYNC,

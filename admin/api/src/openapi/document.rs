@@ -4,7 +4,10 @@ use std::{env, fs, path::Path};
 
 use serde_json::{Value, json};
 
-use super::{committed, routes, schemas::Schemas};
+use super::{
+    committed, routes,
+    schemas::{Schemas, without_titles},
+};
 use crate::CONSOLE_COOKIE;
 
 pub(super) const UPDATE_COMMAND: &str =
@@ -36,9 +39,9 @@ pub(super) fn generate() -> Value {
             "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
         },
         "security": [{"token": []}, {"session": []}],
-        "paths": routes::paths(&schemas),
+        "paths": without_titles(routes::paths(&schemas)),
         "components": {
-            "schemas": schemas.0,
+            "schemas": without_titles(schemas.0.into()),
             "responses": routes::error_responses(),
             "securitySchemes": {
                 "token": {

@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod document;
 #[cfg(test)]
+mod manual;
+#[cfg(test)]
 mod routes;
 #[cfg(test)]
 mod schemas;

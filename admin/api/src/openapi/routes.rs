@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::schemas::{Schemas, reference};
-use crate::OPERATIONS;
+use crate::{OPERATIONS, Section};
 
 /// Status, name and description of each error response.
 #[rustfmt::skip]
@@ -41,11 +41,25 @@ fn command_routes(schemas: &Schemas) -> impl Iterator<Item = Route> {
     let mut requests = schemas.requests();
     OPERATIONS.iter().filter_map(move |operation| {
         let request = requests.remove(operation.id)?;
-        let route = Route::new("post", &operation.path(), operation.tag, operation.id)
-            .description(request["description"].as_str()?)
-            .with("x-read-only", operation.is_read_only.into());
+        let route = Route::new(
+            "post",
+            &operation.path(),
+            &tag(operation.section),
+            operation.id,
+        )
+        .description(request["description"].as_str()?)
+        .with("x-read-only", operation.is_read_only.into());
         Some(route.request(request).reply(schemas.replies(operation)?))
     })
+}
+
+fn tag(section: Section) -> String {
+    match section {
+        Section::Backends => "Back ends".to_owned(),
+        Section::Dkim => "DKIM".to_owned(),
+        Section::Ldap => "LDAP".to_owned(),
+        section => format!("{section:?}"),
+    }
 }
 
 fn general_routes(schemas: &Schemas) -> [Route; 5] {

@@ -1,6 +1,6 @@
 //! JSON Schemas of individual operations, extracted from [`AdminRequest`] and [`AdminReply`].
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap, mem};
 
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
@@ -47,6 +47,8 @@ impl Schemas {
                     .replace("`]", "`");
             }
         });
+        all.values_mut().for_each(merge_constants);
+        name_variant_bodies(&mut all);
         Schemas(all)
     }
 
@@ -70,7 +72,10 @@ impl Schemas {
     /// Returns the schema of an operation's replies; `None` if a reply variant is unknown.
     pub fn replies(&self, operation: &Operation) -> Option<Value> {
         let replies = operation.replies.iter().map(|name| self.reply(name));
-        Some(match &replies.collect::<Option<Vec<_>>>()?[..] {
+        let mut replies = replies.collect::<Option<Vec<_>>>()?;
+        // Generated clients take the first variant that fits, and `Done` also fits `Noted`.
+        replies.sort_by_key(|reply| Reverse(reply["required"].as_array().map(Vec::len)));
+        Some(match &replies[..] {
             [only] => only.clone(),
             several => json!({"anyOf": several}),
         })
@@ -137,6 +142,78 @@ fn generator(mut settings: SchemaSettings) -> SchemaGenerator {
     settings.definitions_path = "/components/schemas".into();
     settings.untagged_enum_variant_titles = true;
     settings.into_generator()
+}
+
+/// Merges the variants of an enum that are plain strings into one `enum`, because client generators
+/// cannot read `oneOf` with `const`. The descriptions of these variants become a list.
+fn merge_constants(schema: &mut Value) {
+    let (mut values, mut others, mut list) = (Vec::new(), Vec::new(), String::new());
+    for variant in variants(schema) {
+        match (variant["const"].as_str(), variant["enum"].as_array()) {
+            (Some(value), _) => {
+                values.push(Value::from(value));
+                if let Some(text) = variant["description"].as_str() {
+                    list += &format!("\n- `{value}`: {}", text.replace('\n', " "));
+                }
+            }
+            (None, Some(undocumented)) => values.extend(undocumented.iter().cloned()),
+            (None, None) => others.push(variant.clone()),
+        }
+    }
+    if values.is_empty() {
+        return;
+    }
+    let description = format!(
+        "{}\n{list}",
+        schema["description"].as_str().unwrap_or_default()
+    );
+    *schema = json!({"type": "string", "enum": values});
+    if !others.is_empty() {
+        others.insert(0, schema.take());
+        *schema = json!({"oneOf": others});
+    }
+    schema["description"] = description.trim().into();
+}
+
+/// Gives the body of each struct variant a schema of its own, such as `MigrationActionCutover`.
+/// openapi-python-client drops a variant that contains an anonymous object.
+fn name_variant_bodies(schemas: &mut Map<String, Value>) {
+    let mut bodies = Vec::new();
+    for (name, schema) in schemas.iter_mut() {
+        let variants = schema.get_mut("oneOf").and_then(Value::as_array_mut);
+        let fields = (variants.into_iter().flatten())
+            .filter_map(|variant| variant.get_mut("properties")?.as_object_mut())
+            .flatten();
+        for (tag, body) in fields.filter(|(_, body)| body.get("properties").is_some()) {
+            let words = tag.split(['_', '-']);
+            let variant: String = words
+                .map(|word| word[..1].to_uppercase() + &word[1..])
+                .collect();
+            let name = format!("{name}{variant}");
+            bodies.push((mem::replace(body, reference(&name)), name));
+        }
+    }
+    for (body, name) in bodies {
+        assert!(!schemas.contains_key(&name), "{name} names two types");
+        schemas.insert(name, body);
+    }
+}
+
+/// Removes the titles of variants, at any depth. Client generators name classes after titles, and
+/// drop a variant whose title is also the name of a type.
+pub(super) fn without_titles(mut value: Value) -> Value {
+    let children = match &mut value {
+        Value::Object(fields) => {
+            fields.retain(|name, field| name != "title" || !field.is_string());
+            Vec::from_iter(fields.values_mut())
+        }
+        Value::Array(items) => Vec::from_iter(items),
+        _ => Vec::new(),
+    };
+    for child in children {
+        *child = without_titles(child.take());
+    }
+    value
 }
 
 /// Appends `Input` to the name of each request type that has a different schema in replies, usually

@@ -13,12 +13,12 @@ fn every_request_has_one_row_in_the_operation_table() {
         );
     }
     let missing = Vec::from_iter(requests.keys());
-    assert!(missing.is_empty(), "add {missing:?} to operation/table.rs");
+    assert!(missing.is_empty(), "{missing:?} have another id in JSON");
 }
 
 #[test]
 fn every_reply_belongs_to_an_operation() {
-    for variant in variants(&openapi()["components"]["schemas"]["AdminReply"]) {
+    for variant in variants(&Schemas::generate().0["AdminReply"]) {
         let name = variant["title"].as_str();
         let mut replies = OPERATIONS.iter().flat_map(|operation| operation.replies);
         assert!(
@@ -55,4 +55,17 @@ fn a_nested_operation_has_only_its_own_fields() {
     assert_eq!(operation.request_schema()["required"], json!(["ids"]));
     let reply = &operation.reply_schema()["properties"]["rule_reply"];
     assert_eq!(reply["required"], json!(["removed"]));
+}
+
+#[test]
+fn string_variants_are_an_enum_and_not_constants() {
+    let schemas = openapi()["components"]["schemas"].as_object().unwrap();
+    for (name, schema) in schemas {
+        let is_constant = |variant: &serde_json::Value| variant.get("const").is_some();
+        assert!(!variants(schema).iter().any(is_constant), "{name}");
+    }
+    assert_eq!(
+        schemas["TrainingLabel"]["enum"].as_array().unwrap().len(),
+        2
+    );
 }

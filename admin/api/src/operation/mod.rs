@@ -1,14 +1,27 @@
 //! API operations: requests in the form that `POST /v1/commands/{id}` accepts.
 
-mod table;
+mod declare;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
+use mailrook_types::Call;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-pub use self::table::OPERATIONS;
-use crate::{AdminRequest, openapi};
+pub(crate) use self::declare::operations;
+use crate::{AdminReply, AdminRequest, Permission, openapi};
+
+/// A request to the admin API whose reply contains a `T`.
+pub type AdminCall<T> = Call<AdminRequest, AdminReply, T>;
+
+/// All operations: those of the top level, then those of each group.
+pub static OPERATIONS: &[Operation] =
+    &concatenate::<{ total_length(AdminRequest::TABLES) }>(AdminRequest::TABLES);
+
+/// Timeout of a request, which covers the store's own timeout plus a password hash.
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Fields of a request whose values, joined by `/`, are its operation id.
 pub(crate) const ID_FIELDS: [&str; 2] = ["command", "operation"];
@@ -19,13 +32,47 @@ pub struct Operation {
     /// Id such as `account-list` or `rule/add`.
     pub id: &'static str,
     /// Section of the API reference.
-    pub tag: &'static str,
+    pub section: Section,
     /// True if no request of this kind changes anything, so that clients may retry it. Access
     /// control does not depend on this.
     pub is_read_only: bool,
-    /// Possible replies, as variants of [`AdminReply`](crate::AdminReply). A path such as
+    /// False if the request body is empty.
+    pub has_fields: bool,
+    /// Permission that the operation needs; some arguments need a higher one.
+    pub permission: Permission,
+    /// Possible replies, as variants of [`AdminReply`]. A path such as
     /// `Rule::Added` also selects a variant of the nested enum.
     pub replies: &'static [&'static str],
+}
+
+/// Section of the API reference. The server also selects the handler of a request by its section.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Section {
+    Domains,
+    Dkim,
+    Accounts,
+    Passwords,
+    Aliases,
+    Quotas,
+    Mailboxes,
+    Sharing,
+    Sieve,
+    Ldap,
+    Connections,
+    Queue,
+    Sending,
+    Rules,
+    Spam,
+    Reports,
+    Trace,
+    Messages,
+    Backends,
+    Migrations,
+    Moves,
+    Cluster,
+    Backups,
+    Administrators,
+    Server,
 }
 
 /// Failure to parse the request of an operation.
@@ -67,6 +114,10 @@ impl Operation {
     /// Rejects unknown fields. If an operation has no fields, serde would silently ignore all
     /// fields in the body, even `dry_run`.
     fn check_field_names(&self, fields: &Map<String, Value>) -> Result<(), OperationError> {
+        // Health checks take this path, and must not load the OpenAPI document.
+        if fields.is_empty() {
+            return Ok(());
+        }
         let known = self.request_schema()["properties"].as_object();
         let known: Vec<&String> = known.into_iter().flat_map(Map::keys).collect();
         let Some(unknown) = fields.keys().find(|name| !known.contains(name)) else {
@@ -97,13 +148,48 @@ impl AdminRequest {
         serde_json::from_value(Value::Object(fields)).map_err(invalid)
     }
 
-    /// Id of the request's operation.
-    pub fn operation_id(&self) -> String {
-        let Ok(fields) = serde_json::to_value(self) else {
-            // Only a path that is not UTF-8 has no JSON form.
-            return self.name().to_owned();
+    /// Parses the body of `POST /v1/command`, which names its operation.
+    pub fn from_command(json_body: &[u8]) -> Result<AdminRequest, OperationError> {
+        let invalid = |error: serde_json::Error| {
+            OperationError::InvalidBody(match error.is_data() {
+                true => error.to_string(),
+                false => format!("not JSON: {error}"),
+            })
         };
-        let parts = ID_FIELDS.iter().filter_map(|field| fields[field].as_str());
-        parts.collect::<Vec<_>>().join("/")
+        let request: AdminRequest = serde_json::from_slice(json_body).map_err(invalid)?;
+        let operation = request.operation();
+        if !operation.has_fields {
+            let mut fields: Map<String, Value> =
+                serde_json::from_slice(json_body).map_err(invalid)?;
+            for (field, _) in ID_FIELDS.into_iter().zip(operation.id.split('/')) {
+                fields.remove(field);
+            }
+            operation.check_field_names(&fields)?;
+        }
+        Ok(request)
     }
+
+    /// Returns the request's operation.
+    pub fn operation(&self) -> &'static Operation {
+        Operation::find(self.operation_id())
+            .expect("one declaration yields the request and its row")
+    }
+}
+
+const fn total_length(tables: &[&[Operation]]) -> usize {
+    match tables {
+        [] => 0,
+        [first, rest @ ..] => first.len() + total_length(rest),
+    }
+}
+
+const fn concatenate<const LENGTH: usize>(mut tables: &[&[Operation]]) -> [Operation; LENGTH] {
+    let (mut all, mut filled) = ([tables[0][0]; LENGTH], 0);
+    while let [table, rest @ ..] = tables {
+        let (_, unfilled) = all.split_at_mut(filled);
+        unfilled.split_at_mut(table.len()).0.copy_from_slice(table);
+        filled += table.len();
+        tables = rest;
+    }
+    all
 }

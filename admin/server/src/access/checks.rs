@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mailrook_admin_api::RESTORE_STAGING_PREFIX;
+use mailrook_admin_api::{Permission, RESTORE_STAGING_PREFIX, Target};
 use mailrook_rules::MailboxPattern;
 use mailrook_store_api::{
     delegation::address_of,
@@ -12,7 +12,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{Address, Domain};
 
-use super::{ScopedHandler, permission::Permission, targets::Target};
+use super::{ScopedHandler, permission::denial};
 use crate::{
     administrators::grant_of, browser_sessions::account_of_browser_id, request_handler::AdminError,
 };
@@ -30,7 +30,7 @@ impl ScopedHandler<'_> {
             Target::Site => Err(AdminError::Forbidden(
                 "your role does not cover the whole site: specify one of your domains".to_owned(),
             )),
-            Target::SharedScript => Err(Permission::Site.denial("changing a shared script")),
+            Target::SharedScript => Err(denial(Permission::Site, "changing a shared script")),
             Target::Domain(domain) => self.check_domain(domain),
             Target::Grantee(address) => self.check_domain(&address.domain),
             Target::Subject(address) => self.check_subject(address, is_change).await,
@@ -159,7 +159,10 @@ impl ScopedHandler<'_> {
         for (at, (default, unit)) in defaults.into_iter().enumerate() {
             let most = default.unwrap_or(UNLIMITED).max(current[at].unwrap_or(0));
             if wanted[at].is_some_and(|wanted| wanted > most) {
-                return Err(Permission::Site.denial(&format!("a quota above {most} {unit}")));
+                return Err(denial(
+                    Permission::Site,
+                    &format!("a quota above {most} {unit}"),
+                ));
             }
         }
         Ok(())

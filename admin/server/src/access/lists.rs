@@ -1,14 +1,15 @@
 //! Paged lists of domains, addresses, sessions and rules for a caller with a limited scope.
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, QuotaReply, QuotaRequest, RuleInfo, RuleReply, RuleScope, SessionPage,
+    AdminCall, AdminReply, AdminRequest, Pages, QuotaReply, QuotaRequest, RuleInfo, RuleReply,
+    RuleScope, SessionPage,
 };
 use mailrook_types::{Address, Domain};
 
-use super::{ScopedHandler, unexpected_reply};
+use super::ScopedHandler;
 use crate::{
     listing::page_size,
-    request_handler::{AdminError, AdminResult, PAGE, domain_info},
+    request_handler::{AdminError, AdminResult, PAGE, domain_info, no_handler},
 };
 
 impl ScopedHandler<'_> {
@@ -24,47 +25,55 @@ impl ScopedHandler<'_> {
     /// Lists accounts, aliases or usage.
     pub(super) async fn list_addresses(&self, request: AdminRequest) -> AdminResult {
         match request {
-            AdminRequest::AccountList { .. } => {
-                let rows = |reply| match reply {
-                    AdminReply::Accounts { accounts } => Some(accounts),
-                    _ => None,
-                };
-                let (accounts, _) = self.read_domains(request, rows, |row| &row.user).await?;
+            AdminRequest::AccountList {
+                domain,
+                after,
+                prefix,
+                limit,
+            } => {
+                let call = AdminRequest::account_list(domain, after, prefix, limit);
+                let (accounts, _) = self
+                    .read_domains(call, |page| page, |row| &row.user)
+                    .await?;
                 Ok(AdminReply::Accounts { accounts })
             }
-            AdminRequest::AliasList { .. } => {
-                let rows = |reply| match reply {
-                    AdminReply::Aliases { aliases } => Some(aliases),
-                    _ => None,
-                };
-                let (aliases, _) = self.read_domains(request, rows, |row| &row.alias).await?;
+            AdminRequest::AliasList {
+                domain,
+                after,
+                prefix,
+                limit,
+            } => {
+                let call = AdminRequest::alias_list(domain, after, prefix, limit);
+                let (aliases, _) = self
+                    .read_domains(call, |page| page, |row| &row.alias)
+                    .await?;
                 Ok(AdminReply::Aliases { aliases })
             }
-            _ => {
-                let rows = |reply| match reply {
-                    AdminReply::Quota { quota_reply } => match *quota_reply {
-                        QuotaReply::Usage { accounts, .. } => Some(accounts),
-                        _ => None,
-                    },
-                    _ => None,
-                };
-                let page = self.read_domains(request, rows, |row| &row.account.user);
+            AdminRequest::Quota(QuotaRequest::Usage {
+                domain,
+                after,
+                prefix,
+                limit,
+            }) => {
+                let call = QuotaRequest::usage(domain, after, prefix, limit);
+                let page = self.read_domains(call, |(rows, _)| rows, |row| &row.account.user);
                 let (accounts, next) = page.await?;
                 let quota_reply = Box::new(QuotaReply::Usage { accounts, next });
                 Ok(AdminReply::Quota { quota_reply })
             }
+            other => Err(no_handler(&other)),
         }
     }
 
     /// Fills a page from one domain after another, without reading any other domain's records.
     /// Returns the rows, and the cursor if the page is full.
-    async fn read_domains<Row>(
+    async fn read_domains<Page, Row>(
         &self,
-        mut request: AdminRequest,
-        rows_of: fn(AdminReply) -> Option<Vec<Row>>,
+        mut call: AdminCall<Page>,
+        rows_of: fn(Page) -> Vec<Row>,
         address_of: fn(&Row) -> &Address,
     ) -> Result<(Vec<Row>, Option<Address>), AdminError> {
-        let paging = Paging::of(&mut request)?;
+        let paging = Paging::of(&mut call.request)?;
         let (only, mut cursor) = (paging.domain.take(), paging.after.take());
         let limit = page_size(*paging.limit, PAGE)? as usize;
         let mut domains = Vec::from_iter(self.scope.records().map(|record| &record.domain));
@@ -73,12 +82,11 @@ impl ScopedHandler<'_> {
         let mut rows = Vec::new();
         for domain in domains {
             loop {
-                let paging = Paging::of(&mut request)?;
+                let paging = Paging::of(&mut call.request)?;
                 *paging.domain = Some(domain.clone());
                 *paging.after = cursor.take().filter(|at| at.domain == *domain);
                 *paging.limit = Some((limit - rows.len()) as u32);
-                let reply = self.pass_on(request.clone()).await?;
-                let page = rows_of(reply).ok_or_else(unexpected_reply)?;
+                let page = rows_of(self.call(call.clone()).await?);
                 let Some(last) = page.last() else { break };
                 cursor = Some(address_of(last).clone());
                 rows.extend(page);
@@ -92,18 +100,17 @@ impl ScopedHandler<'_> {
 
     /// Reads pages of sessions until one has a session in the caller's scope; that session becomes
     /// the cursor.
-    pub(super) async fn list_sessions(&self, mut request: AdminRequest) -> AdminResult {
+    pub(super) async fn list_sessions(&self, mut first: AdminCall<SessionPage>) -> AdminResult {
         // The nodes can filter by one domain.
-        if let AdminRequest::SessionList { domain, .. } = &mut request
+        if let AdminRequest::SessionList { domain, .. } = &mut first.request
             && let [only] = Vec::from_iter(self.scope.records())[..]
         {
             *domain = Some(only.domain.clone());
         }
-        let mut own = SessionPage::default();
-        loop {
-            let AdminReply::Sessions(mut page) = self.pass_on(request.clone()).await? else {
-                return Err(unexpected_reply());
-            };
+        let (mut pages, mut own) = (Pages::new(first), SessionPage::default());
+        while let Some(request) = pages.request() {
+            let reply = self.pass_on(request.clone()).await?;
+            let mut page = pages.accept(reply)?;
             let is_own = |user: &str| self.scope.contains_address(user);
             page.sessions
                 .retain(|of| of.user.as_deref().is_some_and(is_own));
@@ -113,14 +120,12 @@ impl ScopedHandler<'_> {
             own.browsers.extend(page.browsers);
             own.unreached.extend(page.unreached);
             own.browsers_incomplete = own.browsers_incomplete.or(page.browsers_incomplete);
-            if page.next.is_none() || !own.sessions.is_empty() {
-                own.next = page.next.and(own.sessions.last().map(|of| of.id.clone()));
-                return Ok(AdminReply::Sessions(own));
-            }
-            if let AdminRequest::SessionList { after, .. } = &mut request {
-                *after = page.next;
+            if let Some(last) = own.sessions.last() {
+                own.next = page.next.map(|_| last.id.clone());
+                break;
             }
         }
+        Ok(AdminReply::Sessions(own))
     }
 
     pub(super) async fn list_rules(&self, after: Option<String>) -> AdminResult {
@@ -137,13 +142,10 @@ impl ScopedHandler<'_> {
     ) -> Result<Vec<RuleInfo>, AdminError> {
         let mut own = Vec::new();
         loop {
-            let page = self
+            let mut rules = self
                 .handler
                 .list_rules(&RuleScope::default(), after)
                 .await?;
-            let RuleReply::Rules { mut rules } = page else {
-                return Err(unexpected_reply());
-            };
             let is_last = rules.len() < PAGE as usize;
             after = rules.last().map(|last| last.id.clone());
             rules.retain(|rule| self.owns_rule(rule));

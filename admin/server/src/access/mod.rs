@@ -1,8 +1,9 @@
 //! Authorization of admin requests.
 //!
 //! A request from anyone but the site role passes three steps: the role must have its permission
-//! (`permission`), everything that it names must be in the grant (`targets`, `checks`), and its
-//! reply is narrowed to the grant's domains (the other modules). The first two deny by default.
+//! (`permission`), everything that it names must be in the grant (`checks`), and its
+//! reply is narrowed to the grant's domains (the other modules). Each operation declares its
+//! permission and targets in `mailrook-admin-api`.
 //!
 //! A denial is the same whether or not an object outside the grant exists.
 
@@ -14,15 +15,13 @@ mod permission;
 mod queue;
 mod replies;
 mod scope;
-mod targets;
 mod trace;
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, QuotaRequest, Role, RoleGrant, RuleRequest, RuleScope, TraceReply,
-    TraceRequest,
+    AdminCall, AdminReply, AdminRequest, QuotaRequest, Role, RoleGrant, RuleRequest, RuleScope,
+    TraceReply, TraceRequest,
 };
 
-use self::permission::Permission;
 pub use self::permission::permitted_operations;
 pub(crate) use self::{permission::check_role, scope::DomainScope};
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
@@ -46,16 +45,13 @@ impl RequestHandler {
     }
 
     async fn handle_restricted(&self, grant: &RoleGrant, request: AdminRequest) -> AdminResult {
-        let (permission, action) = Permission::of_request(&request);
-        if !permission.is_held_by(grant) {
-            return Err(permission.denial(&action));
-        }
+        check_role(grant, &request)?;
+        let (permission, _) = request.permission();
         let scoped = ScopedHandler {
             handler: self,
             scope: DomainScope::read(&*self.directory, grant).await?,
         };
-        let targets = targets::of(&request).ok_or_else(|| Permission::Site.denial(&action))?;
-        for target in targets {
+        for target in request.targets() {
             scoped.check(target, permission.is_change()).await?;
         }
         let mut reply = match grant.scope() {
@@ -78,7 +74,16 @@ impl ScopedHandler<'_> {
             AdminRequest::AccountList { .. }
             | AdminRequest::AliasList { .. }
             | AdminRequest::Quota(QuotaRequest::Usage { .. }) => self.list_addresses(request).await,
-            AdminRequest::SessionList { .. } => self.list_sessions(request).await,
+            AdminRequest::SessionList {
+                user,
+                domain,
+                node,
+                protocol,
+                after,
+            } => {
+                let first = AdminRequest::session_list(user, domain, node, protocol, after);
+                self.list_sessions(first).await
+            }
             AdminRequest::Rule(RuleRequest::List { scope, after })
                 if scope == RuleScope::default() =>
             {
@@ -108,6 +113,11 @@ impl ScopedHandler<'_> {
         }
     }
 
+    /// Handles a typed call without any authorization check.
+    async fn call<T>(&self, call: AdminCall<T>) -> Result<T, AdminError> {
+        Ok(call.decoder.decode(self.pass_on(call.request).await?)?)
+    }
+
     /// Handles a request without any authorization check.
     async fn pass_on(&self, request: AdminRequest) -> AdminResult {
         Box::pin(self.handler.handle(request)).await
@@ -123,10 +133,4 @@ fn remove_subjects(reply: &mut AdminReply) {
             event.subject = None;
         }
     }
-}
-
-/// Error for a reply of the wrong type. It omits the reply, which has not been filtered for the
-/// caller.
-fn unexpected_reply() -> AdminError {
-    AdminError::Internal("unexpected reply from the request handler".to_owned())
 }

@@ -21,7 +21,7 @@ use mailrook_store_api::shard::{
 };
 use mailrook_types::{Address, ReversePath};
 
-use super::{ScopedHandler, checks::not_in_scope, unexpected_reply};
+use super::{ScopedHandler, checks::not_in_scope};
 use crate::{
     listing::page_size,
     queue::SENDERS_MAX,
@@ -81,10 +81,7 @@ impl ScopedHandler<'_> {
         if own.is_empty() {
             return Err(not_in_scope("queued message"));
         }
-        let reply = self.pass_on(AdminRequest::QueueShow { id }).await?;
-        let AdminReply::QueuedMessage { mut queued_message } = reply else {
-            return Err(unexpected_reply());
-        };
+        let mut queued_message = self.call(AdminRequest::queue_show(id)).await?;
         queued_message.jobs.retain(|job| own.contains(&job.id));
         queued_message
             .user
@@ -130,14 +127,9 @@ impl ScopedHandler<'_> {
             ..QueuePage::default()
         };
         for pages in 1..=limits.pages {
-            let request = AdminRequest::QueueList {
-                filter: filter.clone(),
-                after: own.next,
-                limit: limits.is_quick.then_some(JOBS_LISTED_MAX),
-            };
-            let AdminReply::QueuePage(page) = self.pass_on(request).await? else {
-                return Err(unexpected_reply());
-            };
+            let page_limit = limits.is_quick.then_some(JOBS_LISTED_MAX);
+            let call = AdminRequest::queue_list(filter.clone(), own.next, page_limit);
+            let page = self.call(call).await?;
             (own.next, own.unreached) = (page.next, page.unreached);
             self.add_own_jobs(page.queued, &mut own.queued, limit)
                 .await?;

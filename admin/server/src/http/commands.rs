@@ -48,14 +48,15 @@ pub(super) async fn command(
     authentication: Authentication,
     request: Request,
 ) -> Reply {
-    match body::parse_json(request, body::COMMAND).await {
-        Ok(request) => answer(&entry_point, authentication, request).await,
+    let json = body::read_json(request, body::COMMAND).await;
+    let json = json.map_err(|error| match error.status {
         // Released clients of this route expect 400.
-        Err(error) if error.status == StatusCode::PAYLOAD_TOO_LARGE => {
-            Err(HttpError::bad_request(error.text))
-        }
-        Err(error) => Err(error),
-    }
+        StatusCode::PAYLOAD_TOO_LARGE => HttpError::bad_request(error.text),
+        _ => error,
+    })?;
+    let request = AdminRequest::from_command(&json)
+        .map_err(|error| HttpError::bad_request(error.to_string()))?;
+    answer(&entry_point, authentication, request).await
 }
 
 pub(super) async fn operation(

@@ -29,7 +29,7 @@ use mailrook_types::{AccountId, ShardId, Timestamp};
 use overview::{add_oldest_failures, queue_overview, with_timeout};
 use queue_info::{queued_job, queued_message};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler};
+use super::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 
 pub use overview::{ShardQueueSummaries, queue_status};
 pub(crate) use senders::SENDERS_MAX;
@@ -73,7 +73,7 @@ impl RequestHandler {
                 overview.senders = Some(Box::pin(senders).await);
                 Ok(AdminReply::QueueOverview(overview))
             }
-            other => Err(AdminError::Internal(format!("no handler for {other:?}"))),
+            other => Err(no_handler(&other)),
         }
     }
 

@@ -36,7 +36,9 @@ impl RequestHandler {
     pub(super) async fn handle_rule(&self, request: RuleRequest) -> AdminResult {
         let reply = match request {
             RuleRequest::Add { rule } => self.add_rule(*rule).await?,
-            RuleRequest::List { scope, after } => self.list_rules(&scope, after).await?,
+            RuleRequest::List { scope, after } => RuleReply::Rules {
+                rules: self.list_rules(&scope, after).await?,
+            },
             RuleRequest::Remove { ids } => self.remove_rules(&ids).await?,
             RuleRequest::Test { message } => self.test_rules(&DomainScope::SITE, *message).await?,
             RuleRequest::AliasSenders { alias, senders } => {
@@ -128,7 +130,7 @@ impl RequestHandler {
         &self,
         scope: &RuleScope,
         after: Option<String>,
-    ) -> Result<RuleReply, AdminError> {
+    ) -> Result<Vec<RuleInfo>, AdminError> {
         let owner = Some(self.rule_owner(scope).await?);
         let owner = owner.filter(|owner| *owner != PolicySubject::Site);
         let mut found = policies::list::<Rule>(&*self.directory, owner).await?;
@@ -145,7 +147,7 @@ impl RequestHandler {
                 (rule.hits, rule.last_hit) = (Some(hits.count), hits.last.map(Timestamp::rfc3339));
             }
         }
-        Ok(RuleReply::Rules { rules })
+        Ok(rules)
     }
 
     async fn remove_rules(&self, ids: &[String]) -> Result<RuleReply, AdminError> {

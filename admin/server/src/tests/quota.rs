@@ -352,9 +352,30 @@ async fn an_interrupted_domain_rename_is_reported_and_expires_no_exempt_mail() {
 fn the_audit_log_tells_an_unlimited_quota_from_the_default() {
     let request = AdminRequest::AccountQuota {
         address: Address::parse(ANN).unwrap(),
-        quota_bytes: None,
-        quota_messages: Some(mailrook_admin_api::QUOTA_UNLIMITED),
+        quota_bytes: Some(None),
+        quota_messages: Some(Some(mailrook_admin_api::QUOTA_UNLIMITED)),
     };
     let subject = request.audit_subject().unwrap();
     assert_eq!(subject, "ann@a.test: bytes default, messages none");
+}
+
+#[tokio::test(start_paused = true)]
+async fn account_quota_keeps_an_omitted_limit_and_clears_a_null_one() {
+    let site = Site::new().await;
+    for (mut request, expected) in [
+        (
+            json!({"quota_bytes": 5, "quota_messages": 7}),
+            json!([5, 7]),
+        ),
+        (json!({"quota_bytes": 6}), json!([6, 7])),
+        (json!({"quota_messages": 8}), json!([6, 8])),
+        (json!({"quota_bytes": null}), json!([null, 8])),
+    ] {
+        (request["command"], request["address"]) = ("account-quota".into(), ANN.into());
+        let account = site.ask(request).await["account"].take();
+        assert_eq!(
+            json!([account["quota_bytes"], account["quota_messages"]]),
+            expected
+        );
+    }
 }

@@ -1,11 +1,11 @@
 //! Checks the replies that the other tests get against the operation table.
 
-use mailrook_admin_api::{AdminReply, AdminRequest, Operation, openapi};
+use mailrook_admin_api::{AdminReply, AdminRequest, openapi};
 use serde_json::Value;
 
 /// Returns a reply as JSON, and panics unless it is documented for the request's operation.
 pub(super) fn checked_json(request: &AdminRequest, reply: &AdminReply) -> Value {
-    let operation = Operation::find(&request.operation_id()).unwrap();
+    let operation = request.operation();
     let reply = serde_json::to_value(reply).unwrap();
     let is_documented = has_required_fields(&reply, operation.reply_schema());
     assert!(is_documented, "{operation:?} returned {reply}");

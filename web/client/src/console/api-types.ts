@@ -1,24 +1,25 @@
 // @generated from admin/api. To update: MAILROOK_UPDATE_API_TYPES=1 cargo test -p mailrook-admin-api
 
 export interface Operations {
-  "domain-add": { request: { domain: Domain; without_keys?: boolean }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
+  "domain-add": { request: { domain: Domain; without_keys?: boolean }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "domain-list": { request: { after?: Domain | null; limit?: number | null }; reply: { domains: Array<DomainInfo> }; read_only: true };
-  "domain-remove": { request: { domain: Domain }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
+  "domain-remove": { request: { domain: Domain }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "domain-catch-all": { request: { domain: Domain; target?: Address | null }; reply: { done: boolean }; read_only: false };
+  "domain-backend": { request: { backend?: string | null; domain: Domain }; reply: { done: boolean }; read_only: false };
+  "backend-add": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
+  "backend-set": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
+  "backend-list": { request: Record<string, never>; reply: { backends: Array<BackendInfo> }; read_only: true };
+  "backend-show": { request: { name: string }; reply: { backend: BackendInfo }; read_only: true };
+  "backend-check": { request: { name: string; user?: Address | null }; reply: { backend_probes: Array<BackendProbe> }; read_only: true };
+  "backend-remove": { request: { name: string }; reply: { done: boolean }; read_only: false };
+  "account-home": { request: { address: Address; backend?: string | null; force?: boolean; login?: string | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null } | { done: boolean; note: string }; read_only: false };
   "domain-dns": { request: { domain: Domain }; reply: { records: Array<DnsRecord> }; read_only: true };
   "domain-dns-check": { request: { domain: Domain }; reply: { dns_check: DnsCheck }; read_only: true };
-  "lifecycle/domain-alias-add": { request: { alias: Domain; domain: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
-  "lifecycle/domain-alias-remove": { request: { alias: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
-  "lifecycle/domain-rename-plan": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename_plan: DomainRenamePlan } }; read_only: true };
-  "lifecycle/domain-rename": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename: DomainRenameProgress } }; read_only: false };
-  "lifecycle/domain-settings": { request: { domain: Domain }; reply: { lifecycle_reply: { settings: DependentSettings } }; read_only: true };
   "dkim-create": { request: { algorithms: Array<DkimKeyKind>; domain: Domain; selector?: string | null }; reply: { dkim_keys: Array<DkimKey> }; read_only: false };
   "dkim-list": { request: { domain: Domain }; reply: { dkim_keys: Array<DkimKey> }; read_only: true };
   "dkim-activate": { request: { domain: Domain; selector: string; unseen?: boolean }; reply: { done: boolean }; read_only: false };
   "dkim-retire": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
   "dkim-remove": { request: { domain: Domain; selector: string }; reply: { done: boolean }; read_only: false };
-  "dkim-rotation/start": { request: { domain: Domain; every_seconds?: number | null; now?: boolean }; reply: { dkim_rotation: DkimRotationReply }; read_only: false };
-  "dkim-rotation/off": { request: { domain: Domain }; reply: { dkim_rotation: DkimRotationReply }; read_only: false };
   "account-add": { request: { address: Address; password?: Secret | null; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "account-import": { request: { accounts: Array<ImportedAccount>; dry_run?: boolean }; reply: { imported_accounts: Array<ImportOutcome> }; read_only: false };
   "account-list": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { accounts: Array<AccountInfo> }; read_only: true };
@@ -27,9 +28,7 @@ export interface Operations {
   "account-rename": { request: { from: Address; to: Address }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "account-enable": { request: { address: Address; enabled: boolean }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "account-lockout": { request: { address: Address; password: Secret }; reply: { lockout: AccountLockout }; read_only: false };
-  "lifecycle/account-rename": { request: { from: Address; keep_old_address?: boolean; to: Address }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
-  "lifecycle/account-offboard": { request: { address: Address; auto_reply?: string | null; dry_run?: boolean; forward_to?: Array<Address>; hand_over_to?: Address | null }; reply: { lifecycle_reply: { offboarding: Offboarding } }; read_only: false };
-  "lifecycle/address-settings": { request: { addresses: Array<Address>; forwardings?: boolean }; reply: { lifecycle_reply: { settings: DependentSettings } }; read_only: true };
+  "account-quota": { request: { address: Address; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "password-add": { request: { address: Address; name: string; password: Secret; scopes: Array<PasswordScope> }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "password-set": { request: { address: Address; name: string; password: Secret }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
   "password-list": { request: { address: Address }; reply: { passwords: Array<PasswordInfo> }; read_only: true };
@@ -38,101 +37,14 @@ export interface Operations {
   "app-password-list": { request: { address: Address }; reply: { app_passwords: Array<AppPasswordInfo> }; read_only: true };
   "app-password-remove": { request: { address: Address; name: string }; reply: SessionsEnded; read_only: false };
   "second-factor-off": { request: { address: Address }; reply: { done: boolean }; read_only: false };
-  "alias-add": { request: { address: Address; targets: Array<Address> }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
+  "alias-add": { request: { address: Address; targets: Array<Address> }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "alias-list": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { aliases: Array<AliasInfo> }; read_only: true };
   "alias-remove": { request: { address: Address; targets: Array<Address> }; reply: { done: boolean }; read_only: false };
-  "account-quota": { request: { address: Address; quota_bytes?: number | null; quota_messages?: number | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
-  "quota/default-list": { request: { domain?: Domain | null }; reply: { quota_reply: { defaults: Array<DefaultQuotaInfo> } }; read_only: true };
-  "quota/default-set": { request: { bytes?: LimitSetting | null; domain?: Domain | null; messages?: LimitSetting | null }; reply: { quota_reply: { default_set: { changed: boolean; default: DefaultQuotaInfo } } }; read_only: false };
-  "quota/usage": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { quota_reply: { usage: { accounts: Array<AccountWithUsage>; next: Address | null } } }; read_only: true };
-  "quota/apply": { request: { after?: Address | null; domain?: Domain | null }; reply: { quota_reply: { usage: { accounts: Array<AccountWithUsage>; next: Address | null } } }; read_only: false };
-  "quota/autoexpunge-list": { request: Record<string, never>; reply: { quota_reply: { autoexpunge: Array<AutoexpungeInfo> } }; read_only: true };
-  "quota/autoexpunge-set": { request: { account?: Address | null; domain?: Domain | null; junk_days?: LimitSetting | null; trash_days?: LimitSetting | null }; reply: { quota_reply: { autoexpunge_set: { changed: boolean; setting: AutoexpungeInfo } } }; read_only: false };
   "mailbox-list": { request: { address: Address }; reply: { mailboxes: Array<MailboxInfo>; user: Address }; read_only: true };
   "mailbox-where": { request: { address: Address }; reply: AccountLocation; read_only: true };
-  "mailbox-special-use": { request: { address: Address; mailbox: string; special_use?: string | null }; reply: { done: boolean }; read_only: false };
-  "mailbox-share": { request: { mailbox: string; owner: Address; rights: string; with: ShareGrantee }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
+  "mailbox-share": { request: { mailbox: string; owner: Address; rights: string; with: ShareGrantee }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "mailbox-shares": { request: { mailbox?: string | null; owner: Address }; reply: { shares: Array<MailboxShare> }; read_only: true };
-  "delegation/send-as-add": { request: { address: Address; grantee: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "delegation/send-as-remove": { request: { address: Address; grantee: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "delegation/send-as-list": { request: { address?: Address | null }; reply: { delegation_reply: DelegationReply }; read_only: true };
-  "delegation/share": { request: { grantee: Address; owner: Address; read_only?: boolean }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "delegation/unshare": { request: { grantee: Address; owner: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "delegation/shares": { request: { address?: Address | null }; reply: { delegation_reply: DelegationReply }; read_only: true };
-  "delegation/team-add": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "delegation/team-remove": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
-  "sieve-show": { request: { address: Address }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: true };
-  "sieve-list": { request: { owner: ScriptOwner }; reply: { scripts: Array<SieveScriptInfo> }; read_only: true };
-  "sieve-get": { request: { name: string; owner: ScriptOwner }; reply: { script: string }; read_only: true };
-  "sieve-put": { request: { name: string; owner: ScriptOwner; script: string }; reply: { active: boolean; included_by: string | null; warnings: Array<string> }; read_only: false };
-  "sieve-activate": { request: { address: Address; name?: string | null }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
-  "sieve-remove": { request: { name: string; owner: ScriptOwner }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
-  "vacation-set": { request: { address: Address; vacation: VacationInfoInput }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
-  "vacation-off": { request: { address: Address }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
-  "forward-set": { request: { address: Address; keep_copy?: boolean; targets: Array<Address> }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
-  "account-sync/start": { request: { adopt?: AccountSyncSelection | null; dry_run?: boolean; force?: boolean }; reply: { account_sync_reply: { pending: { done: number; id: string; planned: number } } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: false };
-  "account-sync/poll": { request: { id: string }; reply: { account_sync_reply: { pending: { done: number; id: string; planned: number } } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: true };
-  "account-sync/status": { request: Record<string, never>; reply: { account_sync_reply: { status: AccountSyncStatus } }; read_only: true };
-  "account-sync/explain": { request: { login: string; password?: Secret | null }; reply: { account_sync_reply: { explanation: Array<AccountSyncStep> } }; read_only: true };
-  "account-sync/unlink": { request: { dry_run?: boolean; select: AccountSyncSelection }; reply: { account_sync_reply: { unlinked: AccountSyncReport } }; read_only: false };
-  "session-list": { request: { after?: string | null; domain?: Domain | null; node?: string | null; protocol?: SessionProtocol | null; user?: Address | null }; reply: SessionPage; read_only: true };
-  "session-show": { request: { id: string }; reply: SessionDetail; read_only: true };
-  "session-kill": { request: { id?: string | null; reason?: string | null; user?: Address | null }; reply: SessionsEnded; read_only: false };
-  "queue-list": { request: { after?: QueueCursor | null; filter?: QueueFilter; limit?: number | null }; reply: QueuePage; read_only: true };
-  "queue-show": { request: { id: QueuedMessageName }; reply: { queued_message: QueuedMessageInfo }; read_only: true };
-  "queue-find": { request: { log_id: string }; reply: { found_messages: Array<QueuedMessageName> }; read_only: true };
-  "queue-read": { request: { id: QueuedMessageName; piece: number }; reply: { ends: boolean; octets: string }; read_only: true };
-  "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName> }; reply: { changed_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
-  "queue-summary": { request: { limit?: number | null }; reply: QueueOverview; read_only: true };
-  "sending/limits": { request: { changes?: PerLimit_Nullable_LimitChange; owner: ScriptOwner }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } }; read_only: false };
-  "sending/limit-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; owners: Array<OwnerLimits> } }; read_only: true };
-  "sending/hold": { request: { address: Address; reason?: string }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
-  "sending/hold-show": { request: { address: Address }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: true };
-  "sending/hold-list": { request: Record<string, never>; reply: { sending_reply: { holds: Array<HoldInfo>; omitted: number } }; read_only: true };
-  "sending/release": { request: { address: Address }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
-  "sending/relay-set": { request: { host: Domain; login?: RelayLogin | null; port: number; sender: RelaySenderInput; tls?: RelayTlsPolicy | null }; reply: { sending_reply: { changed: boolean; relay: RelayInfo; warning?: string | null } }; read_only: false };
-  "sending/relay-remove": { request: { sender: RelaySenderInput }; reply: { sending_reply: { changed: boolean; relay: RelayInfo; warning?: string | null } }; read_only: false };
-  "sending/relay-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; relays: Array<RelayInfo> } }; read_only: true };
-  "rule/add": { request: { rule: NewRule }; reply: { rule_reply: { change: RuleChange; rule: RuleInfo; warning: string | null } }; read_only: false };
-  "rule/list": { request: { after?: string | null; scope?: RuleScopeInput }; reply: { rule_reply: { rules: Array<RuleInfo> } }; read_only: true };
-  "rule/remove": { request: { ids: Array<string> }; reply: { rule_reply: { removed: Array<RuleInfo> } }; read_only: false };
-  "rule/test": { request: { message: RuleTestMessage }; reply: { rule_reply: { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } }; read_only: true };
-  "rule/alias-senders": { request: { alias: Address; senders?: Array<string> }; reply: { rule_reply: { alias: Address; changed: boolean; senders: Array<string> } }; read_only: false };
-  "bayes-learn": { request: { label?: TrainingLabel | null; messages: Array<BayesTrainingMessage>; user?: Address | null }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
-  "bayes-learn-mailbox": { request: { after?: number | null; label?: TrainingLabel | null; mailbox: string; user: Address }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
-  "bayes-stats": { request: { user?: Address | null }; reply: BayesStatistics; read_only: true };
-  "bayes-score": { request: { tokens: string; user?: Address | null }; reply: BayesClassification; read_only: true };
-  "bayes-forget": { request: { user?: Address | null }; reply: { done: boolean }; read_only: false };
-  "report/catch-up": { request: { from?: number | null }; reply: { report_reply: { catch_up: { errors: Array<string>; next: number | null } } }; read_only: false };
-  "report/dmarc": { request: { selection: ReportSelection }; reply: { report_reply: { dmarc: DmarcSummary } }; read_only: true };
-  "report/tls": { request: { selection: ReportSelection }; reply: { report_reply: { tls: TlsSummary } }; read_only: true };
-  "report/import": { request: { content: string; name: string }; reply: { report_reply: { imported: Array<ImportedReport> } }; read_only: false };
-  "report/mailbox-add": { request: { address: Address }; reply: { report_reply: { mailboxes_changed: Array<Address> } }; read_only: false };
-  "report/mailbox-remove": { request: { address: Address }; reply: { report_reply: { mailboxes_changed: Array<Address> } }; read_only: false };
-  "report/mailbox-list": { request: Record<string, never>; reply: { report_reply: { mailboxes: Array<ReportMailbox> } }; read_only: true };
-  "trace/search": { request: { limit: number; query: string; since_ms?: number | null; until_ms?: number | null }; reply: { trace_reply: { trace: TraceResult } }; read_only: true };
-  "trace/retention": { request: { days?: number | null }; reply: { trace_reply: { retention: TraceRetention } }; read_only: false };
-  "trace/logins": { request: { address: Address }; reply: { trace_reply: { logins: AccountLoginsInfo } }; read_only: true };
-  "trace/audit": { request: { since_ms?: number | null; text?: string | null; until_ms?: number | null }; reply: { trace_reply: { audit: { entries: Array<AuditEntryInfo>; next_until_ms: number | null } } }; read_only: true };
-  "message/search": { request: { accounts?: Array<Address>; after?: MessageCursorInput | null; before?: Timestamp | null; domain?: Domain | null; from?: string | null; mailbox?: string | null; message_id?: string | null; since?: Timestamp | null; subject?: string | null; text?: string | null; to?: string | null }; reply: { message_reply: { found: MessagePage } }; read_only: true };
-  "message/export": { request: { accounts?: Array<Address>; after?: MessageCursorInput | null; before?: Timestamp | null; domain?: Domain | null; from?: string | null; mailbox?: string | null; message_id?: string | null; since?: Timestamp | null; subject?: string | null; text?: string | null; to?: string | null }; reply: { message_reply: { found: MessagePage } }; read_only: true };
-  "message/read": { request: { location: MailboxLocation; offset?: number; uid: Uid }; reply: { message_reply: { chunk: MessageChunk } }; read_only: true };
-  "message/remove": { request: { location: MailboxLocation; uids: UidSet }; reply: { message_reply: { removed: UidSet } }; read_only: false };
-  "journal/add": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
-  "journal/remove": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
-  "journal/list": { request: Record<string, never>; reply: { journal_reply: JournalReply }; read_only: true };
-  "backend-add": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
-  "backend-set": { request: { name: string; settings: BackendChange }; reply: { backend: BackendInfo }; read_only: false };
-  "backend-list": { request: Record<string, never>; reply: { backends: Array<BackendInfo> }; read_only: true };
-  "backend-show": { request: { name: string }; reply: { backend: BackendInfo }; read_only: true };
-  "backend-check": { request: { name: string; user?: Address | null }; reply: { backend_probes: Array<BackendProbe> }; read_only: true };
-  "backend-remove": { request: { name: string }; reply: { done: boolean }; read_only: false };
-  "domain-backend": { request: { backend?: string | null; domain: Domain }; reply: { done: boolean }; read_only: false };
-  "account-home": { request: { address: Address; backend?: string | null; force?: boolean; login?: string | null }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null } | { done: boolean; note: string }; read_only: false };
-  "migration-start": { request: { accounts: Array<MigrationAccount>; dry_run?: boolean; force?: boolean }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
-  "migration-change": { request: { action: MigrationAction; dry_run?: boolean; users: Array<Address> }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
-  "migration-list": { request: { users?: Array<Address> }; reply: { migrations: Array<MigrationInfo>; rate_bytes_per_second: number | null }; read_only: true };
-  "migration-rate": { request: { bytes_per_second?: number | null }; reply: { done: boolean }; read_only: false };
+  "mailbox-special-use": { request: { address: Address; mailbox: string; special_use?: string | null }; reply: { done: boolean }; read_only: false };
   "mailbox-move": { request: { dry_run?: boolean; to: AccountMoveTarget; users: Array<Address> }; reply: { asked: Array<AccountMoveRequest> }; read_only: false };
   "move-list": { request: { after?: number | null; pending?: boolean }; reply: { moves: Array<AccountMoveInfo>; paused: boolean; rate_bytes_per_second: number | null }; read_only: true };
   "move-show": { request: { ids: Array<number> }; reply: { moves: Array<AccountMoveInfo>; paused: boolean; rate_bytes_per_second: number | null }; read_only: true };
@@ -142,9 +54,13 @@ export interface Operations {
   "move-unpin": { request: { address: Address }; reply: { done: boolean }; read_only: false };
   "move-rate": { request: { bytes_per_second?: number | null }; reply: { done: boolean }; read_only: false };
   "rebalance": { request: { plan?: boolean }; reply: { moves: Array<AccountMoveRequest>; shards: Array<ShardLoad>; unreached: Array<UnreachedNode> }; read_only: false };
+  "migration-start": { request: { accounts: Array<MigrationAccount>; dry_run?: boolean; force?: boolean }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
+  "migration-change": { request: { action: MigrationAction; dry_run?: boolean; users: Array<Address> }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
+  "migration-list": { request: { users?: Array<Address> }; reply: { migrations: Array<MigrationInfo>; rate_bytes_per_second: number | null }; read_only: true };
+  "migration-rate": { request: { bytes_per_second?: number | null }; reply: { done: boolean }; read_only: false };
   "node-token": { request: { lifetime_seconds: number }; reply: { expires: string; token: Secret }; read_only: false };
   "node-list": { request: Record<string, never>; reply: { nodes: Array<ClusterNodeStatus> }; read_only: true };
-  "node-drain": { request: { draining: boolean; end_sessions_after_seconds?: number | null; keep_copies?: boolean; name: string }; reply: { done: boolean } | { done: boolean; note: string }; read_only: false };
+  "node-drain": { request: { draining: boolean; end_sessions_after_seconds?: number | null; keep_copies?: boolean; name: string }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
   "node-remove": { request: { name: string }; reply: { done: boolean }; read_only: false };
   "node-replace": { request: { force?: boolean; name: string }; reply: { done: boolean }; read_only: false };
   "cluster-rotate-ca": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
@@ -153,15 +69,90 @@ export interface Operations {
   "cluster-set": { request: { auto_rebalance_bytes_per_second?: number | null; copies?: number | null; heal_after_ms?: number | null; preferred_zone?: string | null; shards?: number | null }; reply: { done: boolean }; read_only: false };
   "cluster-verify": { request: Record<string, never>; reply: { equal: boolean; shards: Array<ShardVerification> }; read_only: true };
   "cluster-scrub": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
-  "erase-deleted": { request: { no_wait?: boolean }; reply: { erasure: ErasureReport }; read_only: false };
+  "bayes-learn": { request: { label?: TrainingLabel | null; messages: Array<BayesTrainingMessage>; user?: Address | null }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
+  "bayes-learn-mailbox": { request: { after?: number | null; label?: TrainingLabel | null; mailbox: string; user: Address }; reply: { learnt: number; next: number | null; read: number }; read_only: false };
+  "bayes-stats": { request: { user?: Address | null }; reply: BayesStatistics; read_only: true };
+  "bayes-score": { request: { tokens: string; user?: Address | null }; reply: BayesClassification; read_only: true };
+  "bayes-forget": { request: { user?: Address | null }; reply: { done: boolean }; read_only: false };
+  "session-list": { request: { after?: string | null; domain?: Domain | null; node?: string | null; protocol?: SessionProtocol | null; user?: Address | null }; reply: SessionPage; read_only: true };
+  "session-show": { request: { id: string }; reply: SessionDetail; read_only: true };
+  "session-kill": { request: { id?: string | null; reason?: string | null; user?: Address | null }; reply: SessionsEnded; read_only: false };
+  "queue-list": { request: { after?: QueueCursor | null; filter?: QueueFilter; limit?: number | null }; reply: QueuePage; read_only: true };
+  "queue-show": { request: { id: QueuedMessageName }; reply: { queued_message: QueuedMessageInfo }; read_only: true };
+  "queue-find": { request: { log_id: string }; reply: { found_messages: Array<QueuedMessageName> }; read_only: true };
+  "queue-read": { request: { id: QueuedMessageName; piece: number }; reply: { ends: boolean; octets: string }; read_only: true };
+  "queue-change": { request: { change: QueueAction; jobs: Array<QueuedJobName> }; reply: { changed_jobs: number; reported_jobs: number; under_way_jobs: number; unreached: Array<UnreachedShard> }; read_only: false };
+  "queue-summary": { request: { limit?: number | null }; reply: QueueOverview; read_only: true };
+  "doctor": { request: { domain?: Domain | null; try_out?: Domain | null }; reply: { findings: Array<Finding> }; read_only: true };
   "backup-create": { request: { destination?: BackupDestination | null; init?: boolean }; reply: { backup_run: BackupRun }; read_only: false };
   "backup-run": { request: { id: string }; reply: { backup_run: BackupRun }; read_only: true };
   "backup-prune": { request: { destination?: BackupDestination | null; dry_run?: boolean }; reply: { backup_pruned: BackupPruned }; read_only: false };
   "restore": { request: { step: RestoreStep; user: Address }; reply: { restored: RestoreReply }; read_only: false };
-  "folder-restore/snapshots": { request: Record<string, never>; reply: { folder_restore_reply: { snapshots: Array<RecoveryPoint> } }; read_only: true };
-  "folder-restore/preview": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
-  "folder-restore/start": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
-  "folder-restore/progress": { request: { id: string }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: true };
+  "status": { request: Record<string, never>; reply: ServerStatus; read_only: true };
+  "health": { request: Record<string, never>; reply: { health: ServerHealth }; read_only: true };
+  "overview": { request: Record<string, never>; reply: { overview: Overview }; read_only: true };
+  "metric-history": { request: { range?: HistoryRange }; reply: { metric_history: MetricHistory }; read_only: true };
+  "certificate-renew": { request: { name?: Domain | null; new_key?: boolean }; reply: { done: boolean; note: string }; read_only: false };
+  "reload": { request: Record<string, never>; reply: ReloadResult; read_only: false };
+  "erase-deleted": { request: { no_wait?: boolean }; reply: { erasure: ErasureReport }; read_only: false };
+  "clear-errors": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
+  "stop": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
+  "sieve-show": { request: { address: Address }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: true };
+  "sieve-list": { request: { owner: ScriptOwner }; reply: { scripts: Array<SieveScriptInfo> }; read_only: true };
+  "sieve-get": { request: { name: string; owner: ScriptOwner }; reply: { script: string }; read_only: true };
+  "sieve-put": { request: { name: string; owner: ScriptOwner; script: string }; reply: { active: boolean; included_by: string | null; warnings: Array<string> }; read_only: false };
+  "sieve-activate": { request: { address: Address; name?: string | null }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
+  "sieve-remove": { request: { name: string; owner: ScriptOwner }; reply: { done: boolean; note: string } | { done: boolean }; read_only: false };
+  "vacation-set": { request: { address: Address; vacation: VacationInfoInput }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
+  "vacation-off": { request: { address: Address }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
+  "forward-set": { request: { address: Address; keep_copy?: boolean; targets: Array<Address> }; reply: { changed: boolean; sieve: AccountSieveInfo }; read_only: false };
+  "delegation/send-as-add": { request: { address: Address; grantee: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "delegation/send-as-remove": { request: { address: Address; grantee: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "delegation/send-as-list": { request: { address?: Address | null }; reply: { delegation_reply: DelegationReply }; read_only: true };
+  "delegation/share": { request: { grantee: Address; owner: Address; read_only?: boolean }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "delegation/unshare": { request: { grantee: Address; owner: Address }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "delegation/shares": { request: { address?: Address | null }; reply: { delegation_reply: DelegationReply }; read_only: true };
+  "delegation/team-add": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "delegation/team-remove": { request: { address: Address; members: Array<Address> }; reply: { delegation_reply: DelegationReply }; read_only: false };
+  "lifecycle/domain-alias-add": { request: { alias: Domain; domain: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
+  "lifecycle/domain-alias-remove": { request: { alias: Domain }; reply: { lifecycle_reply: { domain_alias: DomainAliasChange } }; read_only: false };
+  "lifecycle/domain-rename-plan": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename_plan: DomainRenamePlan } }; read_only: true };
+  "lifecycle/domain-rename": { request: { from: Domain; to: Domain }; reply: { lifecycle_reply: { domain_rename: DomainRenameProgress } }; read_only: false };
+  "lifecycle/account-rename": { request: { from: Address; keep_old_address?: boolean; to: Address }; reply: { account: AccountInfo; sieve?: AccountSieveInfo | null; usage: AccountUsage | null }; read_only: false };
+  "lifecycle/account-offboard": { request: { address: Address; auto_reply?: string | null; dry_run?: boolean; forward_to?: Array<Address>; hand_over_to?: Address | null }; reply: { lifecycle_reply: { offboarding: Offboarding } }; read_only: false };
+  "lifecycle/address-settings": { request: { addresses: Array<Address>; forwardings?: boolean }; reply: { lifecycle_reply: { settings: DependentSettings } }; read_only: true };
+  "lifecycle/domain-settings": { request: { domain: Domain }; reply: { lifecycle_reply: { settings: DependentSettings } }; read_only: true };
+  "report/catch-up": { request: { from?: number | null }; reply: { report_reply: { catch_up: ReportReplyCatchUp } }; read_only: false };
+  "report/dmarc": { request: { selection: ReportSelection }; reply: { report_reply: { dmarc: DmarcSummary } }; read_only: true };
+  "report/tls": { request: { selection: ReportSelection }; reply: { report_reply: { tls: TlsSummary } }; read_only: true };
+  "report/import": { request: { content: string; name: string }; reply: { report_reply: { imported: Array<ImportedReport> } }; read_only: false };
+  "report/mailbox-add": { request: { address: Address }; reply: { report_reply: { mailboxes_changed: Array<Address> } }; read_only: false };
+  "report/mailbox-remove": { request: { address: Address }; reply: { report_reply: { mailboxes_changed: Array<Address> } }; read_only: false };
+  "report/mailbox-list": { request: Record<string, never>; reply: { report_reply: { mailboxes: Array<ReportMailbox> } }; read_only: true };
+  "dkim-rotation/start": { request: { domain: Domain; every_seconds?: number | null; now?: boolean }; reply: { dkim_rotation: DkimRotationReply }; read_only: false };
+  "dkim-rotation/off": { request: { domain: Domain }; reply: { dkim_rotation: DkimRotationReply }; read_only: false };
+  "quota/default-list": { request: { domain?: Domain | null }; reply: { quota_reply: { defaults: Array<DefaultQuotaInfo> } }; read_only: true };
+  "quota/default-set": { request: { bytes?: LimitSetting | null; domain?: Domain | null; messages?: LimitSetting | null }; reply: { quota_reply: { default_set: QuotaReplyDefaultSet } }; read_only: false };
+  "quota/usage": { request: { after?: Address | null; domain?: Domain | null; limit?: number | null; prefix?: string | null }; reply: { quota_reply: { usage: QuotaReplyUsage } }; read_only: true };
+  "quota/apply": { request: { after?: Address | null; domain?: Domain | null }; reply: { quota_reply: { usage: QuotaReplyUsage } }; read_only: false };
+  "quota/autoexpunge-list": { request: Record<string, never>; reply: { quota_reply: { autoexpunge: Array<AutoexpungeInfo> } }; read_only: true };
+  "quota/autoexpunge-set": { request: { account?: Address | null; domain?: Domain | null; junk_days?: LimitSetting | null; trash_days?: LimitSetting | null }; reply: { quota_reply: { autoexpunge_set: QuotaReplyAutoexpungeSet } }; read_only: false };
+  "sending/limits": { request: { changes?: PerLimit_Nullable_LimitChange; owner: ScriptOwner }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; limits: PerLimit_LimitInfo; owner: ScriptOwner } }; read_only: false };
+  "sending/limit-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; owners: Array<OwnerLimits> } }; read_only: true };
+  "sending/hold": { request: { address: Address; reason?: string }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
+  "sending/hold-show": { request: { address: Address }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: true };
+  "sending/hold-list": { request: Record<string, never>; reply: { sending_reply: { holds: Array<HoldInfo>; omitted: number } }; read_only: true };
+  "sending/release": { request: { address: Address }; reply: { sending_reply: { changed: boolean; hold: HoldInfo | null; user: Address } }; read_only: false };
+  "sending/relay-set": { request: { host: Domain; login?: RelayLogin | null; port: number; sender: RelaySenderInput; tls?: RelayTlsPolicy | null }; reply: { sending_reply: { changed: boolean; relay: RelayInfo; warning?: string | null } }; read_only: false };
+  "sending/relay-remove": { request: { sender: RelaySenderInput }; reply: { sending_reply: { changed: boolean; relay: RelayInfo; warning?: string | null } }; read_only: false };
+  "sending/relay-list": { request: Record<string, never>; reply: { sending_reply: { omitted: number; relays: Array<RelayInfo> } }; read_only: true };
+  "trace/search": { request: { limit: number; query: string; since_ms?: number | null; until_ms?: number | null }; reply: { trace_reply: { trace: TraceResult } }; read_only: true };
+  "trace/retention": { request: { days?: number | null }; reply: { trace_reply: { retention: TraceRetention } }; read_only: false };
+  "trace/logins": { request: { address: Address }; reply: { trace_reply: { logins: AccountLoginsInfo } }; read_only: true };
+  "trace/audit": { request: { since_ms?: number | null; text?: string | null; until_ms?: number | null }; reply: { trace_reply: { audit: TraceReplyAudit } }; read_only: true };
+  "journal/add": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
+  "journal/remove": { request: { account?: Address | null; domain?: Domain | null; to: Address }; reply: { journal_reply: JournalReply }; read_only: false };
+  "journal/list": { request: Record<string, never>; reply: { journal_reply: JournalReply }; read_only: true };
   "administrator/list": { request: Record<string, never>; reply: { administrator_reply: AdministratorReply }; read_only: true };
   "administrator/set": { request: { address: Address; grant: RoleGrantInput }; reply: { administrator_reply: AdministratorReply }; read_only: false };
   "administrator/remove": { request: { address: Address }; reply: { administrator_reply: AdministratorReply }; read_only: false };
@@ -169,44 +160,50 @@ export interface Operations {
   "administrator/token-add": { request: { grant: RoleGrantInput; lifetime_seconds?: number | null; name: string }; reply: { administrator_reply: AdministratorReply }; read_only: false };
   "administrator/token-list": { request: Record<string, never>; reply: { administrator_reply: AdministratorReply }; read_only: true };
   "administrator/token-remove": { request: { name: string }; reply: { administrator_reply: AdministratorReply }; read_only: false };
-  "status": { request: Record<string, never>; reply: ServerStatus; read_only: true };
-  "health": { request: Record<string, never>; reply: { health: ServerHealth }; read_only: true };
-  "overview": { request: Record<string, never>; reply: { overview: Overview }; read_only: true };
-  "metric-history": { request: { range?: HistoryRange }; reply: { metric_history: MetricHistory }; read_only: true };
-  "doctor": { request: { domain?: Domain | null; try_out?: Domain | null }; reply: { findings: Array<Finding> }; read_only: true };
-  "certificate-renew": { request: { name?: Domain | null; new_key?: boolean }; reply: { done: boolean; note: string }; read_only: false };
-  "reload": { request: Record<string, never>; reply: ReloadResult; read_only: false };
-  "clear-errors": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
-  "stop": { request: Record<string, never>; reply: { done: boolean }; read_only: false };
+  "message/search": { request: { accounts?: Array<Address>; after?: MessageCursorInput | null; before?: Timestamp | null; domain?: Domain | null; from?: string | null; mailbox?: string | null; message_id?: string | null; since?: Timestamp | null; subject?: string | null; text?: string | null; to?: string | null }; reply: { message_reply: { found: MessagePage } }; read_only: true };
+  "message/export": { request: { accounts?: Array<Address>; after?: MessageCursorInput | null; before?: Timestamp | null; domain?: Domain | null; from?: string | null; mailbox?: string | null; message_id?: string | null; since?: Timestamp | null; subject?: string | null; text?: string | null; to?: string | null }; reply: { message_reply: { found: MessagePage } }; read_only: true };
+  "message/read": { request: { location: MailboxLocation; offset?: number; uid: Uid }; reply: { message_reply: { chunk: MessageChunk } }; read_only: true };
+  "message/remove": { request: { location: MailboxLocation; uids: UidSet }; reply: { message_reply: { removed: UidSet } }; read_only: false };
+  "folder-restore/snapshots": { request: Record<string, never>; reply: { folder_restore_reply: { snapshots: Array<RecoveryPoint> } }; read_only: true };
+  "folder-restore/preview": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
+  "folder-restore/start": { request: { key: Secret; selection: FolderSelectionInput }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: false };
+  "folder-restore/progress": { request: { id: string }; reply: { folder_restore_reply: { job: FolderRestoreJob } }; read_only: true };
+  "rule/add": { request: { rule: NewRule }; reply: { rule_reply: { change: RuleChange; rule: RuleInfo; warning: string | null } }; read_only: false };
+  "rule/list": { request: { after?: string | null; scope?: RuleScopeInput }; reply: { rule_reply: { rules: Array<RuleInfo> } }; read_only: true };
+  "rule/remove": { request: { ids: Array<string> }; reply: { rule_reply: { removed: Array<RuleInfo> } }; read_only: false };
+  "rule/test": { request: { message: RuleTestMessage }; reply: { rule_reply: { alias_refusal: string | null; destinations: Array<RuleTestDestination>; omitted: number; rejected_at_rcpt: boolean } }; read_only: true };
+  "rule/alias-senders": { request: { alias: Address; senders?: Array<string> }; reply: { rule_reply: { alias: Address; changed: boolean; senders: Array<string> } }; read_only: false };
+  "account-sync/start": { request: { adopt?: AccountSyncSelection | null; dry_run?: boolean; force?: boolean }; reply: { account_sync_reply: { pending: AccountSyncReplyPending } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: false };
+  "account-sync/poll": { request: { id: string }; reply: { account_sync_reply: { pending: AccountSyncReplyPending } } | { account_sync_reply: { run: AccountSyncRun } }; read_only: true };
+  "account-sync/status": { request: Record<string, never>; reply: { account_sync_reply: { status: AccountSyncStatus } }; read_only: true };
+  "account-sync/explain": { request: { login: string; password?: Secret | null }; reply: { account_sync_reply: { explanation: Array<AccountSyncStep> } }; read_only: true };
+  "account-sync/unlink": { request: { dry_run?: boolean; select: AccountSyncSelection }; reply: { account_sync_reply: { unlinked: AccountSyncReport } }; read_only: false };
 }
 
 export const READ_OPERATIONS: readonly string[] = [
   "domain-list",
+  "backend-list",
+  "backend-show",
+  "backend-check",
   "domain-dns",
   "domain-dns-check",
-  "lifecycle/domain-rename-plan",
-  "lifecycle/domain-settings",
   "dkim-list",
   "account-list",
   "account-show",
-  "lifecycle/address-settings",
   "password-list",
   "app-password-list",
   "alias-list",
-  "quota/default-list",
-  "quota/usage",
-  "quota/autoexpunge-list",
   "mailbox-list",
   "mailbox-where",
   "mailbox-shares",
-  "delegation/send-as-list",
-  "delegation/shares",
-  "sieve-show",
-  "sieve-list",
-  "sieve-get",
-  "account-sync/poll",
-  "account-sync/status",
-  "account-sync/explain",
+  "move-list",
+  "move-show",
+  "move-pins",
+  "migration-list",
+  "node-list",
+  "cluster-verify",
+  "bayes-stats",
+  "bayes-score",
   "session-list",
   "session-show",
   "queue-list",
@@ -214,43 +211,46 @@ export const READ_OPERATIONS: readonly string[] = [
   "queue-find",
   "queue-read",
   "queue-summary",
-  "sending/limit-list",
-  "sending/hold-show",
-  "sending/hold-list",
-  "sending/relay-list",
-  "rule/list",
-  "rule/test",
-  "bayes-stats",
-  "bayes-score",
-  "report/dmarc",
-  "report/tls",
-  "report/mailbox-list",
-  "trace/search",
-  "trace/logins",
-  "trace/audit",
-  "message/search",
-  "message/export",
-  "message/read",
-  "journal/list",
-  "backend-list",
-  "backend-show",
-  "backend-check",
-  "migration-list",
-  "move-list",
-  "move-show",
-  "move-pins",
-  "node-list",
-  "cluster-verify",
+  "doctor",
   "backup-run",
-  "folder-restore/snapshots",
-  "folder-restore/progress",
-  "administrator/list",
-  "administrator/token-list",
   "status",
   "health",
   "overview",
   "metric-history",
-  "doctor",
+  "sieve-show",
+  "sieve-list",
+  "sieve-get",
+  "delegation/send-as-list",
+  "delegation/shares",
+  "lifecycle/domain-rename-plan",
+  "lifecycle/address-settings",
+  "lifecycle/domain-settings",
+  "report/dmarc",
+  "report/tls",
+  "report/mailbox-list",
+  "quota/default-list",
+  "quota/usage",
+  "quota/autoexpunge-list",
+  "sending/limit-list",
+  "sending/hold-show",
+  "sending/hold-list",
+  "sending/relay-list",
+  "trace/search",
+  "trace/logins",
+  "trace/audit",
+  "journal/list",
+  "administrator/list",
+  "administrator/token-list",
+  "message/search",
+  "message/export",
+  "message/read",
+  "folder-restore/snapshots",
+  "folder-restore/progress",
+  "rule/list",
+  "rule/test",
+  "account-sync/poll",
+  "account-sync/status",
+  "account-sync/explain",
 ];
 
 export type AccountHomeInfo = { backend: string; login: string | null; switching: boolean };
@@ -267,7 +267,8 @@ export type AccountSieveInfo = { forwarding: ForwardingInfo; forwarding_problems
 export type AccountSyncChange = { detail: string; kind: string; subject: Address };
 export type AccountSyncOutcome = "completed" | "stopped" | "failed";
 export type AccountSyncProblem = { subject: string; text: string };
-export type AccountSyncReply = { pending: { done: number; id: string; planned: number } } | { run: AccountSyncRun } | { status: AccountSyncStatus } | { explanation: Array<AccountSyncStep> } | { unlinked: AccountSyncReport };
+export type AccountSyncReply = { pending: AccountSyncReplyPending } | { run: AccountSyncRun } | { status: AccountSyncStatus } | { explanation: Array<AccountSyncStep> } | { unlinked: AccountSyncReport };
+export type AccountSyncReplyPending = { done: number; id: string; planned: number };
 export type AccountSyncReport = { changes: Array<AccountSyncChange>; counts: Record<string, number>; error: string | null; groups: number; outcome: AccountSyncOutcome; problem_count: number; problems: Array<AccountSyncProblem>; server: string; skipped: number; users: number };
 export type AccountSyncRun = { changes: Array<AccountSyncChange>; counts: Record<string, number>; dry_run: boolean; error: string | null; finished: string; groups: number; id: string; node: string; outcome: AccountSyncOutcome; problem_count: number; problems: Array<AccountSyncProblem>; server: string; skipped: number; started: string; users: number };
 export type AccountSyncSelection = "all" | { only: Array<Address> };
@@ -289,7 +290,10 @@ export type BackendChange = { ca?: string | null; client_address?: ClientAddress
 export type BackendDeliveryTarget = { lmtp: BackendServer } | { smtp: BackendServer } | { "backup-mx": Domain };
 export type BackendDeliveryTargetInput = { lmtp: BackendServerInput } | { smtp: BackendServerInput } | { "backup-mx": Domain };
 export type BackendInfo = { accounts: number; client_address: ClientAddressMethod; credentials: string | null; delivery: BackendDeliveryTarget | null; domains: number; imap: BackendServer | null; login_format: string; managesieve: BackendServer | null; name: string; own_ca: boolean; pop3: BackendServer | null; tls_name: string | null; verify_recipients: boolean };
-export type BackendLogin = { master: { format: string; password: Secret; user: string } } | { microsoft: { client_id: string; client_secret: Secret; token_url: string } } | { google: { client_email: string; private_key: Secret; token_url: string } };
+export type BackendLogin = { master: BackendLoginMaster } | { microsoft: BackendLoginMicrosoft } | { google: BackendLoginGoogle };
+export type BackendLoginGoogle = { client_email: string; private_key: Secret; token_url: string };
+export type BackendLoginMaster = { format: string; password: Secret; user: string };
+export type BackendLoginMicrosoft = { client_id: string; client_secret: Secret; token_url: string };
 export type BackendProbe = { address: string; error: string | null; service: string };
 export type BackendSecurity = "tls" | "starttls" | "plaintext";
 export type BackendServer = { host: string; port: number; security: BackendSecurity };
@@ -351,6 +355,7 @@ export type FolderRestoreState = { running: string } | { finished: FolderRestore
 export type FolderSelection = { account: Address; at: Timestamp; folder: string | null; into_folder: string | null };
 export type FolderSelectionInput = { account: Address; at: Timestamp; folder?: string | null; into_folder?: string | null };
 export type ForwardingInfo = { keep_copy: boolean; targets: Array<Address> };
+export type ForwardingInfoInput = { keep_copy: boolean; targets: Array<Address> };
 export type FoundMessage = { account: Address; account_id: AccountId; bytes: number; date: string; from: string; mailbox: string; mailbox_id: MailboxId; message_id: string | null; read: boolean; subject: string; uid: Uid; uid_validity: UidValidity };
 export type Grant = { address: Address; grantee: Address; is_group: boolean; permission: GrantPermission };
 export type GrantPermission = "send-as" | "read" | "full";
@@ -385,7 +390,10 @@ export type MessageTrace = { events: Array<TraceEventInfo>; log_id: string };
 export type MetricHistory = { incomplete: Array<string>; points: Array<MetricPoint>; step_seconds: number };
 export type MetricPoint = { accept_latency_us: number | null; bounced: number | null; deferred: number | null; disk_free_bytes: number | null; nodes: number; queued: number | null; received: number | null; rejected: number | null; sent: number | null; spam: number | null; time: string };
 export type MigrationAccount = { login?: string | null; password?: Secret | null; user: Address };
-export type MigrationAction = { cutover: { force?: boolean; rollback_seconds: number } } | { rollback: { force?: boolean } } | "cancel" | { finish: { force?: boolean } };
+export type MigrationAction = "cancel" | { cutover: MigrationActionCutover } | { rollback: MigrationActionRollback } | { finish: MigrationActionFinish };
+export type MigrationActionCutover = { force?: boolean; rollback_seconds: number };
+export type MigrationActionFinish = { force?: boolean };
+export type MigrationActionRollback = { force?: boolean };
 export type MigrationInfo = { aborted: string | null; backend: string; bytes: number; error: string | null; failed: number; failures: Array<string>; messages: number; messages_total: number; needs_attention: boolean; notes: Array<string>; pause_ms: number | null; pending: boolean; rollback_until: string | null; seconds_left: number | null; started: string; state: MigrationState; synced: string | null; user: Address };
 export type MigrationOutcome = { error: string | null; preview?: MigrationPreview | null; skipped: boolean; user: Address };
 export type MigrationPreview = { bytes: number; failures: Array<string>; folders: number; messages: number; notes: Array<string> };
@@ -418,7 +426,10 @@ export type QueuedJobName = string;
 export type QueuedMessageInfo = { age_ms: number; bytes: number; envid: string | null; expires: string; id: QueuedMessageName; jobs: Array<QueuedJobInfo>; log_id: string; needs: Array<string>; origin: string; received: string; sender: Address | null; user: string | null };
 export type QueuedMessageName = string;
 export type QueuedRecipientInfo = { address: Address; last: string | null };
-export type QuotaReply = { defaults: Array<DefaultQuotaInfo> } | { default_set: { changed: boolean; default: DefaultQuotaInfo } } | { usage: { accounts: Array<AccountWithUsage>; next: Address | null } } | { autoexpunge: Array<AutoexpungeInfo> } | { autoexpunge_set: { changed: boolean; setting: AutoexpungeInfo } };
+export type QuotaReply = { defaults: Array<DefaultQuotaInfo> } | { default_set: QuotaReplyDefaultSet } | { usage: QuotaReplyUsage } | { autoexpunge: Array<AutoexpungeInfo> } | { autoexpunge_set: QuotaReplyAutoexpungeSet };
+export type QuotaReplyAutoexpungeSet = { changed: boolean; setting: AutoexpungeInfo };
+export type QuotaReplyDefaultSet = { changed: boolean; default: DefaultQuotaInfo };
+export type QuotaReplyUsage = { accounts: Array<AccountWithUsage>; next: Address | null };
 export type QuotaSource = "account" | "domain" | "site";
 export type RaftGroupStatus = { changing: boolean; last_index: number; leader: string | null; learners: Array<string>; shard: number; term: number; voters: Array<string> };
 export type RecoveryPoint = { at: Timestamp; id: string };
@@ -433,11 +444,16 @@ export type ReplicaDamage = { cause: string; messages: Array<DamagedMessage>; ob
 export type ReplicaDigest = { applied_index: number | null; digest: string | null; error: string | null; node: string };
 export type ReportDescription = { begin: string; domain: Domain; failed: number; kind: string; reporter: string; total: number };
 export type ReportMailbox = { account: Address; added: boolean; postmaster_of: Array<Domain> };
-export type ReportReply = { catch_up: { errors: Array<string>; next: number | null } } | { dmarc: DmarcSummary } | { tls: TlsSummary } | { imported: Array<ImportedReport> } | { mailboxes: Array<ReportMailbox> } | { mailboxes_changed: Array<Address> };
+export type ReportReply = { catch_up: ReportReplyCatchUp } | { dmarc: DmarcSummary } | { tls: TlsSummary } | { imported: Array<ImportedReport> } | { mailboxes: Array<ReportMailbox> } | { mailboxes_changed: Array<Address> };
+export type ReportReplyCatchUp = { errors: Array<string>; next: number | null };
 export type ReportSelection = { domain?: Domain | null; limit: number; since: number };
 export type RestoreBatch = { mailbox: string; uids: Array<number>; user: Address };
-export type RestoreReply = { messages: Array<StoredMessageInfo> } | { mailbox: { keeps_uids: boolean; uid_validity: number } } | { added: { uids: string } } | "done" | { "restored-as": { id: string | null } } | { policy: PolicyState } | { cards: { changed: number; missing: number; without_space: number } };
-export type RestoreStep = { after?: number | null; mailbox: string; step: "list" } | { enabled: boolean; passwords: Array<RestoredPassword>; quota_bytes?: number | null; quota_messages?: number | null; second_factor?: RestoredSecondFactor | null; step: "account" } | { highest_modseq: number; mailbox: string; special_use?: string | null; step: "begin"; uid_validity: number } | { mailbox: string; rename_to?: string | null; step: "end"; subscribed?: boolean; uid_next: number } | { mailbox: string; step: "discard" } | { origin: string; step: "mark-restored" } | { origin: string; step: "find-restored" } | { name: string; script: string; step: "script" } | { forwarding: ForwardingInfo; step: "forwarding" } | { step: "uidls"; uidls: Array<RestoredUidl> } | { add: boolean; policy: RestoredPolicy; step: "policy" } | { add: boolean; cards: Array<RestoredCard>; step: "cards" };
+export type RestoreReply = "done" | { messages: Array<StoredMessageInfo> } | { mailbox: RestoreReplyMailbox } | { added: RestoreReplyAdded } | { "restored-as": RestoreReplyRestoredAs } | { policy: PolicyState } | { cards: RestoreReplyCards };
+export type RestoreReplyAdded = { uids: string };
+export type RestoreReplyCards = { changed: number; missing: number; without_space: number };
+export type RestoreReplyMailbox = { keeps_uids: boolean; uid_validity: number };
+export type RestoreReplyRestoredAs = { id: string | null };
+export type RestoreStep = { after?: number | null; mailbox: string; step: "list" } | { enabled: boolean; passwords: Array<RestoredPassword>; quota_bytes?: number | null; quota_messages?: number | null; second_factor?: RestoredSecondFactor | null; step: "account" } | { highest_modseq: number; mailbox: string; special_use?: string | null; step: "begin"; uid_validity: number } | { mailbox: string; rename_to?: string | null; step: "end"; subscribed?: boolean; uid_next: number } | { mailbox: string; step: "discard" } | { origin: string; step: "mark-restored" } | { origin: string; step: "find-restored" } | { name: string; script: string; step: "script" } | { forwarding: ForwardingInfoInput; step: "forwarding" } | { step: "uidls"; uidls: Array<RestoredUidl> } | { add: boolean; policy: RestoredPolicy; step: "policy" } | { add: boolean; cards: Array<RestoredCard>; step: "cards" };
 export type RestoredCard = { content: string; key: number };
 export type RestoredFolder = { messages: number; moved: number; name: string; restored: number };
 export type RestoredPassword = { name: string; scopes: Array<PasswordScope>; verifier: Secret };
@@ -491,7 +507,8 @@ export type TlsSessions = { domain: Domain; failed: number; mx: string | null; p
 export type TlsSummary = { failed: number; failures: Array<TlsFailure>; omitted_rows: number; reports: number; sessions: Array<TlsSessions>; since: string; successful: number; unreadable: Array<UnreadableReportInfo>; unreadable_count: number };
 export type TraceClientInfo = { helo: string | null; ip: string | null; service: string; tls: string | null; user: string | null };
 export type TraceEventInfo = { at: string; author: string | null; bytes: number | null; client: TraceClientInfo | null; log_id: string; message_id: string | null; node: string; queue_id: string | null; sender: string | null; steps: Array<TraceStepInfo>; subject: string | null };
-export type TraceReply = { trace: TraceResult } | { retention: TraceRetention } | { logins: AccountLoginsInfo } | { audit: { entries: Array<AuditEntryInfo>; next_until_ms: number | null } };
+export type TraceReply = { trace: TraceResult } | { retention: TraceRetention } | { logins: AccountLoginsInfo } | { audit: TraceReplyAudit };
+export type TraceReplyAudit = { entries: Array<AuditEntryInfo>; next_until_ms: number | null };
 export type TraceResult = { dropped_events: number; dropped_refusals: number; incomplete: boolean; messages: Array<MessageTrace>; more: boolean; retention_days: number };
 export type TraceRetention = { changed: boolean; retention_days: number };
 export type TraceStepInfo = { recipient: string | null; step: string; text: string };

@@ -1,10 +1,12 @@
 //! Client sessions.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Protocol of a session, with or without TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum SessionProtocol {
     /// IMAP
@@ -21,8 +23,7 @@ pub enum SessionProtocol {
 }
 
 /// A page of sessions, ordered by node, then oldest first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionPage {
     pub sessions: Vec<SessionInfo>,
     /// Unreachable nodes, whose sessions are missing.
@@ -40,8 +41,7 @@ pub struct SessionPage {
 }
 
 /// A browser that is logged in, whether or not it is connected.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BrowserSessionInfo {
     /// `browser-` followed by the account number and the session ID.
     pub id: String,
@@ -57,16 +57,14 @@ pub struct BrowserSessionInfo {
 }
 
 /// A node that did not respond.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnreachedNode {
     pub node: String,
     pub why: String,
 }
 
 /// An IMAP, POP3, ManageSieve, SMTP or LMTP session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionInfo {
     /// Node name and the session's ID in that node's log, such as `mail1-5kx0c2m9rt`.
     pub id: String,
@@ -104,8 +102,7 @@ pub struct SessionInfo {
 }
 
 /// A session and its recent stalls.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionDetail {
     pub session: SessionInfo,
     /// Most recent stalls, oldest first.
@@ -113,8 +110,7 @@ pub struct SessionDetail {
 }
 
 /// A period during which a command was stalled by a failover or an account move.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionStall {
     /// Time at which the command resumed or failed (RFC 3339).
     pub at: String,
@@ -134,8 +130,7 @@ pub struct SessionStall {
 }
 
 /// Sessions that were asked to close. They end within a few seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionsEnded {
     /// Number of sessions.
     pub ended: u64,

@@ -1,0 +1,63 @@
+//! Typed calls for the steps of a restore that have a result.
+
+use mailrook_types::{Address, ReplyDecoder, calls};
+
+use crate::{
+    AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredCard, RestoredPolicy,
+    StoredMessageInfo,
+};
+
+/// Decoder for the reply of [`AdminClient::restore`](crate::AdminClient::restore): the new UIDs.
+pub const ADDED: ReplyDecoder<AdminReply, String> =
+    ReplyDecoder::new("restore-messages", |reply| match reply {
+        AdminReply::Restored {
+            restored: RestoreReply::Added { uids },
+        } => Some(uids),
+        _ => None,
+    });
+
+calls! {
+    AdminRequest => AdminReply;
+
+    /// Lists a page of the messages in a mailbox.
+    pub fn list(user: Address, mailbox: String, after: Option<u32>) -> Vec<StoredMessageInfo> {
+        AdminRequest::Restore { user, step: RestoreStep::List { mailbox, after } };
+        AdminReply::Restored { restored: RestoreReply::Messages(messages) } => messages,
+    }
+
+    /// Starts restoring a mailbox. Returns its UIDVALIDITY, and true if it keeps its UIDs.
+    pub fn begin(
+        user: Address,
+        mailbox: String,
+        special_use: Option<String>,
+        uid_validity: u32,
+        highest_modseq: u64,
+    ) -> (u32, bool) {
+        AdminRequest::Restore {
+            user,
+            step: RestoreStep::Begin { mailbox, special_use, uid_validity, highest_modseq },
+        };
+        AdminReply::Restored { restored: RestoreReply::Mailbox { uid_validity, keeps_uids } } =>
+            (uid_validity, keeps_uids),
+    }
+
+    /// Returns the id of the account that was restored from `origin`, if any.
+    pub fn find_restored(user: Address, origin: String) -> Option<String> {
+        AdminRequest::Restore { user, step: RestoreStep::FindRestored { origin } };
+        AdminReply::Restored { restored: RestoreReply::RestoredAs { id } } => id,
+    }
+
+    /// Compares a policy record with the stored one and, with `add`, restores it.
+    pub fn policy(user: Address, policy: Box<RestoredPolicy>, add: bool) -> PolicyState {
+        AdminRequest::Restore { user, step: RestoreStep::Policy { policy, add } };
+        AdminReply::Restored { restored: RestoreReply::Policy(state) } => state,
+    }
+
+    /// Compares contact cards with the stored ones and, with `add`, restores them. Returns the
+    /// numbers of cards that are missing, changed and without space.
+    pub fn cards(user: Address, cards: Vec<RestoredCard>, add: bool) -> (u64, u64, u64) {
+        AdminRequest::Restore { user, step: RestoreStep::Cards { cards, add } };
+        AdminReply::Restored { restored: RestoreReply::Cards { missing, changed, without_space } } =>
+            (missing, changed, without_space),
+    }
+}
