@@ -15,6 +15,9 @@ fi
 if [ ! -x "$dir/venv/bin/schemathesis" ]; then
     "$dir/venv/bin/pip" install --quiet 'schemathesis==4.32.5'
 fi
+if [ ! -x "$dir/venv/bin/openapi-python-client" ]; then
+    "$dir/venv/bin/pip" install --quiet 'openapi-python-client==0.29.1'
+fi
 if [ ! -d "$dir/node_modules/imapflow" ]; then
     (cd "$dir" && npm install --silent --no-audit --no-fund --prefix "$dir" 'imapflow@1.0.171' >/dev/null)
 fi
