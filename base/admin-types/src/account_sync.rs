@@ -25,7 +25,7 @@ pub enum AccountSyncSelection {
     Only(Vec<Address>),
 }
 
-/// Reply to an [`AccountSyncRequest`].
+/// Reply to an `AccountSyncRequest`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AccountSyncReply {
