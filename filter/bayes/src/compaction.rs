@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use mailrook_filter_tokens::TokenHash;
-use mailrook_store_api::{StoreError, shard::SharedTableReply, unexpected_reply};
+use mailrook_store_api::StoreError;
 use mailrook_types::Timestamp;
 use rand::random;
 
 use crate::{
     counts::{ModelCounts, TokenCount},
     model_copy::{JournalPosition, ModelCopy},
-    rows::{ModelRoot, PAGE_TOKENS, SNAPSHOT_AGE_MAX, TableChange, encode},
+    rows::{ModelRoot, PAGE_TOKENS, ROOTS, SNAPSHOT_AGE_MAX},
 };
 
 /// Minimum journal size worth compacting, in changed token counts. 20,000 of them (100 KB) are
@@ -63,18 +63,13 @@ impl ModelCopy {
         if !self.is_compaction_due(&position) {
             return Ok(());
         }
-        let begun = self
-            .shared
-            .update(vec![self.scope.lock_compaction()])
-            .await?;
-        if !matches!(begun[..], [SharedTableReply::Done(_)]) {
+        let locked = self.scope.lock_compaction().apply(&*self.shared).await?;
+        if !locked.is_written() {
             return Ok(());
         }
         let result = self.compact(&mut position).await;
         // If this fails, the lock expires on its own.
-        self.shared
-            .update(vec![self.scope.unlock_compaction()])
-            .await?;
+        self.scope.unlock_compaction().apply(&*self.shared).await?;
         result
     }
 
@@ -101,11 +96,11 @@ impl ModelCopy {
                 self.scope
                     .put_page(root.snapshot, (first + at) as u32, tokens)
             };
-            self.update(some.iter().enumerate().map(put).collect())
+            self.update(|| some.iter().enumerate().map(put).collect())
                 .await?;
         }
         let Some(old) = self.replace_root(position, root).await? else {
-            return self.remove(self.page_deletions(&root).collect()).await;
+            return self.delete_pages(&root).await;
         };
         if let Some(halved) = prepared.halved {
             *self.counts.write() = halved;
@@ -121,33 +116,30 @@ impl ModelCopy {
         root: ModelRoot,
     ) -> Result<Option<ModelRoot>, StoreError> {
         let put = self.scope.put_root(position.root_row.clone(), &root);
-        match self.shared.update(vec![put]).await?.pop() {
-            Some(SharedTableReply::Done(_)) => {}
-            Some(SharedTableReply::Mismatch(_)) => return Ok(None),
-            other => return Err(unexpected_reply(&other)),
+        if !put.apply(&*self.shared).await?.is_written() {
+            return Ok(None);
         }
-        position.root_row = Some(encode(&root));
+        position.root_row = Some(ROOTS.encode(&root));
         position.changed_counts = 0;
         Ok(Some(std::mem::replace(&mut position.root, root)))
     }
 
     /// Deletes the journal entries and snapshot pages that only the old model root referenced.
     async fn delete_obsolete(&self, old: &ModelRoot, root: &ModelRoot) -> Result<(), StoreError> {
-        let rows = (old.compacted_until..root.compacted_until)
-            .map(|number| self.scope.clear_entry(number));
-        self.remove(rows.chain(self.page_deletions(old)).collect())
-            .await
+        let numbers = Vec::from_iter(old.compacted_until..root.compacted_until);
+        for some in numbers.chunks(ROWS_PER_UPDATE) {
+            let clear = |number: &u64| self.scope.clear_entry(*number);
+            self.update(|| some.iter().map(clear).collect()).await?;
+        }
+        self.delete_pages(old).await
     }
 
-    /// Returns the table changes that delete a snapshot's pages.
-    fn page_deletions(&self, root: &ModelRoot) -> impl Iterator<Item = TableChange> + use<> {
-        let (scope, base) = (self.scope, root.snapshot);
-        (0..root.pages).map(move |page| scope.delete_page(base, page))
-    }
-
-    async fn remove(&self, changes: Vec<TableChange>) -> Result<(), StoreError> {
-        for some in changes.chunks(ROWS_PER_UPDATE) {
-            self.update(some.to_vec()).await?;
+    /// Deletes a snapshot's pages.
+    async fn delete_pages(&self, root: &ModelRoot) -> Result<(), StoreError> {
+        let pages = Vec::from_iter(0..root.pages);
+        for some in pages.chunks(ROWS_PER_UPDATE) {
+            let delete = |page: &u32| self.scope.delete_page(root.snapshot, *page);
+            self.update(|| some.iter().map(delete).collect()).await?;
         }
         Ok(())
     }

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, future::try_join, stream};
 use mailrook_store_api::{
-    SharedTables, StoreError, shard::SharedTableReply, table_ids, unexpected_reply,
+    SharedTables, StoreError,
+    shared_state::{Change, Swap},
 };
 use parking_lot::{Mutex, RwLock};
 use rand::random;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     counts::{CountsDelta, ModelCounts},
-    rows::{JournalEntry, ModelRoot, TableChange, decode, decode_page},
+    rows::{JOURNAL, JournalEntry, ModelRoot, PAGES, ROOTS, decode, load_page},
     scope::ModelScope,
 };
 
@@ -136,12 +137,10 @@ impl ModelCopy {
         let mut fruitless = 0;
         while fruitless < FRUITLESS_READS_MAX {
             let begun = Instant::now();
-            let root = self.get(self.scope.root_key());
-            let (root_row, rows) = try_join(root, self.read_journal(position.next, ahead)).await?;
-            let root = match &root_row {
-                Some(row) => decode(row)?,
-                None => ModelRoot::default(),
-            };
+            let root_key = self.scope.root_key();
+            let root = ROOTS.read(&*self.shared, &root_key);
+            let (root, rows) = try_join(root, self.read_journal(position.next, ahead)).await?;
+            let (root, root_row) = (root.value.unwrap_or_default(), root.stored);
             ahead = READ_AHEAD;
             let has_expired = root_row.is_none() && position.root_row.is_some();
             let is_other = root.rewrite_count != position.root.rewrite_count || has_expired;
@@ -188,14 +187,17 @@ impl ModelCopy {
 
     /// Reads a snapshot. `None` if it is being deleted because there is a newer one.
     async fn read_snapshot(&self, root: &ModelRoot) -> Result<Option<ModelCounts>, StoreError> {
-        let pages = (0..root.pages).map(|page| self.get(self.scope.page_key(root.snapshot, page)));
+        let pages = (0..root.pages).map(|page| async move {
+            let key = self.scope.page_key(root.snapshot, page);
+            PAGES.get(&*self.shared, &key).await
+        });
         let mut pages = stream::iter(pages).buffered(READ_AHEAD);
         let mut counts = ModelCounts::with_capacity(root.messages, root.tokens as usize);
         while let Some(page) = pages.try_next().await? {
             let Some(page) = page else {
                 return Ok(None);
             };
-            decode_page(&page, &mut counts)?;
+            load_page(page, &mut counts)?;
         }
         Ok(Some(counts))
     }
@@ -207,12 +209,11 @@ impl ModelCopy {
         count: usize,
     ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         let numbers = next..next.saturating_add(count as u64);
-        let rows = numbers.map(|number| self.get(self.scope.journal_key(number)));
+        let rows = numbers.map(|number| async move {
+            let key = self.scope.journal_key(number);
+            JOURNAL.get(&*self.shared, &key).await
+        });
         stream::iter(rows).buffered(READ_AHEAD).try_collect().await
-    }
-
-    async fn get(&self, key: Vec<u8>) -> Result<Option<Vec<u8>>, StoreError> {
-        self.shared.get(table_ids::BAYES, key).await
     }
 
     /// Applies the next journal entry.
@@ -256,19 +257,22 @@ impl ModelCopy {
         while let Some(unwritten) = position.unwritten.first_mut() {
             let was_in_doubt = std::mem::replace(&mut unwritten.may_be_written, true);
             let entry = unwritten.entry.clone();
-            let put = self.scope.put_entry(position.next, &entry);
-            let reply = self.update(vec![put]).await?.pop();
-            let is_folded = match reply {
-                Some(SharedTableReply::Done(_)) => {
+            let number = position.next;
+            let put = || vec![self.scope.put_entry(number, &entry)];
+            let is_folded = match self.update(put).await?.swap_remove(0) {
+                Swap::Written => {
                     self.apply_entry(position, &entry);
                     continue;
                 }
-                Some(SharedTableReply::Mismatch(Some(row))) if !row.is_empty() => {
+                Swap::Conflict(Some(row)) if !row.is_empty() => {
                     self.apply_entry(position, &decode(&row)?);
                     false
                 }
-                Some(SharedTableReply::Mismatch(Some(_))) => true,
-                other => return Err(unexpected_reply(&other)),
+                Swap::Conflict(Some(_)) => true,
+                Swap::Conflict(None) => {
+                    let text = "a free journal entry of the Bayes model cannot be written";
+                    return Err(StoreError::Internal(text.to_owned()));
+                }
             };
             if let Some(unwritten) = position.unwritten.first_mut()
                 && unwritten.entry.id == entry.id
@@ -285,17 +289,14 @@ impl ModelCopy {
 
     /// Updates rows of the table. Retries if the response is lost, so each change must be able to
     /// detect that it was already applied.
-    pub(crate) async fn update(
+    pub(crate) async fn update<R>(
         &self,
-        changes: Vec<TableChange>,
-    ) -> Result<Vec<SharedTableReply>, StoreError> {
+        changes: impl Fn() -> Vec<Change<R>>,
+    ) -> Result<Vec<R>, StoreError> {
         let mut tries = 1;
         loop {
-            match self.shared.update(changes.clone()).await {
+            match Change::apply_all(&*self.shared, changes()).await {
                 Err(StoreError::Unavailable(_)) if tries < UPDATE_ATTEMPTS_MAX => tries += 1,
-                Ok(replies) if replies.len() != changes.len() => {
-                    return Err(unexpected_reply(&replies));
-                }
                 outcome => return outcome,
             }
         }

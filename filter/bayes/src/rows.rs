@@ -27,8 +27,8 @@ use std::time::Duration;
 use mailrook_filter_tokens::{TOKEN_SCHEME_VERSION, TokenHash};
 use mailrook_store_api::{
     StoreError,
-    shard::{SharedTableId, SharedTableOp},
-    table_ids,
+    shared_state::{Change, Codec, DecodeError, Swap, Table},
+    table_ids::BAYES,
 };
 use mailrook_types::{BlobHash, Timestamp, TrainingLabel};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -60,8 +60,18 @@ const COMPACTION_TIME_MAX: Duration = Duration::from_secs(600);
 /// movable.
 pub(crate) const PAGE_TOKENS: usize = 8_000;
 
-/// Change of the table.
-pub(crate) type TableChange = (SharedTableId, Vec<u8>, SharedTableOp);
+pub(crate) const ROOTS: Table<ModelRoot> = Table::new(BAYES, Codec::new(encode, decode));
+/// Encoded [`JournalEntry`] values, and empty tombstones. An entry is decoded only when it is
+/// applied, so that a reset of the model gets past a damaged one.
+pub(crate) const JOURNAL: Table<Vec<u8>> = Table::new(BAYES, Codec::BYTES);
+pub(crate) const PAGES: Table<Page> = Table::new(BAYES, Codec::new(encode, decode));
+pub(crate) const RECORDS: Table<TrainedMessage> = Table::new(BAYES, Codec::new(encode, decode));
+pub(crate) const USER_COUNTERS: Table<i64> = Table::new(BAYES, Codec::COUNTER);
+const LOCKS: Table<Vec<u8>> = Table::new(BAYES, Codec::BYTES);
+
+/// Page of a snapshot: for each token, its distance from the previous one, and its spam and ham
+/// counts.
+type Page = Vec<(u64, i16, i16)>;
 
 /// Root row of a model, which identifies and describes its current snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,17 +162,15 @@ impl ModelScope {
     }
 
     /// Writes a journal entry if its number is free.
-    pub(crate) fn put_entry(self, number: u64, entry: &JournalEntry) -> TableChange {
-        put_if(self.journal_key(number), None, encode(entry), RETENTION)
+    pub(crate) fn put_entry(self, number: u64, entry: &JournalEntry) -> Change<Swap> {
+        let key = self.journal_key(number);
+        JOURNAL.compare_and_put(&key, None, &encode(entry), expiry(RETENTION))
     }
 
     /// Replaces a compacted journal entry with a tombstone.
-    pub(crate) fn clear_entry(self, number: u64) -> TableChange {
-        let op = SharedTableOp::Put {
-            value: Vec::new(),
-            expires: Some(Timestamp::now().saturating_add(COMPACTED_ENTRY_RETENTION)),
-        };
-        (table_ids::BAYES, self.journal_key(number), op)
+    pub(crate) fn clear_entry(self, number: u64) -> Change<()> {
+        let expires = expiry(COMPACTED_ENTRY_RETENTION);
+        JOURNAL.put(&self.journal_key(number), &Vec::new(), expires)
     }
 
     /// Writes a page of a snapshot.
@@ -171,26 +179,19 @@ impl ModelScope {
         base: u64,
         page: u32,
         tokens: &[(TokenHash, TokenCount)],
-    ) -> TableChange {
-        let op = SharedTableOp::Put {
-            value: encode_page(tokens),
-            expires: Some(Timestamp::now().saturating_add(RETENTION)),
-        };
-        (table_ids::BAYES, self.page_key(base, page), op)
+    ) -> Change<()> {
+        let key = self.page_key(base, page);
+        PAGES.put(&key, &to_page(tokens), expiry(RETENTION))
     }
 
     /// Deletes a page of a snapshot.
-    pub(crate) fn delete_page(self, base: u64, page: u32) -> TableChange {
-        (
-            table_ids::BAYES,
-            self.page_key(base, page),
-            SharedTableOp::Delete,
-        )
+    pub(crate) fn delete_page(self, base: u64, page: u32) -> Change<()> {
+        PAGES.delete(&self.page_key(base, page))
     }
 
     /// Replaces the model's root row if it still equals `expected`.
-    pub(crate) fn put_root(self, expected: Option<Vec<u8>>, root: &ModelRoot) -> TableChange {
-        put_if(self.root_key(), expected, encode(root), RETENTION)
+    pub(crate) fn put_root(self, expected: Option<Vec<u8>>, root: &ModelRoot) -> Change<Swap> {
+        ROOTS.compare_and_put(&self.root_key(), expected, root, expiry(RETENTION))
     }
 
     /// Replaces a message's record if it is still `expected`.
@@ -199,60 +200,38 @@ impl ModelScope {
         message: BlobHash,
         expected: Option<Vec<u8>>,
         record: &TrainedMessage,
-    ) -> TableChange {
+    ) -> Change<Swap> {
         let key = self.record_key(message);
-        put_if(key, expected, encode(record), RECORD_RETENTION)
+        RECORDS.compare_and_put(&key, expected, record, expiry(RECORD_RETENTION))
     }
 
     /// Takes the compaction lock if it is free.
-    pub(crate) fn lock_compaction(self) -> TableChange {
-        put_if(
-            self.compaction_lock_key(),
-            None,
-            vec![1],
-            COMPACTION_TIME_MAX,
-        )
+    pub(crate) fn lock_compaction(self) -> Change<Swap> {
+        let key = self.compaction_lock_key();
+        LOCKS.compare_and_put(&key, None, &vec![1], expiry(COMPACTION_TIME_MAX))
     }
 
     /// Releases the compaction lock.
-    pub(crate) fn unlock_compaction(self) -> TableChange {
-        (
-            table_ids::BAYES,
-            self.compaction_lock_key(),
-            SharedTableOp::Delete,
-        )
+    pub(crate) fn unlock_compaction(self) -> Change<()> {
+        LOCKS.delete(&self.compaction_lock_key())
     }
 }
 
-fn put_if(key: Vec<u8>, expected: Option<Vec<u8>>, value: Vec<u8>, kept: Duration) -> TableChange {
-    let op = SharedTableOp::CompareAndPut {
-        expected,
-        value,
-        expires: Some(Timestamp::now().saturating_add(kept)),
-    };
-    (table_ids::BAYES, key, op)
+/// Returns the expiry time of a row that is written now.
+pub(crate) fn expiry(retention: Duration) -> Option<Timestamp> {
+    Some(Timestamp::now().saturating_add(retention))
 }
 
-/// Encodes a value of the table.
-pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_stdvec(value).expect("plain data always serialises")
 }
 
-/// Decodes a counter; a missing one is zero.
-pub(crate) fn decode_counter(row: Option<Vec<u8>>) -> Result<i64, StoreError> {
-    let Some(row) = row else {
-        return Ok(0);
-    };
-    let bytes = row.try_into().map_err(|_| damaged("invalid counter"))?;
-    Ok(i64::from_le_bytes(bytes))
+/// Decodes a value of the table. Unlike [`Codec::POSTCARD`], ignores trailing bytes.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    postcard::from_bytes(bytes).map_err(|_| DecodeError::Invalid("row of the Bayes model"))
 }
 
-/// Decodes a value of the table.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
-    postcard::from_bytes(bytes).map_err(|error| damaged(&error.to_string()))
-}
-
-fn encode_page(tokens: &[(TokenHash, TokenCount)]) -> Vec<u8> {
+fn to_page(tokens: &[(TokenHash, TokenCount)]) -> Page {
     let mut last = 0;
     let distance = |(token, count): &(TokenHash, TokenCount)| {
         let number = token.number();
@@ -260,21 +239,17 @@ fn encode_page(tokens: &[(TokenHash, TokenCount)]) -> Vec<u8> {
         last = number;
         (distance, count.junk, count.good)
     };
-    encode(&tokens.iter().map(distance).collect::<Vec<_>>())
+    tokens.iter().map(distance).collect()
 }
 
-/// Decodes a page into `counts`.
-pub(crate) fn decode_page(bytes: &[u8], counts: &mut ModelCounts) -> Result<(), StoreError> {
-    let page: Vec<(u64, i16, i16)> = decode(bytes)?;
+/// Adds the tokens of a page to `counts`.
+pub(crate) fn load_page(page: Page, counts: &mut ModelCounts) -> Result<(), StoreError> {
     let mut number = 0_u64;
     for (distance, junk, good) in page {
         number = number.saturating_add(distance);
-        let token = TokenHash::from_number(number).ok_or_else(|| damaged("invalid token"))?;
+        let token = TokenHash::from_number(number);
+        let token = token.ok_or(DecodeError::Invalid("token in the Bayes model"))?;
         counts.insert(token, TokenCount { junk, good });
     }
     Ok(())
-}
-
-fn damaged(why: &str) -> StoreError {
-    StoreError::Internal(format!("cannot decode a row of the Bayes model: {why}"))
 }

@@ -16,6 +16,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use mailrook_cache::Cache;
 use mailrook_store_api::{BODY_READ_MAX, Mailstore, StoreError, shard::MessageDetail};
+use mailrook_supervisor::catch_panic;
 use mailrook_types::{AccountId, BlobHash, MailboxId, UidSet};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::sleep};
@@ -87,7 +88,8 @@ impl JunkTrainer {
                     .build(),
             };
             while let Some(action) = actions.recv().await {
-                worker.train_with_retries(&action).await;
+                // After a panic only this action is lost, and it still frees its place in the queue.
+                catch_panic("junk-training", worker.train_with_retries(&action)).await;
                 let mut queued = queued.lock();
                 match queued.get_mut(&action.account) {
                     Some(count) if *count > 1 => *count -= 1,

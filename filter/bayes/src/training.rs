@@ -10,14 +10,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_filter_tokens::MessageTokens;
-use mailrook_store_api::{StoreError, shard::SharedTableReply, table_ids, unexpected_reply};
+use mailrook_store_api::{StoreError, shared_state::Swap};
 use mailrook_types::{BlobHash, TrainingLabel};
 use rand::random;
 
 use crate::{
     counts::CountsDelta,
     model_copy::ModelCopy,
-    rows::{TrainedMessage, decode},
+    rows::{RECORDS, TrainedMessage},
 };
 
 /// Maximum tokens per journal entry: 250 KB, which fits in a Raft log entry.
@@ -65,8 +65,7 @@ impl<'a> LabelChange<'a> {
         present: Option<Vec<u8>>,
     ) -> Result<RecordConflict<'a>, StoreError> {
         let mut before = None;
-        if let Some(row) = &present {
-            let met: TrainedMessage = decode(row)?;
+        if let Some(met) = RECORDS.decode(present.as_deref())? {
             if met.id == self.record.id {
                 return Ok(RecordConflict::AlreadyWritten(self));
             }
@@ -109,13 +108,10 @@ impl ModelCopy {
         &self,
         message: BlobHash,
     ) -> Result<Option<TrainingLabel>, StoreError> {
-        let row = self
-            .shared
-            .get(table_ids::BAYES, self.scope.record_key(message));
-        let Some(row) = row.await? else {
+        let key = self.scope.record_key(message);
+        let Some(record) = RECORDS.get(&*self.shared, &key).await? else {
             return Ok(None);
         };
-        let record: TrainedMessage = decode(&row)?;
         let mut position = self.position.lock().await;
         self.catch_up(&mut position).await?;
         Ok(record
@@ -177,17 +173,16 @@ impl ModelCopy {
                 self.scope
                     .put_record(message, open.current_row.clone(), &open.record)
             };
-            let replies = self.update(open.iter().map(put).collect()).await?;
+            let replies = self.update(|| open.iter().map(put).collect()).await?;
             let tried = std::mem::take(&mut open);
             for (one, reply) in tried.into_iter().zip(replies) {
                 match reply {
-                    SharedTableReply::Done(_) => done.push(one),
-                    SharedTableReply::Mismatch(present) => match one.resolve_conflict(present)? {
+                    Swap::Written => done.push(one),
+                    Swap::Conflict(present) => match one.resolve_conflict(present)? {
                         RecordConflict::AlreadyWritten(one) => done.push(one),
                         RecordConflict::Outdated(one) => open.push(one),
                         RecordConflict::Unchanged => {}
                     },
-                    other => return Err(unexpected_reply(&other)),
                 }
             }
         }

@@ -10,12 +10,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mailrook_store_api::{StoreError, shard::SharedTableOp, table_ids};
+use mailrook_store_api::{StoreError, shared_state::Change};
 use mailrook_types::{AccountId, Timestamp, TrainingLabel};
 
 use crate::{
     model_copy::ModelCopy,
-    rows::{TableChange, decode_counter},
+    rows::{USER_COUNTERS, expiry},
     scope::ModelScope,
     training::TrainingSample,
 };
@@ -60,17 +60,15 @@ impl ModelCopy {
                 continue;
             }
             let key = counter_key(account, kind, era);
-            let taught = self.shared.get(table_ids::BAYES, key.clone()).await?;
-            if decode_counter(taught)?
-                >= USER_MESSAGES_MIN.max(i64::from(known) / USER_SHARE_DIVISOR)
-            {
+            let taught = USER_COUNTERS.get(&*self.shared, &key).await?;
+            if taught.unwrap_or(0) >= USER_MESSAGES_MIN.max(i64::from(known) / USER_SHARE_DIVISOR) {
                 return Ok(0);
             }
-            counted.push(add_to_counter(key, size));
+            counted.push(USER_COUNTERS.add(&key, size, expiry(COUNTER_PERIOD)));
         }
         let learnt = self.learn(samples).await?;
         if learnt > 0 {
-            self.shared.update(counted).await?;
+            Change::apply_all(&*self.shared, counted).await?;
         }
         Ok(learnt)
     }
@@ -88,12 +86,4 @@ fn counter_key(account: AccountId, kind: u8, era: u32) -> Vec<u8> {
     let span = Timestamp::now().0 / COUNTER_PERIOD.as_millis() as i64;
     let of = [&[kind][..], &era.to_be_bytes(), &span.to_be_bytes()].concat();
     ModelScope::User(account).user_limit_key(&of)
-}
-
-fn add_to_counter(key: Vec<u8>, size: i64) -> TableChange {
-    let op = SharedTableOp::Add {
-        delta: size,
-        expires: Some(Timestamp::now().saturating_add(COUNTER_PERIOD)),
-    };
-    (table_ids::BAYES, key, op)
 }

@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_supervisor::supervise;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -98,7 +99,9 @@ impl CircuitBreaker {
         self.last_failure
             .send_replace(Some(Failure { reason, is_connect }));
         if is_connect && !self.awaits_connection.swap(true, Ordering::Relaxed) {
-            tokio::spawn(probe_until_connected(Arc::downgrade(self)));
+            let breaker = Arc::downgrade(self);
+            let probe = move || probe_until_connected(breaker.clone());
+            tokio::spawn(supervise("hook-probe", probe));
         }
     }
 
@@ -155,7 +158,9 @@ impl CircuitBreaker {
             begins
         });
         if begins {
-            tokio::spawn(probe_until_answered(Arc::downgrade(self)));
+            let breaker = Arc::downgrade(self);
+            let probe = move || probe_until_answered(breaker.clone());
+            tokio::spawn(supervise("hook-probe", probe));
         }
     }
 

@@ -17,13 +17,15 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Change, Codec, Swap, Table},
     table_ids::GREYLIST,
 };
 use mailrook_types::Timestamp;
 use tokio::time::timeout;
 
 use crate::reputation_subject::{ReputationSubject, table_key};
+
+const ENTRIES: Table<Vec<u8>> = Table::new(GREYLIST, Codec::BYTES);
 
 /// Timeout for the cluster-wide tables, after which the message is accepted. Three seconds allows for a
 /// leader election, which takes one.
@@ -131,23 +133,16 @@ impl Greylist {
             .take(RECIPIENTS_MAX)
             .map(|recipient| key(origin, sender, recipient))
             .collect();
-        let put = |kind: u8, key: &[u8; 16], value: &[u8], span| {
-            let op = SharedTableOp::CompareAndPut {
-                expected: None,
-                value: value.to_vec(),
-                expires: Some(now.saturating_add(span)),
-            };
-            (GREYLIST, entry(kind, key), op)
+        let put = |kind: u8, key: &[u8; 16], value: &Vec<u8>, span| {
+            let expires = Some(now.saturating_add(span));
+            ENTRIES.compare_and_put(&entry(kind, key), None, value, expires)
         };
-        let told = |key| put(b't', key, DEFERRED, settings.retry_within);
-        let waits = |key| put(b'w', key, WAITING, settings.delay);
+        let (deferred, waiting) = (DEFERRED.to_vec(), WAITING.to_vec());
+        let told = |key| put(b't', key, &deferred, settings.retry_within);
+        let waits = |key| put(b'w', key, &waiting, settings.delay);
         let changes = keys.iter().flat_map(|key| [told(key), waits(key)]);
-        let replies = self.shared.update(changes.collect()).await?;
-        let (pairs, _) = replies.as_chunks::<2>();
-        if pairs.len() != keys.len() {
-            let text = "the greylist response is incomplete";
-            return Err(StoreError::Internal(text.to_owned()));
-        }
+        let swaps = Change::apply_all(&*self.shared, changes.collect()).await?;
+        let (pairs, _) = swaps.as_chunks::<2>();
         // If the sender has passed for one recipient, accept the message for all.
         let wait = pairs
             .iter()
@@ -162,25 +157,18 @@ impl Greylist {
 
     /// Marks the triplets as passed.
     async fn remember_accepted(&self, keys: &[[u8; 16]], now: Timestamp) -> Result<(), StoreError> {
-        let put = |key| {
-            let op = SharedTableOp::Put {
-                value: PASSED.to_vec(),
-                expires: Some(now.saturating_add(self.settings.keep)),
-            };
-            (GREYLIST, entry(b't', key), op)
-        };
-        self.shared.update(keys.iter().map(put).collect()).await?;
+        let (passed, expires) = (PASSED.to_vec(), now.saturating_add(self.settings.keep));
+        let put = |key| ENTRIES.put(&entry(b't', key), &passed, Some(expires));
+        Change::apply_all(&*self.shared, keys.iter().map(put).collect()).await?;
         Ok(())
     }
 }
 
 /// Derives the greylisting decision from a triplet's `t` and `w` entries.
-fn read([told, waits]: &[SharedTableReply; 2]) -> GreylistDecision {
+fn read([told, waits]: &[Swap; 2]) -> GreylistDecision {
     match (told, waits) {
-        (SharedTableReply::Mismatch(Some(value)), _) if value == PASSED => GreylistDecision::Known,
-        (SharedTableReply::Mismatch(_), SharedTableReply::Done(_)) => {
-            GreylistDecision::RetryAccepted
-        }
+        (Swap::Conflict(Some(value)), _) if value == PASSED => GreylistDecision::Known,
+        (Swap::Conflict(_), Swap::Written) => GreylistDecision::RetryAccepted,
         _ => GreylistDecision::Defer,
     }
 }
@@ -190,8 +178,10 @@ fn key(origin: &ReputationSubject, sender: &str, recipient: &str) -> [u8; 16] {
     table_key("mailrook greylist 1", &state)
 }
 
-fn entry(kind: u8, key: &[u8; 16]) -> Vec<u8> {
-    [&[kind], key.as_slice()].concat()
+fn entry(kind: u8, key: &[u8; 16]) -> [u8; 17] {
+    let mut entry = [kind; 17];
+    entry[1..].copy_from_slice(key);
+    entry
 }
 
 #[cfg(test)]

@@ -18,12 +18,20 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_cache::Cache;
-use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableOp, table_ids::REPUTATION};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shared_state::{Change, Codec, Table},
+    table_ids::REPUTATION,
+};
+use mailrook_supervisor::catch_panic;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::reputation_subject::{ReputationSubject, table_key};
+
+/// Packed [`WeekCounts`].
+const COUNTS: Table<i64> = Table::new(REPUTATION, Codec::COUNTER).discarding_undecodable();
 
 /// Delay before new reputation counts are flushed to the cluster-wide table.
 pub const SYNC_DELAY: Duration = Duration::from_secs(10);
@@ -97,11 +105,8 @@ impl WeekCounts {
         i64::from(self.good) | i64::from(self.junk) << 32
     }
 
-    fn unpacked(value: &[u8]) -> WeekCounts {
-        let Ok(bytes) = value.try_into() else {
-            return WeekCounts::default();
-        };
-        let packed = u64::from_le_bytes(bytes);
+    fn unpacked(packed: i64) -> WeekCounts {
+        let packed = packed.cast_unsigned();
         WeekCounts {
             good: u32::try_from(packed & u64::from(u32::MAX)).unwrap_or(u32::MAX),
             junk: u32::try_from(packed >> 32).unwrap_or(u32::MAX),
@@ -142,9 +147,8 @@ impl ReputationStore {
     async fn read(&self, origin: &ReputationSubject) -> Result<ReputationRecord, StoreError> {
         let week = week_of(Timestamp::now());
         let weeks = (0..).zip(WEIGHTS).map(|(ago, weight)| async move {
-            let value = self.shared.get(REPUTATION, key(origin, week - ago)).await?;
-            let count = value.map_or(WeekCounts::default(), |value| WeekCounts::unpacked(&value));
-            Ok::<_, StoreError>((count, weight))
+            let packed = COUNTS.get(&*self.shared, &key(origin, week - ago)).await?;
+            Ok::<_, StoreError>((WeekCounts::unpacked(packed.unwrap_or(0)), weight))
         });
         let mut record = ReputationRecord::default();
         for (count, weight) in try_join_all(weeks).await? {
@@ -179,7 +183,7 @@ impl ReputationStore {
             let reputation = Arc::clone(self);
             tokio::spawn(async move {
                 sleep(SYNC_DELAY).await;
-                reputation.sync().await;
+                catch_panic("reputation-sync", reputation.sync()).await;
             });
         }
     }
@@ -191,16 +195,12 @@ impl ReputationStore {
         let week = week_of(now);
         // Keep the entry as long as it has a weight.
         let expires = now.saturating_add(WEEK * 3);
-        let add = |(origin, count): (&ReputationSubject, &WeekCounts)| {
-            let op = SharedTableOp::Add {
-                delta: count.packed(),
-                expires: Some(expires),
-            };
-            (REPUTATION, key(origin, week), op)
+        let add = |(origin, count): &(&ReputationSubject, &WeekCounts)| {
+            COUNTS.add(&key(origin, week), count.packed(), Some(expires))
         };
-        let changes: Vec<_> = untold.iter().map(add).collect();
-        for some in changes.chunks(SYNC_BATCH_MAX) {
-            if let Err(error) = self.shared.update(some.to_vec()).await {
+        for some in Vec::from_iter(&untold).chunks(SYNC_BATCH_MAX) {
+            let changes = some.iter().map(add).collect();
+            if let Err(error) = Change::apply_all(&*self.shared, changes).await {
                 // Some counts may have been added. Losing the rest is better than adding any twice.
                 tracing::debug!(%error, origins = some.len(), "cannot store reputation counts");
             }
@@ -235,9 +235,10 @@ mod tests {
     fn both_counts_fit_one_counter() {
         for (good, junk) in [(0, 0), (7, 0), (0, 7), (u32::MAX, 5)] {
             let count = WeekCounts { good, junk };
-            assert_eq!(WeekCounts::unpacked(&count.packed().to_le_bytes()), count);
+            let stored = COUNTS.decode(Some(&count.packed().to_le_bytes()));
+            assert_eq!(stored.unwrap().map(WeekCounts::unpacked), Some(count));
         }
-        assert_eq!(WeekCounts::unpacked(b"short"), WeekCounts::default());
+        assert_eq!(COUNTS.decode(Some(b"short")).unwrap(), None);
     }
 
     #[test]

@@ -7,8 +7,12 @@
 use std::{collections::HashMap, mem, sync::Arc, time::Duration};
 
 use mailrook_store_api::{
-    SharedTables, StoreError, meta::POLICIES_MAX, shard::SharedTableOp, table_ids::RULE_HITS,
+    SharedTables, StoreError,
+    meta::POLICIES_MAX,
+    shared_state::{Change, Codec, Table},
+    table_ids::RULE_HITS,
 };
+use mailrook_supervisor::catch_panic;
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 
@@ -18,6 +22,9 @@ const FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// Time after the last hit at which the entries expire. Expiry cleans up after rules that were
 /// deleted together with their domain or account.
 const RETENTION: Duration = Duration::from_secs(2 * 365 * 86_400);
+
+/// Counts, and times in milliseconds.
+const HITS: Table<i64> = Table::new(RULE_HITS, Codec::COUNTER);
 
 const COUNT_TAG: u8 = b'c';
 const LAST_TAG: u8 = b't';
@@ -51,7 +58,7 @@ impl HitCounter {
     pub fn count(self: &Arc<Self>, id: &str, now: Timestamp) {
         let mut pending = self.pending.lock();
         if pending.is_empty() {
-            tokio::spawn(Arc::clone(self).flush());
+            tokio::spawn(catch_panic("rule-hits", Arc::clone(self).flush()));
         }
         let (count, last) = pending.entry(id.to_owned()).or_default();
         *count += 1;
@@ -64,16 +71,14 @@ impl HitCounter {
         let mut changes = Vec::with_capacity(2 * pending.len());
         for (id, (delta, last)) in pending {
             let expires = Some(last.saturating_add(RETENTION));
-            let value = last.0.to_le_bytes().to_vec();
-            let (add, put) = (
-                SharedTableOp::Add { delta, expires },
-                SharedTableOp::Put { value, expires },
+            changes.push(
+                HITS.add(&key(COUNT_TAG, &id), delta, expires)
+                    .ignore_result(),
             );
-            changes.push((RULE_HITS, key(COUNT_TAG, &id), add));
-            changes.push((RULE_HITS, key(LAST_TAG, &id), put));
+            changes.push(HITS.put(&key(LAST_TAG, &id), &last.0, expires));
         }
         // A retry could count twice.
-        if let Err(error) = self.tables.update(changes).await {
+        if let Err(error) = Change::apply_all(&*self.tables, changes).await {
             tracing::warn!(%error, "cannot store the hit counts of rules: some hits are not counted");
         }
     }
@@ -84,15 +89,15 @@ pub async fn read_hits(tables: &dyn SharedTables) -> Result<HashMap<String, Hits
     // Two entries for each rule, and as many for deleted rules.
     let limit = u32::try_from(4 * POLICIES_MAX).unwrap_or(u32::MAX);
     let mut all: HashMap<String, Hits> = HashMap::new();
-    for (key, value) in tables.scan(RULE_HITS, Vec::new(), limit).await? {
-        let (Some((tag, id)), Ok(value)) = (key.split_first(), <[u8; 8]>::try_from(value)) else {
+    for (key, value) in HITS.scan(tables, &[], limit).await?.rows {
+        let Some((tag, id)) = key.split_first() else {
             continue;
         };
         let id = String::from_utf8_lossy(id).into_owned();
         let hits = all.entry(id).or_default();
         match *tag {
-            COUNT_TAG => hits.count = u64::from_le_bytes(value),
-            _ => hits.last = Some(Timestamp(i64::from_le_bytes(value))),
+            COUNT_TAG => hits.count = value.cast_unsigned(),
+            _ => hits.last = Some(Timestamp(value)),
         }
     }
     Ok(all)
@@ -101,9 +106,8 @@ pub async fn read_hits(tables: &dyn SharedTables) -> Result<HashMap<String, Hits
 /// Deletes the hits of rules that were removed.
 pub async fn forget_hits(tables: &dyn SharedTables, ids: &[String]) -> Result<(), StoreError> {
     let keys = (ids.iter()).flat_map(|id| [key(COUNT_TAG, id), key(LAST_TAG, id)]);
-    let changes = keys.map(|key| (RULE_HITS, key, SharedTableOp::Delete));
-    let changes = changes.collect();
-    tables.update(changes).await.map(drop)
+    let changes = keys.map(|key| HITS.delete(&key)).collect();
+    Change::apply_all(tables, changes).await.map(drop)
 }
 
 fn key(tag: u8, id: &str) -> Vec<u8> {

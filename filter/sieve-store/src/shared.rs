@@ -2,12 +2,9 @@
 //! every user's script; the site's other scripts are for `include :global` (RFC 6609).
 
 use mailrook_store_api::{
-    StoreError,
-    meta::{
-        MetaAnswer, MetaCommand, MetaQuery, MetaReply, SETTING_SHARED_SCRIPTS_VERSION,
-        SHARED_SCRIPT_BYTES_MAX,
-    },
-    unexpected_reply,
+    DirectoryCalls, StoreError,
+    meta::{SETTING_SHARED_SCRIPTS_VERSION, SHARED_SCRIPT_BYTES_MAX, meta_command, meta_query},
+    shared_state::DecodeError,
 };
 use mailrook_types::Domain;
 
@@ -28,7 +25,9 @@ impl SieveStore {
         let Some(value) = value.await? else {
             return Ok(0);
         };
-        let bytes = value.try_into().map_err(|value| unexpected_reply(&value))?;
+        let bytes = value
+            .try_into()
+            .map_err(|_| DecodeError::Invalid("version of the shared Sieve scripts"))?;
         Ok(u64::from_be_bytes(bytes))
     }
 
@@ -41,11 +40,9 @@ impl SieveStore {
         if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
             return Ok(Vec::new());
         }
-        let query = MetaQuery::SharedScripts(domain.cloned());
-        match self.directory.query(query).await? {
-            MetaAnswer::SharedScripts(scripts) => Ok(scripts),
-            other => Err(unexpected_reply(&other)),
-        }
+        self.directory
+            .read(meta_query::shared_scripts(domain.cloned()))
+            .await
     }
 
     /// Checks and stores a script of a domain, or of the site, and returns its warnings.
@@ -96,15 +93,8 @@ impl SieveStore {
         text: Option<Vec<u8>>,
     ) -> Result<(), SieveError> {
         self.require_level().await?;
-        let command = MetaCommand::PutSharedScript {
-            domain: domain.cloned(),
-            name: name.to_owned(),
-            text,
-        };
-        match self.directory.command(command).await? {
-            MetaReply::Done => Ok(()),
-            MetaReply::Refused(refusal) => Err(SieveError::Refused(refusal.to_string())),
-            other => Err(unexpected_reply(&other).into()),
-        }
+        let put = meta_command::put_shared_script(domain.cloned(), name.to_owned(), text);
+        let outcome = self.directory.write(put).await?;
+        outcome.map_err(|refusal| SieveError::Refused(refusal.to_string()))
     }
 }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use mailrook_config::{MailRouteConfig, MailRouteDomain, SieveConfig};
 use mailrook_sieve::{CompileOptions, Diagnostic, Limits, Script};
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, StoreError,
+    AccountDirectory, Mailstore, MailstoreCalls, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, CommandRefusal, ScriptText, ShardAnswer,
-        ShardQuery, SieveChange, SieveOperation, limits::SCRIPTS_BYTES_MAX,
+        CommandRefusal, ScriptText, SieveChange, SieveOperation, account_operation,
+        limits::SCRIPTS_BYTES_MAX, shard_query,
     },
-    unexpected_reply,
 };
 use mailrook_types::AccountId;
 use tokio::sync::Semaphore;
@@ -137,12 +136,9 @@ impl SieveStore {
         if !self.mailstore.has_feature_level(LEVEL_SIEVE).await? {
             return Ok(SieveSnapshot::default());
         }
-        let query = ShardQuery::Sieve { account, texts };
-        match self.mailstore.query(account, query).await? {
-            ShardAnswer::Sieve(snapshot) => Ok(*snapshot),
-            ShardAnswer::NoSuchAccount => Err(SieveError::NoSuchAccount),
-            other => Err(unexpected_reply(&other).into()),
-        }
+        let query = shard_query::sieve(account, texts);
+        let snapshot = self.mailstore.read_account(account, query).await?;
+        Ok(*snapshot.ok_or(SieveError::NoSuchAccount)?)
     }
 
     /// Checks a user's script without storing it (RFC 5804 §2.12), and returns its warnings. A
@@ -304,16 +300,15 @@ impl SieveStore {
             return Err(SieveError::NoSuchScript);
         }
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let operation = AccountOperation::Sieve(SieveOperation {
+        let operation = account_operation::sieve(SieveOperation {
             if_in_state,
             change,
         });
         let outcome = self
             .mailstore
-            .execute_operation(&mut sequence, account, operation);
+            .write_account(&mut sequence, account, operation);
         match outcome.await? {
-            Ok(AccountOperationReply::Sieve(outcome)) => Ok(outcome?),
-            Ok(other) => Err(unexpected_reply(&other).into()),
+            Ok(outcome) => Ok(outcome?),
             Err(CommandRefusal::NoSuchAccount) => Err(SieveError::NoSuchAccount),
             Err(refusal @ CommandRefusal::Limit(_)) => {
                 Err(SieveError::Refused(refusal.to_string()))
@@ -380,7 +375,8 @@ impl SieveStore {
 }
 
 fn saved(changed: SieveChanged, warnings: Vec<Diagnostic>) -> Result<SavedScript, SieveError> {
-    let id = changed.script.ok_or_else(|| unexpected_reply(&changed))?;
+    let no_id = || StoreError::Internal("the stored Sieve script has no ID".to_owned());
+    let id = changed.script.ok_or_else(no_id)?;
     Ok(SavedScript {
         id,
         changed,
