@@ -318,7 +318,7 @@ pub fn verified_shard(
             node: name_of(names, node),
             applied_index: read.map(|copy| copy.applied_index),
             digest: digest.map(hex::encode),
-            error: copy.err(),
+            error: copy.err().map(|error| error.to_string()),
         }
     });
     ShardVerification {
