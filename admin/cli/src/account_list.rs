@@ -26,14 +26,9 @@ pub struct ListArguments {
 
 /// Runs the command.
 pub fn run(arguments: &ListArguments, context: &Context) -> Result<(), CliError> {
-    let request = |after| QuotaRequest::Usage {
-        domain: arguments.domain.clone(),
-        after,
-        prefix: None,
-        limit: None,
-    };
+    let first = QuotaRequest::usage(arguments.domain.clone(), None, None, None);
     let mut accounts = Vec::new();
-    match for_each_account(context, request, |listed| accounts.push(listed)) {
+    match for_each_account(context, first, |listed| accounts.push(listed)) {
         // A server of an older release, which has not been restarted yet, lists no usage.
         Err(CliError::Refused(why)) if accounts.is_empty() => {
             let without_usage = |account| AccountWithUsage {

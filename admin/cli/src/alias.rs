@@ -1,7 +1,7 @@
 //! `mailrook alias …`
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminReply, AdminRequest, AliasInfo, DependentSettings};
+use mailrook_admin_api::{AdminRequest, AliasInfo, DependentSettings, Pages};
 use mailrook_types::{Address, Domain, LocalPart};
 use serde_json::json;
 
@@ -9,8 +9,7 @@ use super::{
     CliError, Context,
     dependents::{Dependents, address_settings, settings_removal},
     domain, new_address,
-    output::table,
-    unexpected_reply,
+    output::{fields, table},
 };
 
 /// Subcommands of `mailrook alias`.
@@ -38,6 +37,13 @@ pub enum Command {
         /// Filter by domain
         #[arg(long, value_parser = Domain::parse)]
         domain: Option<Domain>,
+    },
+    /// Show an alias: its targets, and who may send mail to it
+    #[command(after_help = "Example:\n  mailrook alias show team@example.org")]
+    Show {
+        /// Alias address
+        #[arg(value_parser = parse_alias)]
+        alias: Address,
     },
     /// Show or set who may send mail to an alias
     #[command(
@@ -86,6 +92,7 @@ fn parse_new_alias(text: &str) -> Result<Address, String> {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::List { domain } => list(domain, context),
+        Command::Show { alias } => show(&alias, context),
         Command::Senders { alias, senders } => super::rule::alias_senders(alias, senders, context),
         Command::Add { alias, targets } if is_anybody(&alias) => {
             let [target] = targets.as_slice() else {
@@ -115,13 +122,30 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
+fn show(address: &Address, context: &Context) -> Result<(), CliError> {
+    let Some(alias) = find(address, context)? else {
+        let domain = &address.domain;
+        return Err(CliError::Refused(match is_anybody(address) {
+            true => format!("`mailrook domain show {domain}` shows the catch-all of {domain}"),
+            false => format!("there is no alias {address}"),
+        }));
+    };
+    context.output.print(&alias, || {
+        fields(&[
+            ("alias", alias.alias.to_string()),
+            ("targets", joined(&alias.targets)),
+            (
+                "senders",
+                super::rule::senders_text(alias.senders.as_deref()),
+            ),
+        ])
+    });
+    Ok(())
+}
+
 fn add(alias: &Address, targets: Vec<Address>, context: &Context) -> Result<(), CliError> {
     let before = targets_of(alias, context)?;
-    let reply = context.ask(&AdminRequest::AliasAdd {
-        address: alias.clone(),
-        targets,
-    })?;
-    if let AdminReply::Noted { note, .. } = reply {
+    if let Some(note) = context.send(AdminRequest::alias_add(alias.clone(), targets))? {
         context.output.warn(&note);
     }
     let after = targets_of(alias, context)?;
@@ -208,30 +232,21 @@ fn is_anybody(alias: &Address) -> bool {
 
 /// Targets of an alias; empty if it does not exist.
 fn targets_of(alias: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
+    Ok(find(alias, context)?.map_or_else(Vec::new, |found| found.targets))
+}
+
+fn find(alias: &Address, context: &Context) -> Result<Option<AliasInfo>, CliError> {
     let wanted = alias.to_lowercase();
-    let mut after = address_before(&wanted);
-    loop {
-        let domain = Some(wanted.domain.clone());
-        let page = match context.ask(&AdminRequest::AliasList {
-            domain,
-            after,
-            prefix: None,
-            limit: None,
-        })? {
-            AdminReply::Aliases { aliases } => aliases,
-            other => return Err(unexpected_reply(&other)),
-        };
-        after = page.last().map(|last| last.alias.to_lowercase());
-        if let Some(found) = page
-            .into_iter()
-            .find(|known| known.alias.to_lowercase() == wanted)
-        {
-            return Ok(found.targets);
-        }
-        if (after.as_ref()).is_none_or(|last| last.local.as_str() > wanted.local.as_str()) {
-            return Ok(Vec::new());
+    let (domain, after) = (Some(wanted.domain.clone()), address_before(&wanted));
+    let mut pages = Pages::new(AdminRequest::alias_list(domain, after, None, None));
+    while let Some(page) = context.next_page(&mut pages)? {
+        let last = page.last().map(|last| last.alias.to_lowercase());
+        let found = (page.into_iter()).find(|known| known.alias.to_lowercase() == wanted);
+        if found.is_some() || last.is_some_and(|last| last.local.as_str() > wanted.local.as_str()) {
+            return Ok(found);
         }
     }
+    Ok(None)
 }
 
 /// Returns an address that sorts just before `address`, as a cursor that skips the domain's earlier
@@ -250,30 +265,7 @@ fn address_before(address: &Address) -> Option<Address> {
 
 /// Fetches the aliases of a given domain, or of all domains.
 pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<AliasInfo>, CliError> {
-    context.ask_all(|client| async move {
-        let mut all: Vec<AliasInfo> = Vec::new();
-        loop {
-            let after = all.last().map(|last| last.alias.clone());
-            match client
-                .call(&AdminRequest::AliasList {
-                    domain: domain.clone(),
-                    after,
-                    prefix: None,
-                    limit: None,
-                })
-                .await?
-            {
-                AdminReply::Aliases { aliases } => {
-                    let is_last = aliases.is_empty();
-                    all.extend(aliases);
-                    if is_last {
-                        return Ok(all);
-                    }
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-        }
-    })
+    context.collect(AdminRequest::alias_list(domain, None, None, None))
 }
 
 fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {

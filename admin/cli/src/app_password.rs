@@ -1,90 +1,27 @@
-//! `mailrook account app-password …`
+//! `mailrook account password … --app`
 
-use clap::Subcommand;
-use mailrook_admin_api::{AdminReply, AdminRequest, AppPasswordInfo, PasswordScope};
+use mailrook_admin_api::{AdminRequest, AppPasswordInfo, PasswordScope};
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{
-    CliError, Context, output::table, password::scopes_text, session::undone, unexpected_reply,
-};
+use super::{CliError, Context, output::table, password::scopes_text, session::undone};
 
-/// Subcommands of `mailrook account app-password`.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Generate an app password and print it
-    #[command(
-        after_help = "Examples:\n  mailrook account app-password add alice@example.org --name \"Old phone\" \
-         --scope imap,smtp\n  mailrook account app-password add alice@example.org --name \
-         Laptop\n\nThe password is shown only once."
-    )]
-    Add {
-        /// Address of the account
-        #[arg(value_parser = Address::parse)]
-        address: Address,
-        /// Name of the device or mail client
-        #[arg(long)]
-        name: String,
-        /// Services that accept the password, such as imap,smtp; all by default. imap includes pop3 and ManageSieve
-        #[arg(long = "scope", value_enum, value_delimiter = ',')]
-        scopes: Vec<PasswordScope>,
-    },
-    /// List the app passwords and their last use
-    #[command(after_help = "Example:\n  mailrook account app-password list alice@example.org")]
-    List {
-        /// Address of the account
-        #[arg(value_parser = Address::parse)]
-        address: Address,
-    },
-    /// Remove an app password, and close the sessions that logged in with it
-    #[command(
-        after_help = "Example:\n  mailrook account app-password remove alice@example.org --name \"Old phone\""
-    )]
-    Remove {
-        /// Address of the account
-        #[arg(value_parser = Address::parse)]
-        address: Address,
-        /// Name of the app password
-        #[arg(long)]
-        name: String,
-    },
+/// Has the server generate an app password, and prints it.
+pub(super) fn add(
+    address: Address,
+    name: String,
+    scopes: Vec<PasswordScope>,
+    context: &Context,
+) -> Result<(), CliError> {
+    let secret = context.send(AdminRequest::app_password_add(address, name, scopes))?;
+    let password = secret.reveal();
+    let text = || format!("App password: {password}");
+    (context.output).print(&json!({"app_password": password}), text);
+    Ok(())
 }
 
-/// Runs the command.
-pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    match command {
-        Command::Add {
-            address,
-            name,
-            scopes,
-        } => {
-            let request = AdminRequest::AppPasswordAdd {
-                address,
-                name,
-                scopes,
-            };
-            match context.ask(&request)? {
-                AdminReply::AppPassword { app_password } => {
-                    let password = app_password.reveal();
-                    let text = || format!("App password: {password}");
-                    context
-                        .output
-                        .print(&json!({"app_password": password}), text);
-                    Ok(())
-                }
-                other => Err(unexpected_reply(&other)),
-            }
-        }
-        Command::List { address } => list(address, context),
-        Command::Remove { address, name } => remove(address, name, context),
-    }
-}
-
-fn list(address: Address, context: &Context) -> Result<(), CliError> {
-    let passwords = match context.ask(&AdminRequest::AppPasswordList { address })? {
-        AdminReply::AppPasswords { app_passwords } => app_passwords,
-        other => return Err(unexpected_reply(&other)),
-    };
+pub(super) fn list(address: Address, context: &Context) -> Result<(), CliError> {
+    let passwords = context.send(AdminRequest::app_password_list(address))?;
     let text = || {
         let rows: Vec<_> = passwords.iter().map(row).collect();
         let heads = ["NAME", "SCOPE", "SINCE", "LAST USE", "BY", "FROM"];
@@ -108,12 +45,9 @@ fn row(password: &AppPasswordInfo) -> Vec<String> {
     ]
 }
 
-fn remove(address: Address, name: String, context: &Context) -> Result<(), CliError> {
+pub(super) fn remove(address: Address, name: String, context: &Context) -> Result<(), CliError> {
     let said = format!("Removed the app password {name:?}");
-    let ended = match context.ask(&AdminRequest::AppPasswordRemove { address, name })? {
-        AdminReply::Ended(ended) => ended,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let ended = context.send(AdminRequest::app_password_remove(address, name))?;
     context.output.print(&ended, || match ended.ended {
         0 => format!("{said}."),
         1 => format!("{said}; closing its session."),

@@ -1,7 +1,7 @@
 //! `mailrook audit`
 
 use clap::Args;
-use mailrook_admin_api::{AuditEntryInfo, TraceReply, TraceRequest};
+use mailrook_admin_api::{AuditEntryInfo, Pages, TraceRequest};
 use mailrook_types::Timestamp;
 use serde_json::json;
 
@@ -34,26 +34,17 @@ pub fn run(arguments: &Arguments, context: &Context) -> Result<(), CliError> {
         (None, None) => DEFAULT_LIMIT,
     };
     let mut all = Vec::new();
-    let mut until_ms = arguments.until.map(trace::end_of_second);
-    loop {
-        let request = TraceRequest::Audit {
-            text: arguments.text.clone(),
-            since_ms: arguments.since.map(|time| time.0),
-            until_ms,
-        };
-        match trace::ask(request, context)? {
-            TraceReply::Audit {
-                entries,
-                next_until_ms,
-            } => {
-                all.extend(entries);
-                until_ms = next_until_ms;
-            }
-            other => return Err(trace::unexpected(other)),
-        }
-        if until_ms.is_none() || all.len() > limit {
-            break;
-        }
+    let since_ms = arguments.since.map(|time| time.0);
+    let until_ms = arguments.until.map(trace::end_of_second);
+    let mut pages = Pages::new(TraceRequest::audit(
+        arguments.text.clone(),
+        since_ms,
+        until_ms,
+    ));
+    while all.len() <= limit
+        && let Some((entries, _)) = context.next_page(&mut pages)?
+    {
+        all.extend(entries);
     }
     let more = all.len() > limit;
     all.truncate(limit);

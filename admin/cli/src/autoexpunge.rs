@@ -1,16 +1,16 @@
 //! `mailrook autoexpunge …`
 
 use clap::{ArgGroup, Args, Subcommand};
-use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaReply, QuotaRequest};
+use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaRequest};
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
 use super::{
     CliError, Context,
     confirm::confirm,
-    names::{parse_address, parse_domain},
     output::{counted, table},
-    quota::{ask, parse_keyword, unexpected},
+    quota::parse_keyword,
+    scope::Scope,
 };
 
 /// Subcommands of `mailrook autoexpunge`.
@@ -21,7 +21,7 @@ pub enum Command {
         after_help = "Examples:\n  mailrook autoexpunge set --trash 30d --junk 2w\n  mailrook autoexpunge set \
          --domain example.org --trash 90d --yes\n  mailrook autoexpunge set --account \
          alice@example.org --trash never\n\nThe age counts from the time at which a message was \
-         placed in the mailbox."
+         placed in the mailbox.\nWithout --domain or --account, the ages apply to the whole site."
     )]
     Set(SetArguments),
     /// List the configured autoexpunge ages
@@ -33,12 +33,8 @@ pub enum Command {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("age").required(true).multiple(true).args(["trash", "junk"])))]
 pub struct SetArguments {
-    /// Domain to change, instead of the site
-    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
-    domain: Option<Domain>,
-    /// Account to change, instead of the site
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
-    account: Option<Address>,
+    #[command(flatten)]
+    scope: Scope,
     /// Delete mail in Trash after this time, such as 30d or 2w; "never"; or "default" to inherit
     /// the domain or site setting
     #[arg(long, value_name = "AGE", value_parser = parse_days)]
@@ -54,25 +50,22 @@ pub struct SetArguments {
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let request = match command {
-        Command::List => QuotaRequest::AutoexpungeList,
+    match command {
+        Command::List => {
+            let settings = context.send(QuotaRequest::autoexpunge_list())?;
+            context.output.print(&settings, || {
+                let rows: Vec<_> = settings.iter().map(|of| describe(of).to_vec()).collect();
+                let empty = "No mail expires. Set an age: mailrook autoexpunge set --trash 30d";
+                table(&["SET FOR", "TRASH", "JUNK"], &rows, empty)
+            });
+        }
         Command::Set(arguments) => {
             confirm_deletion(&arguments)?;
-            QuotaRequest::AutoexpungeSet {
-                domain: arguments.domain,
-                account: arguments.account,
-                trash_days: arguments.trash,
-                junk_days: arguments.junk,
-            }
-        }
-    };
-    match ask(context, request)? {
-        QuotaReply::Autoexpunge(settings) => context.output.print(&settings, || {
-            let rows: Vec<_> = settings.iter().map(|of| describe(of).to_vec()).collect();
-            let empty = "No mail expires. Set an age: mailrook autoexpunge set --trash 30d";
-            table(&["SET FOR", "TRASH", "JUNK"], &rows, empty)
-        }),
-        QuotaReply::AutoexpungeSet { setting, changed } => {
+            let SetArguments {
+                scope, trash, junk, ..
+            } = arguments;
+            let call = QuotaRequest::autoexpunge_set(scope.domain, scope.account, trash, junk);
+            let (setting, changed) = context.send(call)?;
             let [owner, trash, junk] = describe(&setting);
             let unchanged = if changed { "" } else { "Nothing changed. " };
             let result = json!({"setting": setting, "changed": changed});
@@ -80,7 +73,6 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 format!("{unchanged}Autoexpunge for {owner}: Trash {trash}, Junk {junk}.")
             });
         }
-        other => return Err(unexpected(other)),
     }
     Ok(())
 }
@@ -104,7 +96,10 @@ fn confirm_deletion(arguments: &SetArguments) -> Result<(), CliError> {
     }
     confirm(&format!(
         "For {}, permanently delete mail that has been {}, starting now?",
-        owner(arguments.domain.as_ref(), arguments.account.as_ref()),
+        owner(
+            arguments.scope.domain.as_ref(),
+            arguments.scope.account.as_ref()
+        ),
         effects.join(", or ")
     ))
 }

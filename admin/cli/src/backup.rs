@@ -9,12 +9,12 @@ use std::{
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminClient, AdminClientError, AdminReply, AdminRequest, BackupDestination, BackupOutcome,
-    BackupRun, BackupSnapshot, S3Access, Secret,
+    AdminClient, AdminClientError, AdminRequest, BackupDestination, BackupOutcome, BackupRun,
+    BackupSnapshot, S3Access, Secret,
 };
 use tokio::time::Instant;
 
-use super::{CliError, Context, output::human_bytes, unexpected_reply};
+use super::{CliError, Context, output::human_bytes};
 
 /// Bounds of the progress polling interval, which is a twentieth of the elapsed time.
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -95,16 +95,8 @@ fn prune(arguments: PruneArguments, context: &Context) -> Result<(), CliError> {
             s3: s3_access(),
         })
     });
-    let reply = context.ask(&AdminRequest::BackupPrune {
-        destination: destination.transpose()?,
-        dry_run: arguments.dry_run,
-    })?;
-    let AdminReply::BackupPruned {
-        backup_pruned: pruned,
-    } = reply
-    else {
-        return Err(unexpected_reply(&reply));
-    };
+    let call = AdminRequest::backup_prune(destination.transpose()?, arguments.dry_run);
+    let pruned = context.send(call)?;
     context.output.print(&pruned, || {
         let (freed, later) = (
             human_bytes(pruned.freed_bytes),
@@ -136,13 +128,10 @@ fn create(arguments: CreateArguments, context: &Context) -> Result<(), CliError>
             s3: s3_access(),
         })
     });
-    let request = AdminRequest::BackupCreate {
-        destination: destination.transpose()?,
-        init: arguments.init,
-    };
+    let request = AdminRequest::backup_create(destination.transpose()?, arguments.init);
     let shows = !context.output.is_json();
     let run = context.ask_all(|client| async move {
-        let begun = backup_run(client.call(&request).await?)?;
+        let begun = client.send(request).await?;
         tokio::select! {
             ended = wait(&client, begun, shows) => ended,
             Ok(()) = tokio::signal::ctrl_c() => Err(CliError::Interrupted(
@@ -192,10 +181,10 @@ async fn wait(
             human_bytes(run.read_bytes)
         ));
         tokio::time::sleep((begun.elapsed() / 20).clamp(LOOK_PAUSE_MIN, LOOK_PAUSE_MAX)).await;
-        let request = AdminRequest::BackupRun { id: run.id.clone() };
-        match client.call(&request).await {
-            Ok(reply) => {
-                run = backup_run(reply)?;
+        let request = AdminRequest::backup_run(run.id.clone());
+        match client.send(request).await {
+            Ok(latest) => {
+                run = latest;
                 answered = Instant::now();
             }
             Err(error @ AdminClientError::Refused(_)) => return Err(error.into()),
@@ -205,13 +194,6 @@ async fn wait(
     }
     show("");
     Ok(run)
-}
-
-fn backup_run(reply: AdminReply) -> Result<BackupRun, CliError> {
-    match reply {
-        AdminReply::BackupRun { backup_run } => Ok(backup_run),
-        other => Err(unexpected_reply(&other)),
-    }
 }
 
 /// Resolves the location of a backup repository so that the server, not this command, can open it.

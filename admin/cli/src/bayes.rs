@@ -8,8 +8,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, BayesClassification, BayesStatistics,
-    BayesTrainingMessage,
+    AdminClient, AdminRequest, BayesClassification, BayesStatistics, BayesTrainingMessage, Pages,
 };
 use mailrook_filter_tokens::MessageTokens;
 use mailrook_types::{Address, BlobHash, TrainingLabel};
@@ -19,7 +18,6 @@ use super::{
     confirm::confirm,
     message_files::{self, MessageFiles},
     output::{counted, human_bytes, one_line, table},
-    unexpected_reply,
 };
 
 /// Messages per training request. Twenty messages yield at most half a megabyte of tokens.
@@ -68,31 +66,33 @@ pub enum Command {
     },
     /// Show training statistics, global or for one user
     #[command(
-        after_help = "Examples:\n  mailrook bayes stats\n  mailrook bayes stats alice@example.org"
+        after_help = "Examples:\n  mailrook bayes stats\n  mailrook bayes stats --account alice@example.org"
     )]
     Stats {
-        /// User whose training data to show; if omitted, the global data
-        #[arg(value_parser = Address::parse)]
+        /// Account whose training data to show; if omitted, the global data
+        #[arg(long = "account", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
     /// Score a message, and show the most significant tokens
-    #[command(after_help = "Example:\n  mailrook bayes score message.eml --user alice@example.org")]
+    #[command(
+        after_help = "Example:\n  mailrook bayes score message.eml --account alice@example.org"
+    )]
     Score {
         /// Message file
         file: PathBuf,
         /// Use this user's training data
-        #[arg(long, value_parser = Address::parse)]
+        #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
     /// Delete a user's training data, or the global training data
     #[command(
-        after_help = "Examples:\n  mailrook bayes forget alice@example.org\n  mailrook bayes forget --yes\n\nA \
+        after_help = "Examples:\n  mailrook bayes forget --account alice@example.org\n  mailrook bayes forget --yes\n\nA \
          user's training also contributes to the global data; that contribution is kept."
     )]
     Forget {
-        /// User whose training data to delete; if omitted, the global data is deleted and per-user
+        /// Account whose training data to delete; if omitted, the global data is deleted and per-user
         /// data is kept
-        #[arg(value_parser = Address::parse)]
+        #[arg(long = "account", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
         /// Do not ask for confirmation
         #[arg(long)]
@@ -103,11 +103,11 @@ pub enum Command {
 /// Messages to train on.
 #[derive(Debug, Args)]
 pub struct TrainingInput {
-    /// Files, directories, or mailboxes as USER/MAILBOX
+    /// Files, directories, or mailboxes as ADDRESS/MAILBOX
     #[arg(required = true, value_name = "FILE|DIR|MAILBOX")]
     what: Vec<String>,
     /// Also add the messages that are read from files to this user's training data
-    #[arg(long, value_parser = Address::parse)]
+    #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
     user: Option<Address>,
 }
 
@@ -123,13 +123,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             learn(context, &from, Some(label))
         }
         Command::Untrain { from } => learn(context, &from, None),
-        Command::Stats { user } => match context.ask(&AdminRequest::BayesStats { user })? {
-            AdminReply::BayesKnown(known) => {
-                context.output.print(&known, || say_known(&known));
-                Ok(())
-            }
-            other => Err(unexpected_reply(&other)),
-        },
+        Command::Stats { user } => {
+            let known = context.send(AdminRequest::bayes_stats(user))?;
+            context.output.print(&known, || say_known(&known));
+            Ok(())
+        }
         Command::Score { file, user } => score(context, &file, user),
         Command::Forget { user, yes } => {
             if user.is_none() && !yes {
@@ -159,15 +157,7 @@ fn say_known(known: &BayesStatistics) -> String {
 fn score(context: &Context, file: &Path, user: Option<Address>) -> Result<(), CliError> {
     let message = fs::read(file).map_err(|error| unreadable(file, &error))?;
     let (tokens, names) = MessageTokens::with_names(&message);
-    let request = AdminRequest::BayesScore {
-        user,
-        tokens: tokens.to_text(),
-    };
-    let AdminReply::BayesOpinion(mut opinion) = context.ask(&request)? else {
-        return Err(CliError::Refused(
-            "unexpected response from the server".to_owned(),
-        ));
-    };
+    let mut opinion = context.send(AdminRequest::bayes_score(user, tokens.to_text()))?;
     let names: HashMap<String, String> = names
         .into_iter()
         .map(|(token, name)| (token.to_string(), name))
@@ -267,19 +257,13 @@ async fn learn_mailbox(
     label: Option<TrainingLabel>,
     sum: &mut TrainingResult,
 ) -> Result<(), CliError> {
-    let mut after = None;
-    loop {
-        let request = AdminRequest::BayesLearnMailbox {
-            user: user.clone(),
-            mailbox: mailbox.to_owned(),
-            label,
-            after,
-        };
-        after = count(client.call(&request).await?, sum)?;
-        if after.is_none() {
-            return Ok(());
-        }
+    let first = AdminRequest::bayes_learn_mailbox(user.clone(), mailbox.to_owned(), label, None);
+    let mut pages = Pages::new(first);
+    while let Some((learnt, read, _)) = client.next_page(&mut pages).await? {
+        sum.read += read;
+        sum.learnt += learnt;
     }
+    Ok(())
 }
 
 /// Trains on the messages under `path`, and returns the skipped files with reasons.
@@ -331,21 +315,11 @@ async fn send(
     messages: Vec<BayesTrainingMessage>,
     sum: &mut TrainingResult,
 ) -> Result<(), CliError> {
-    let request = AdminRequest::BayesLearn {
-        user: user.clone(),
-        label,
-        messages,
-    };
-    count(client.call(&request).await?, sum).map(|_| ())
-}
-
-fn count(reply: AdminReply, sum: &mut TrainingResult) -> Result<Option<u32>, CliError> {
-    let AdminReply::BayesLearnt { learnt, read, next } = reply else {
-        return Err(unexpected_reply(&reply));
-    };
+    let call = AdminRequest::bayes_learn(user.clone(), label, messages);
+    let (learnt, read, _) = client.send(call).await?;
     sum.read += read;
     sum.learnt += learnt;
-    Ok(next)
+    Ok(())
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> CliError {

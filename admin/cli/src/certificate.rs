@@ -1,10 +1,10 @@
 //! `mailrook certificate …`
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminReply, AdminRequest};
+use mailrook_admin_api::AdminRequest;
 use mailrook_types::Domain;
 
-use super::{CliError, Context, unexpected_reply};
+use super::{CliError, Context};
 
 /// Subcommands of `mailrook certificate`, for certificates configured in `[acme]`.
 #[derive(Debug, Subcommand)]
@@ -25,10 +25,7 @@ pub enum Command {
 
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let Command::Renew { name, new_key } = command;
-    let reply = context.ask(&AdminRequest::CertificateRenew { name, new_key })?;
-    let AdminReply::Noted { note, .. } = &reply else {
-        return Err(unexpected_reply(&reply));
-    };
-    context.output.print(&reply, || note.clone());
+    let (note, reply) = context.send_with_reply(AdminRequest::certificate_renew(name, new_key))?;
+    context.output.print(&reply, || note);
     Ok(())
 }

@@ -17,9 +17,9 @@ use mailrook_types::ShardId;
 use serde_json::json;
 
 use super::{
-    CliError, Context, confirm,
+    CliError, Context, confirm, erasure, moves,
     output::{counted, shard_name, table},
-    unexpected_reply,
+    vip,
 };
 
 /// Subcommands of `mailrook cluster`.
@@ -39,6 +39,35 @@ pub enum ClusterCommand {
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
+    },
+    /// Move accounts to another shard while they stay online
+    #[command(
+        args_conflicts_with_subcommands = true,
+        subcommand_negates_reqs = true,
+        after_help = "Examples:\n  mailrook cluster move alice@example.org --to shard:3\n  mailrook cluster move --domain example.org --to node2 --dry-run\n  mailrook cluster move --file users.txt --to shard:3 --rate 20MB\n  mailrook cluster move list\n  mailrook cluster move cancel 17"
+    )]
+    Move(moves::AccountMoveArguments),
+    /// Move accounts to balance the shards
+    #[command(
+        after_help = "Examples:\n  mailrook cluster rebalance --dry-run\n  mailrook cluster rebalance --rate \
+         20MB\n\nRebalancing starts ordinary account moves: manage them with `mailrook cluster \
+         move list|pause|cancel`."
+    )]
+    Rebalance(moves::RebalanceArguments),
+    /// Set up virtual IPs that fail over between nodes
+    #[command(subcommand)]
+    Vip(vip::Command),
+    /// Erase deleted mail from the disks of all nodes now
+    #[command(
+        after_help = "Example:\n  mailrook cluster erase-deleted\n\nRewrites the files that contain deleted mail, one \
+         node at a time, at store.gc_rate_max. This may take hours. It deletes no\nmail, and does not \
+         change backups. Exits with status 1 if deleted mail may remain, and reports where and \
+         why."
+    )]
+    EraseDeleted {
+        /// Skip recently deleted mail instead of waiting five minutes for it
+        #[arg(long)]
+        no_wait: bool,
     },
     /// Verify that the replicas of every shard match
     #[command(
@@ -237,6 +266,10 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
                 "Updated the cluster settings.".to_owned(),
             )
         }
+        ClusterCommand::Move(arguments) => moves::run(arguments, context),
+        ClusterCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),
+        ClusterCommand::Vip(command) => vip::run(command, context),
+        ClusterCommand::EraseDeleted { no_wait } => erasure::run(no_wait, context),
         ClusterCommand::Verify => verify(context),
         ClusterCommand::Scrub => {
             let said = "The scrub has started; `mailrook status` on each node shows its progress.";
@@ -247,11 +280,8 @@ pub fn run_cluster(command: ClusterCommand, context: &Context) -> Result<(), Cli
             done(context, &AdminRequest::ClusterRotateCa, said.to_owned())
         }
         ClusterCommand::RewindTime => {
-            let reply = context.ask(&AdminRequest::ClusterRewindTime)?;
-            let AdminReply::Noted { note, .. } = &reply else {
-                return Err(unexpected_reply(&reply));
-            };
-            context.output.print(&reply, || note.clone());
+            let (note, reply) = context.send_with_reply(AdminRequest::cluster_rewind_time())?;
+            context.output.print(&reply, || note);
             Ok(())
         }
         ClusterCommand::Upgrade { yes } => {
@@ -336,48 +366,34 @@ fn done(context: &Context, request: &AdminRequest, said: String) -> Result<(), C
 }
 
 fn upgrade(context: &Context) -> Result<(), CliError> {
-    match context.ask(&AdminRequest::ClusterUpgrade)? {
-        reply @ AdminReply::Level { feature_level } => {
-            let text = || format!("The cluster is now at feature level {feature_level}.");
-            context.output.print(&reply, text);
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let (feature_level, reply) = context.send_with_reply(AdminRequest::cluster_upgrade())?;
+    let text = || format!("The cluster is now at feature level {feature_level}.");
+    context.output.print(&reply, text);
+    Ok(())
 }
 
 fn token(context: &Context, lifetime: Duration) -> Result<(), CliError> {
-    let request = AdminRequest::NodeToken {
-        lifetime_seconds: lifetime.as_secs(),
-    };
-    match context.ask(&request)? {
-        AdminReply::Token { token, expires } => {
-            let reply = json!({ "token": token.reveal(), "expires": expires });
-            context.output.print(&reply, || {
-                // Print only the token to a pipe, which may feed `node join -` on the new machine.
-                if !io::stdout().is_terminal() {
-                    return token.reveal().to_owned();
-                }
-                format!(
-                    "On the new machine, run `mailrook setup --join -` and paste this token. It \
-                     expires at {expires}.\n\n{}",
-                    token.reveal()
-                )
-            });
-            Ok(())
+    let request = AdminRequest::node_token(lifetime.as_secs());
+    let (token, expires) = context.send(request)?;
+    let reply = json!({ "token": token.reveal(), "expires": expires });
+    context.output.print(&reply, || {
+        // Print only the token to a pipe, which may feed `node join -` on the new machine.
+        if !io::stdout().is_terminal() {
+            return token.reveal().to_owned();
         }
-        other => Err(unexpected_reply(&other)),
-    }
+        format!(
+            "On the new machine, run `mailrook setup --join -` and paste this token. It \
+                     expires at {expires}.\n\n{}",
+            token.reveal()
+        )
+    });
+    Ok(())
 }
 
 fn list(context: &Context, all: bool) -> Result<(), CliError> {
-    match context.ask(&AdminRequest::NodeList)? {
-        AdminReply::Nodes { nodes } => {
-            context.output.print(&nodes, || node_table(&nodes, all));
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let nodes = context.send(AdminRequest::node_list())?;
+    context.output.print(&nodes, || node_table(&nodes, all));
+    Ok(())
 }
 
 /// Formats the nodes as a table; includes removed nodes only if `all` is set.
@@ -431,10 +447,7 @@ fn clients_leave(drain: &ClientDrainStatus) -> String {
 }
 
 fn verify(context: &Context) -> Result<(), CliError> {
-    let (equal, shards) = match context.ask(&AdminRequest::ClusterVerify)? {
-        AdminReply::Verified { equal, shards } => (equal, shards),
-        other => return Err(unexpected_reply(&other)),
-    };
+    let (equal, shards) = context.send(AdminRequest::cluster_verify())?;
     let reply = json!({ "equal": equal, "shards": shards });
     context.output.print(&reply, || match equal {
         true => format!("All is well: {}.", all_equal(&shards)),

@@ -1,14 +1,12 @@
-//! `mailrook account send-as|share|unshare|shares|team …`
+//! `mailrook account send-as|team …`, and the output of all commands that manage grants.
 
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DelegationReply, DelegationRequest, Grant, GrantPermission,
+    AdminCall, AdminRequest, DelegationReply, DelegationRequest, Grant, GrantPermission,
 };
 use mailrook_types::Address;
 
-use super::{
-    CliError, Context, names::parse_address, new_address, output::table, unexpected_reply,
-};
+use super::{CliError, Context, names::parse_address, new_address, output::table};
 
 /// Subcommands of `mailrook account` that manage grants.
 #[derive(Debug, Subcommand)]
@@ -16,45 +14,6 @@ pub enum Command {
     /// Let accounts and groups send from other addresses
     #[command(subcommand)]
     SendAs(SendAsCommand),
-    /// Share all mailboxes of an account, including future ones, with an account or group
-    #[command(
-        after_help = "Examples:\n  mailrook account share alice@example.org bob@example.org full\n  \
-         mailrook account share archive@example.org staff@example.org read\n\nBob's IMAP client \
-         shows the mailboxes under `Other Users/alice@example.org`."
-    )]
-    Share {
-        /// Account to share
-        #[arg(value_parser = parse_address)]
-        owner: Address,
-        /// Account to grant access to, or an alias to grant access to all its members
-        #[arg(value_parser = parse_address)]
-        grantee: Address,
-        /// Access to grant
-        #[arg(ignore_case = true)]
-        access: Access,
-    },
-    /// Stop sharing an account's mailboxes with an account or group
-    #[command(
-        after_help = "Example:\n  mailrook account unshare alice@example.org bob@example.org\n\n\
-         Shares of single mailboxes remain; see `mailrook mailbox shares`."
-    )]
-    Unshare {
-        /// Shared account
-        #[arg(value_parser = parse_address)]
-        owner: Address,
-        /// Account or alias that loses access
-        #[arg(value_parser = parse_address)]
-        grantee: Address,
-    },
-    /// List the shares that cover all mailboxes of an account
-    #[command(
-        after_help = "Examples:\n  mailrook account shares\n  mailrook account shares bob@example.org --json"
-    )]
-    Shares {
-        /// Show only the shares that this account owns, or that are granted to it or its groups
-        #[arg(value_parser = parse_address)]
-        address: Option<Address>,
-    },
     /// Manage team mailboxes, which their members read and send from
     #[command(subcommand)]
     Team(TeamCommand),
@@ -108,7 +67,7 @@ pub enum TeamCommand {
         after_help = "Examples:\n  mailrook account team add info@example.org alice@example.org bob@example.org\n  \
          mailrook account team add orders@example.org sales@example.org\n\nA team mailbox is an \
          account that cannot log in. Its members have full access to its mailboxes, and may send \
-         as it.\n`mailrook account shares info@example.org` lists them."
+         as it.\n`mailrook share list --account info@example.org` lists them."
     )]
     Add {
         /// Address of the team mailbox
@@ -133,43 +92,57 @@ pub enum TeamCommand {
     },
 }
 
-/// Access to a whole account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Access {
-    /// Read messages, without marking them as read
-    #[value(alias = "read-only")]
-    Read,
-    /// Read, change and remove messages, and manage mailboxes
-    #[value(alias = "all")]
-    Full,
-}
-
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let request = request(command);
-    let reply = match context.ask(&AdminRequest::Delegation(request.clone()))? {
-        AdminReply::Delegation { delegation_reply } => *delegation_reply,
-        other => return Err(unexpected_reply(&other)),
-    };
-    let (heads, none) = match &request {
-        DelegationRequest::SendAsList { .. } => (
-            ["ADDRESS", "GRANTEE", "TYPE", "PERMISSION"],
-            "There are no send-as grants.",
-        ),
-        DelegationRequest::Shares { .. } => (
-            ["ACCOUNT", "GRANTEE", "TYPE", "ACCESS"],
-            "There are no shares of whole accounts.",
-        ),
-        _ => {
-            context.output.print(&reply, || describe(&request, &reply));
-            if let DelegationRequest::TeamAdd { address, .. } = &request {
-                warn_of_passwords(address, context);
-            }
-            return Ok(());
+    match command {
+        Command::SendAs(SendAsCommand::Add { account, address }) => {
+            change(DelegationRequest::send_as_add(account, address), context)
         }
-    };
-    context.output.print(&reply.grants, || {
-        let rows: Vec<_> = reply.grants.iter().map(row).collect();
+        Command::SendAs(SendAsCommand::Remove { account, address }) => {
+            change(DelegationRequest::send_as_remove(account, address), context)
+        }
+        Command::SendAs(SendAsCommand::List { account }) => {
+            let heads = ["ADDRESS", "GRANTEE", "TYPE", "PERMISSION"];
+            let call = DelegationRequest::send_as_list(account);
+            list(call, heads, "There are no send-as grants.", context)
+        }
+        Command::Team(TeamCommand::Add { address, members }) => {
+            let reply = context.send(DelegationRequest::team_add(address.clone(), members))?;
+            context
+                .output
+                .print(&reply, || match reply.account_created {
+                    true => format!(
+                        "Created {address}. It receives mail, and cannot log in.\n{}",
+                        describe(&reply)
+                    ),
+                    false => describe(&reply),
+                });
+            warn_of_passwords(&address, context);
+            Ok(())
+        }
+        Command::Team(TeamCommand::Remove { address, members }) => {
+            change(DelegationRequest::team_remove(address, members), context)
+        }
+    }
+}
+
+/// Sends a call that changes grants, and prints the changes.
+pub(super) fn change(call: AdminCall<DelegationReply>, context: &Context) -> Result<(), CliError> {
+    let reply = context.send(call)?;
+    context.output.print(&reply, || describe(&reply));
+    Ok(())
+}
+
+/// Sends a call that lists grants, and prints them as a table, or `none`.
+pub(super) fn list(
+    call: AdminCall<DelegationReply>,
+    heads: [&str; 4],
+    none: &str,
+    context: &Context,
+) -> Result<(), CliError> {
+    let grants = context.send(call)?.grants;
+    context.output.print(&grants, || {
+        let rows: Vec<_> = grants.iter().map(row).collect();
         table(&heads, &rows, none)
     });
     Ok(())
@@ -177,12 +150,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 
 /// Lists the accounts and groups that may send as `address`; empty if the query is refused.
 pub(super) fn senders_as(address: &Address, context: &Context) -> Result<Vec<Address>, CliError> {
-    let request = DelegationRequest::SendAsList {
-        address: Some(address.clone()),
-    };
-    let mut grants = match context.ask(&AdminRequest::Delegation(request)) {
-        Ok(AdminReply::Delegation { delegation_reply }) => delegation_reply.grants,
-        Ok(other) => return Err(unexpected_reply(&other)),
+    let call = DelegationRequest::send_as_list(Some(address.clone()));
+    let mut grants = match context.send(call) {
+        Ok(reply) => reply.grants,
         Err(CliError::Refused(_)) => Vec::new(),
         Err(error) => return Err(error),
     };
@@ -192,50 +162,13 @@ pub(super) fn senders_as(address: &Address, context: &Context) -> Result<Vec<Add
 
 /// Warns if a former user's account has become a team mailbox but still has its passwords.
 fn warn_of_passwords(team: &Address, context: &Context) {
-    let address = team.clone();
-    if let Ok(AdminReply::Passwords { passwords }) =
-        context.ask(&AdminRequest::PasswordList { address })
+    if let Ok(passwords) = context.send(AdminRequest::password_list(team.clone()))
         && !passwords.is_empty()
     {
         context.output.warn(&format!(
             "{team} still has a password, which works again after `mailrook account enable`; see \
              `mailrook account password list {team}`"
         ));
-    }
-}
-
-fn request(command: Command) -> DelegationRequest {
-    match command {
-        Command::SendAs(SendAsCommand::Add { account, address }) => DelegationRequest::SendAsAdd {
-            grantee: account,
-            address,
-        },
-        Command::SendAs(SendAsCommand::Remove { account, address }) => {
-            DelegationRequest::SendAsRemove {
-                grantee: account,
-                address,
-            }
-        }
-        Command::SendAs(SendAsCommand::List { account }) => {
-            DelegationRequest::SendAsList { address: account }
-        }
-        Command::Share {
-            owner,
-            grantee,
-            access,
-        } => DelegationRequest::Share {
-            owner,
-            grantee,
-            read_only: access == Access::Read,
-        },
-        Command::Unshare { owner, grantee } => DelegationRequest::Unshare { owner, grantee },
-        Command::Shares { address } => DelegationRequest::Shares { address },
-        Command::Team(TeamCommand::Add { address, members }) => {
-            DelegationRequest::TeamAdd { address, members }
-        }
-        Command::Team(TeamCommand::Remove { address, members }) => {
-            DelegationRequest::TeamRemove { address, members }
-        }
     }
 }
 
@@ -254,13 +187,8 @@ fn row(grant: &Grant) -> Vec<String> {
 }
 
 /// Describes a change, one grant per line.
-fn describe(request: &DelegationRequest, reply: &DelegationReply) -> String {
+fn describe(reply: &DelegationReply) -> String {
     let mut lines = Vec::new();
-    if let (DelegationRequest::TeamAdd { address, .. }, true) = (request, reply.account_created) {
-        lines.push(format!(
-            "Created {address}. It receives mail, and cannot log in."
-        ));
-    }
     if reply.added.is_empty() && reply.removed.is_empty() {
         lines.push("Nothing changed.".to_owned());
     }

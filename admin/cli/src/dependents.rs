@@ -4,12 +4,12 @@
 use std::collections::{HashMap, HashSet};
 
 use mailrook_admin_api::{
-    AdminRequest, AliasInfo, DependentSettings, DomainInfo, LifecycleReply, LifecycleRequest,
+    AdminCall, AdminRequest, AliasInfo, DependentSettings, DomainInfo, LifecycleRequest,
 };
 use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
-use super::{CliError, Context, alias, domain, domain_alias};
+use super::{CliError, Context, alias, domain};
 
 /// Separator of `user+detail`.
 const SUBADDRESS_SEPARATOR: char = '+';
@@ -150,26 +150,22 @@ pub fn address_settings(
     context: &Context,
 ) -> Result<DependentSettings, CliError> {
     fetch_settings(
-        LifecycleRequest::AddressSettings {
-            addresses,
-            forwardings,
-        },
+        LifecycleRequest::address_settings(addresses, forwardings),
         context,
     )
 }
 
 /// Queries the server for the settings that depend on a domain.
 pub fn domain_settings(domain: Domain, context: &Context) -> Result<DependentSettings, CliError> {
-    fetch_settings(LifecycleRequest::DomainSettings { domain }, context)
+    fetch_settings(LifecycleRequest::domain_settings(domain), context)
 }
 
 fn fetch_settings(
-    request: LifecycleRequest,
+    call: AdminCall<DependentSettings>,
     context: &Context,
 ) -> Result<DependentSettings, CliError> {
-    match domain_alias::ask(request, context) {
-        Ok(LifecycleReply::Settings(settings)) => Ok(settings),
-        Ok(other) => Err(domain_alias::unexpected(other)),
+    match context.send(call) {
+        Ok(settings) => Ok(settings),
         // The name is unknown, which the command reports, or the server is of an older release.
         Err(CliError::Refused(_)) => Ok(DependentSettings::default()),
         Err(error) => Err(error),

@@ -1,24 +1,23 @@
-//! `mailrook dkim …`
+//! `mailrook domain dkim …`
 
 use clap::{Subcommand, ValueEnum};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest,
-    DkimRotationStep,
+    AdminRequest, DkimKey, DkimKeyKind, DkimRotationReply, DkimRotationRequest, DkimRotationStep,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::Domain;
 
-use super::{CliError, Context, confirm, names::parse_domain, output::table, unexpected_reply};
+use super::{CliError, Context, confirm, names::parse_domain, output::table};
 
-/// Subcommands of `mailrook dkim`.
+/// Subcommands of `mailrook domain dkim`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create a DKIM key
     #[command(
-        after_help = "Examples:\n  mailrook dkim create example.org\n  mailrook dkim create example.org \
+        after_help = "Examples:\n  mailrook domain dkim create example.org\n  mailrook domain dkim create example.org \
          --algorithm ed25519 --selector spring\n\nThe first key of an algorithm is active at \
          once. Later keys start as `next`: publish the DNS record, wait a day, then \
-         run\n`mailrook dkim activate`. The private key never leaves the cluster, and no command \
+         run\n`mailrook domain dkim activate`. The private key never leaves the cluster, and no command \
          shows it."
     )]
     Create {
@@ -33,18 +32,18 @@ pub enum Command {
         selector: Option<String>,
     },
     /// List a domain's DKIM keys
-    #[command(after_help = "Example:\n  mailrook dkim list example.org")]
+    #[command(after_help = "Example:\n  mailrook domain dkim list example.org")]
     List {
         /// Domain name
         #[arg(value_parser = parse_domain)]
         domain: Domain,
     },
     /// Show a key's DNS record
-    #[command(after_help = "Example:\n  mailrook dkim show example.org rsa-20260131")]
+    #[command(after_help = "Example:\n  mailrook domain dkim show example.org rsa-20260131")]
     Show(SelectorArguments),
     /// Start signing with a key, replacing the active key of the same algorithm
     #[command(
-        after_help = "Example:\n  mailrook dkim activate example.org rsa-20260131\n\nPublish the key's DNS \
+        after_help = "Example:\n  mailrook domain dkim activate example.org rsa-20260131\n\nPublish the key's DNS \
          record first. All front ends start signing with the key within a minute."
     )]
     Activate {
@@ -56,13 +55,13 @@ pub enum Command {
     },
     /// Stop signing with a key
     #[command(
-        after_help = "Example:\n  mailrook dkim retire example.org rsa-20260131\n\nKeep the DNS record for \
+        after_help = "Example:\n  mailrook domain dkim retire example.org rsa-20260131\n\nKeep the DNS record for \
          another week: mail signed with the key may still be in transit."
     )]
     Retire(SelectorArguments),
     /// Delete a key that is no longer active
     #[command(
-        after_help = "Example:\n  mailrook dkim remove example.org rsa-20260131\n\nAsks for confirmation on a \
+        after_help = "Example:\n  mailrook domain dkim remove example.org rsa-20260131\n\nAsks for confirmation on a \
          terminal: there is no other copy of the private key."
     )]
     Remove {
@@ -74,15 +73,15 @@ pub enum Command {
     },
     /// Replace a domain's keys automatically, activating each new key once it is visible in DNS
     #[command(
-        after_help = "Examples:\n  mailrook dkim rotate example.org --every 180d\n  mailrook dkim rotate \
-         example.org --now\n  mailrook dkim rotate example.org --off\n\nA new key starts signing a day \
-         after its record is visible in DNS; until then the old key signs.\n`mailrook dkim list` shows \
+        after_help = "Examples:\n  mailrook domain dkim rotate example.org --every 180d\n  mailrook domain dkim rotate \
+         example.org --now\n  mailrook domain dkim rotate example.org --off\n\nA new key starts signing a day \
+         after its record is visible in DNS; until then the old key signs.\n`mailrook domain dkim list` shows \
          the next step of each key."
     )]
     Rotate(RotateArguments),
 }
 
-/// Arguments of `mailrook dkim rotate`.
+/// Arguments of `mailrook domain dkim rotate`.
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("change").required(true).multiple(true)))]
 pub struct RotateArguments {
@@ -134,12 +133,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 AlgorithmChoice::Ed25519 => vec![DkimKeyKind::Ed25519],
                 AlgorithmChoice::Both => vec![DkimKeyKind::Rsa, DkimKeyKind::Ed25519],
             };
-            let request = AdminRequest::DkimCreate {
-                domain,
-                algorithms,
-                selector,
-            };
-            let made = keys(context, &request)?;
+            let made = context.send(AdminRequest::dkim_create(domain, algorithms, selector))?;
             context.output.print(&made, || {
                 made.iter().map(made_text).collect::<Vec<_>>().join("\n")
             });
@@ -148,7 +142,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::List { domain } => list(domain, context),
         Command::Rotate(arguments) => rotate(arguments, context),
         Command::Show(SelectorArguments { domain, selector }) => {
-            let all = keys(context, &AdminRequest::DkimList { domain })?;
+            let all = context.send(AdminRequest::dkim_list(domain))?;
             let found = all
                 .into_iter()
                 .find(|key| key.selector.eq_ignore_ascii_case(&selector));
@@ -205,24 +199,16 @@ fn rotate(arguments: RotateArguments, context: &Context) -> Result<(), CliError>
         off,
     } = arguments;
     let request = match off {
-        true => DkimRotationRequest::Off {
-            domain: domain.clone(),
-        },
-        false => DkimRotationRequest::Start {
-            domain: domain.clone(),
-            every_seconds: every.map(|every| every.0.as_secs()),
-            now,
-        },
-    };
-    match context.ask(&AdminRequest::DkimRotation(request))? {
-        AdminReply::DkimRotation { dkim_rotation } => {
-            context
-                .output
-                .print(&dkim_rotation, || rotation_text(&domain, &dkim_rotation));
-            Ok(())
+        true => DkimRotationRequest::off(domain.clone()),
+        false => {
+            DkimRotationRequest::start(domain.clone(), every.map(|every| every.0.as_secs()), now)
         }
-        other => Err(unexpected_reply(&other)),
-    }
+    };
+    let dkim_rotation = context.send(request)?;
+    context
+        .output
+        .print(&dkim_rotation, || rotation_text(&domain, &dkim_rotation));
+    Ok(())
 }
 
 fn rotation_text(domain: &Domain, reply: &DkimRotationReply) -> String {
@@ -278,17 +264,11 @@ fn change(context: &Context, request: &AdminRequest, said: String) -> Result<(),
     Ok(())
 }
 
-fn keys(context: &Context, request: &AdminRequest) -> Result<Vec<DkimKey>, CliError> {
-    match context.ask(request)? {
-        AdminReply::DkimKeys { dkim_keys } => Ok(dkim_keys),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
 fn list(domain: Domain, context: &Context) -> Result<(), CliError> {
-    let nothing =
-        format!("Mail from {domain} is not signed. Create keys: mailrook dkim create {domain}");
-    let keys = keys(context, &AdminRequest::DkimList { domain })?;
+    let nothing = format!(
+        "Mail from {domain} is not signed. Create keys: mailrook domain dkim create {domain}"
+    );
+    let keys = context.send(AdminRequest::dkim_list(domain))?;
     context.output.print(&keys, || key_table(&keys, &nothing));
     Ok(())
 }
@@ -319,7 +299,7 @@ fn made_text(key: &DkimKey) -> String {
     let then = match key.state.as_str() {
         "active" => "The key is active. Publish this record:".to_owned(),
         _ => format!(
-            "Publish this record, wait a day, then run: mailrook dkim activate {} {}",
+            "Publish this record, wait a day, then run: mailrook domain dkim activate {} {}",
             key.domain, key.selector
         ),
     };

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use mailrook_admin_api::{
-    AdminClient, AdminClientError, AdminReply, AdminRequest, Finding, Severity,
-};
+use mailrook_admin_api::{AdminClient, AdminClientError, AdminRequest, Finding, Severity};
 use mailrook_doctor::{self, SiteFacts};
 use mailrook_types::Domain;
 use serde::Serialize;
@@ -14,7 +12,6 @@ use serde::Serialize;
 use super::{
     CliError, Context,
     output::{counted, one_line},
-    unexpected_reply,
 };
 
 /// Maximum number of domains checked when none is specified. Each takes a second or two, about a
@@ -47,15 +44,15 @@ struct Diagnosis {
 /// Runs the checks and prints the findings.
 pub fn run(arguments: &DoctorArguments, context: &Context) -> Result<(), CliError> {
     let asked = context.ask_all(|client| async move { Ok(ask(&client, arguments).await) })?;
-    let mut findings = match asked {
-        Ok(findings) => findings,
-        // A server that is still waiting for its store serves no other requests.
-        Err(ExaminationError::Client(
-            error @ (AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_)),
-        )) if !context.is_remote() => without_server(arguments, &error, context)?,
-        Err(ExaminationError::Client(error)) => return Err(error.into()),
-        Err(ExaminationError::Cli(error)) => return Err(error),
-    };
+    let mut findings =
+        match asked {
+            Ok(findings) => findings,
+            // A server that is still waiting for its store serves no other requests.
+            Err(
+                error @ (AdminClientError::Unreachable { .. } | AdminClientError::Unavailable(_)),
+            ) if !context.is_remote() => without_server(arguments, &error, context)?,
+            Err(error) => return Err(error.into()),
+        };
     findings.sort_by_key(|finding| finding.severity);
     let diagnosis = Diagnosis { findings };
     context.output.print(&diagnosis, || diagnosis.text());
@@ -70,29 +67,17 @@ pub fn troubles_text(findings: &[Finding]) -> String {
     Diagnosis { findings }.text()
 }
 
-enum ExaminationError {
-    Client(AdminClientError),
-    Cli(CliError),
-}
-
-impl From<AdminClientError> for ExaminationError {
-    fn from(error: AdminClientError) -> ExaminationError {
-        ExaminationError::Client(error)
-    }
-}
-
 async fn ask(
     client: &AdminClient,
     arguments: &DoctorArguments,
-) -> Result<Vec<Finding>, ExaminationError> {
+) -> Result<Vec<Finding>, AdminClientError> {
     let mut findings = examine(client, None, arguments.try_out.clone()).await?;
     let is_broken = findings
         .iter()
         .any(|finding| finding.severity == Severity::Broken);
     if is_broken
         && arguments.domain.is_none()
-        && let AdminReply::Status(status) = client.call(&AdminRequest::Status).await?
-        && let Some(unreached) = status.cluster_unreached
+        && let Some(unreached) = client.send(AdminRequest::status()).await?.cluster_unreached
     {
         // Listing the domains would only time out.
         findings.push(not_examined("Domains", &unreached.error));
@@ -102,7 +87,7 @@ async fn ask(
         Some(domain) => (vec![domain.clone()], false),
         None => match domains(client).await {
             // The findings for the host and its cluster already give the cause.
-            Err(ExaminationError::Client(AdminClientError::Unavailable(why))) => {
+            Err(AdminClientError::Unavailable(why)) => {
                 findings.push(not_examined("Domains", &why));
                 return Ok(findings);
             }
@@ -142,11 +127,9 @@ async fn ask(
 async fn examine_domain(
     client: &AdminClient,
     domain: Domain,
-) -> Result<Vec<Finding>, ExaminationError> {
+) -> Result<Vec<Finding>, AdminClientError> {
     match examine(client, Some(domain.clone()), None).await {
-        Err(ExaminationError::Client(AdminClientError::Unavailable(why))) => {
-            Ok(vec![not_examined(domain.as_str(), &why)])
-        }
+        Err(AdminClientError::Unavailable(why)) => Ok(vec![not_examined(domain.as_str(), &why)]),
         other => other,
     }
 }
@@ -161,32 +144,16 @@ async fn examine(
     client: &AdminClient,
     domain: Option<Domain>,
     try_out: Option<Domain>,
-) -> Result<Vec<Finding>, ExaminationError> {
-    match client
-        .call(&AdminRequest::Doctor { domain, try_out })
-        .await?
-    {
-        AdminReply::Findings { findings } => Ok(findings),
-        other => Err(ExaminationError::Cli(unexpected_reply(&other))),
-    }
+) -> Result<Vec<Finding>, AdminClientError> {
+    client.send(AdminRequest::doctor(domain, try_out)).await
 }
 
 /// Returns the first `DOMAINS_MAX` domains, and whether there are more.
-async fn domains(client: &AdminClient) -> Result<(Vec<Domain>, bool), ExaminationError> {
-    match client
-        .call(&AdminRequest::DomainList {
-            after: None,
-            limit: None,
-        })
-        .await?
-    {
-        AdminReply::Domains { domains } => {
-            let more = domains.len() > DOMAINS_MAX;
-            let first = domains.into_iter().take(DOMAINS_MAX);
-            Ok((first.map(|info| info.domain).collect(), more))
-        }
-        other => Err(ExaminationError::Cli(unexpected_reply(&other))),
-    }
+async fn domains(client: &AdminClient) -> Result<(Vec<Domain>, bool), AdminClientError> {
+    let domains = client.send(AdminRequest::domain_list(None, None)).await?;
+    let more = domains.len() > DOMAINS_MAX;
+    let first = domains.into_iter().take(DOMAINS_MAX);
+    Ok((first.map(|info| info.domain).collect(), more))
 }
 
 /// Runs the checks that need only the configuration, not a running server.

@@ -6,11 +6,12 @@ use mailrook_types::{Address, Domain};
 use serde_json::json;
 
 use super::{
-    CliError, Context, confirm,
+    CliError, Context, account, alias, confirm,
     dependents::{domain_settings, settings_removal},
-    domain_alias,
-    output::table,
-    unexpected_reply,
+    dkim, domain_alias,
+    names::parse_domain,
+    output::{fields, table},
+    report,
 };
 
 /// Subcommands of `mailrook domain`.
@@ -30,6 +31,13 @@ pub enum Command {
     /// List the domains
     #[command(after_help = "Example:\n  mailrook domain list --json")]
     List,
+    /// Show a domain: its catch-all, alias domains, and number of accounts and aliases
+    #[command(after_help = "Example:\n  mailrook domain show example.org")]
+    Show {
+        /// Domain name, such as example.org
+        #[arg(value_parser = parse_domain)]
+        domain: Domain,
+    },
     /// Remove a domain; it must have no accounts or aliases left
     #[command(
         after_help = "Example:\n  mailrook domain remove example.org\n\nThe domain's DKIM keys are deleted \
@@ -75,12 +83,21 @@ pub enum Command {
         #[arg(long)]
         none: bool,
     },
+    /// Manage DKIM signing keys
+    #[command(subcommand)]
+    Dkim(dkim::Command),
+    /// Summarise the DMARC and TLS reports that other servers send
+    #[command(subcommand)]
+    Report(report::Command),
 }
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (request, said) = match command {
         Command::List => return list(context),
+        Command::Show { domain } => return show(&domain, context),
+        Command::Dkim(command) => return dkim::run(command, context),
+        Command::Report(command) => return report::run(command, context),
         Command::Alias(command) => return domain_alias::run(command, context),
         Command::Rename(arguments) => return domain_alias::rename(&arguments, context),
         Command::Dns { domain } => return dns(domain, context),
@@ -156,40 +173,54 @@ pub(super) fn set_catch_all(
 }
 
 fn dns(domain: Domain, context: &Context) -> Result<(), CliError> {
-    match context.ask(&AdminRequest::DomainDns { domain })? {
-        AdminReply::Records { records } => {
-            context.output.print(&records, || {
-                zone_text(&records)
-                    + "; If you have a web server to host it, an MTA-STS policy makes senders \
+    let records = context.send(AdminRequest::domain_dns(domain))?;
+    context.output.print(&records, || {
+        zone_text(&records)
+            + "; If you have a web server to host it, an MTA-STS policy makes senders \
                      require TLS for this domain (RFC 8461).\n"
-            });
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    });
+    Ok(())
 }
 
 /// Fetches all domains.
 pub fn all(context: &Context) -> Result<Vec<DomainInfo>, CliError> {
-    context.ask_all(|client| async move {
-        let mut all: Vec<DomainInfo> = Vec::new();
-        loop {
-            let after = all.last().map(|last| last.domain.clone());
-            match client
-                .call(&AdminRequest::DomainList { after, limit: None })
-                .await?
-            {
-                AdminReply::Domains { domains } => {
-                    let is_last = domains.is_empty();
-                    all.extend(domains);
-                    if is_last {
-                        return Ok(all);
-                    }
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
+    context.collect(AdminRequest::domain_list(None, None))
+}
+
+fn show(name: &Domain, context: &Context) -> Result<(), CliError> {
+    let domains = all(context)?;
+    let Some(domain) = domains.iter().find(|known| known.domain == *name) else {
+        return Err(CliError::Refused(format!("{name} is not a local domain")));
+    };
+    let mirrors = (domains.iter()).filter(|known| known.alias_of.as_ref() == Some(name));
+    let alias_domains = Vec::from_iter(mirrors.map(|known| known.domain.to_string()));
+    // An alias domain has the addresses of its primary domain.
+    let primary = domain.alias_of.as_ref().unwrap_or(name);
+    let accounts = account::all(Some(primary.clone()), context)?.len();
+    let aliases = alias::all(Some(primary.clone()), context)?.len();
+    let result = json!({"domain": domain, "alias_domains": alias_domains,
+        "accounts": accounts, "aliases": aliases});
+    context.output.print(&result, || {
+        let mut rows = vec![("domain", name.to_string())];
+        rows.extend((domain.alias_of.iter()).map(|primary| ("alias of", primary.to_string())));
+        rows.push(("accounts", accounts.to_string()));
+        rows.push(("aliases", aliases.to_string()));
+        if domain.alias_of.is_none() {
+            let catch_all = domain.catch_all.as_ref();
+            rows.push((
+                "catch-all",
+                catch_all.map_or("-".to_owned(), Address::to_string),
+            ));
         }
-    })
+        if !alias_domains.is_empty() {
+            rows.push(("alias domains", alias_domains.join(", ")));
+        }
+        rows.extend((domain.backend.iter()).map(|backend| ("back end", backend.clone())));
+        rows.push(("since", domain.created.clone()));
+        fields(&rows) + &format!("\n\nDNS records: mailrook domain dns {name}")
+    });
+    warn_of_incomplete_rename(domain, context);
+    Ok(())
 }
 
 fn list(context: &Context) -> Result<(), CliError> {
@@ -225,12 +256,16 @@ fn list(context: &Context) -> Result<(), CliError> {
     };
     context.output.print(&domains, text);
     for domain in &domains {
-        if let Some(old) = &domain.renaming_from {
-            context.output.warn(&format!(
-                "the rename of {old} is incomplete: run `mailrook domain rename {old} {}`",
-                domain.domain
-            ));
-        }
+        warn_of_incomplete_rename(domain, context);
     }
     Ok(())
+}
+
+fn warn_of_incomplete_rename(domain: &DomainInfo, context: &Context) {
+    if let Some(old) = &domain.renaming_from {
+        context.output.warn(&format!(
+            "the rename of {old} is incomplete: run `mailrook domain rename {old} {}`",
+            domain.domain
+        ));
+    }
 }

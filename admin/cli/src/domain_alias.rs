@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DnsRecord, DomainAliasChange, DomainRecordCounts, DomainRenamePlan,
-    DomainRenameProgress, LifecycleReply, LifecycleRequest, zone_text,
+    AdminRequest, DnsRecord, DomainRecordCounts, DomainRenamePlan, DomainRenameProgress,
+    LifecycleRequest, zone_text,
 };
 use mailrook_types::Domain;
 use serde_json::json;
@@ -12,7 +12,6 @@ use super::{
     CliError, Context, confirm, domain,
     names::parse_domain,
     output::{counted, table},
-    unexpected_reply,
 };
 
 /// Subcommands of `mailrook domain alias`.
@@ -76,32 +75,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Sends a request, and unwraps the reply.
-pub(super) fn ask(
-    request: LifecycleRequest,
-    context: &Context,
-) -> Result<LifecycleReply, CliError> {
-    match context.ask(&AdminRequest::Lifecycle(request))? {
-        AdminReply::Lifecycle { lifecycle_reply } => Ok(*lifecycle_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-/// Returns the error for a reply of the wrong type.
-pub(super) fn unexpected(reply: LifecycleReply) -> CliError {
-    let lifecycle_reply = Box::new(reply);
-    unexpected_reply(&AdminReply::Lifecycle { lifecycle_reply })
-}
-
-fn change(request: LifecycleRequest, context: &Context) -> Result<DomainAliasChange, CliError> {
-    match ask(request, context)? {
-        LifecycleReply::DomainAlias(change) => Ok(change),
-        other => Err(unexpected(other)),
-    }
-}
-
 fn add(alias: Domain, domain: Domain, context: &Context) -> Result<(), CliError> {
-    let change = change(LifecycleRequest::DomainAliasAdd { alias, domain }, context)?;
+    let change = context.send(LifecycleRequest::domain_alias_add(alias, domain))?;
     let (alias, domain) = (&change.alias, &change.domain);
     warn(&change.warnings, context);
     context.output.print(&change, || match change.changed {
@@ -122,7 +97,7 @@ pub(super) fn remove(alias: Domain, yes: bool, context: &Context) -> Result<(), 
              that Sieve scripts redirect to it will leave the cluster."
         ))?;
     }
-    let change = change(LifecycleRequest::DomainAliasRemove { alias }, context)?;
+    let change = context.send(LifecycleRequest::domain_alias_remove(alias))?;
     warn(&change.warnings, context);
     context.output.print(&change, || {
         format!(
@@ -155,10 +130,7 @@ fn list(context: &Context) -> Result<(), CliError> {
 pub fn rename(arguments: &RenameArguments, context: &Context) -> Result<(), CliError> {
     let (old, new) = (&arguments.old, &arguments.new);
     let (from, to) = (old.clone(), new.clone());
-    let plan = match ask(LifecycleRequest::DomainRenamePlan { from, to }, context)? {
-        LifecycleReply::DomainRenamePlan(plan) => plan,
-        other => return Err(unexpected(other)),
-    };
+    let plan = context.send(LifecycleRequest::domain_rename_plan(from, to))?;
     warn(&plan.warnings, context);
     if arguments.dry_run {
         context.output.print(&plan, || plan_text(&plan, old, new));
@@ -181,10 +153,7 @@ pub fn rename(arguments: &RenameArguments, context: &Context) -> Result<(), CliE
     let done = rename_in_steps(old, new, context)?;
     warn(&done.warnings, context);
     let domain = new.clone();
-    let records = match context.ask(&AdminRequest::DomainDns { domain }) {
-        Ok(AdminReply::Records { records }) => records,
-        _ => Vec::new(),
-    };
+    let records = (context.send(AdminRequest::domain_dns(domain))).unwrap_or_default();
     let changed = !plan.has_begun || done.moved != DomainRecordCounts::default();
     let result = json!({"from": old, "to": new, "changed": changed, "moved": done.moved,
         "records": records});
@@ -203,9 +172,8 @@ fn rename_in_steps(
     let mut total = DomainRenameProgress::default();
     while !total.complete {
         let (from, to) = (old.clone(), new.clone());
-        let step = match ask(LifecycleRequest::DomainRename { from, to }, context) {
-            Ok(LifecycleReply::DomainRename(step)) => step,
-            Ok(other) => return Err(unexpected(other)),
+        let step = match context.send(LifecycleRequest::domain_rename(from, to)) {
+            Ok(step) => step,
             Err(CliError::Unreachable(why)) => {
                 return Err(CliError::Unreachable(format!(
                     "the rename may be incomplete; no mail is lost, and repeating the command \

@@ -1,16 +1,13 @@
-//! `mailrook erase-deleted`
+//! `mailrook cluster erase-deleted`
 
-use mailrook_admin_api::{AdminReply, AdminRequest, ErasureGap, ErasureReport, list_shards};
+use mailrook_admin_api::{AdminRequest, ErasureGap, ErasureReport, list_shards};
 use mailrook_types::ShardId;
 
-use super::{CliError, Context, unexpected_reply};
+use super::{CliError, Context};
 
 /// Erases deleted mail on all nodes, and fails if some may remain.
 pub fn run(no_wait: bool, context: &Context) -> Result<(), CliError> {
-    let report = match context.ask(&AdminRequest::EraseDeleted { no_wait })? {
-        AdminReply::Erasure { erasure } => erasure,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let report = context.send(AdminRequest::erase_deleted(no_wait))?;
     context.output.print(&report, || text(&report));
     match report.remaining.is_empty() {
         true => Ok(()),

@@ -5,7 +5,7 @@ use mailrook_admin_api::AdminRequest;
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{CliError, Context, sieve::ask_sieve};
+use super::{CliError, Context};
 
 /// Subcommands of `mailrook account forward`.
 #[derive(Debug, Subcommand)]
@@ -46,29 +46,21 @@ pub enum Command {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let is_off = matches!(command, Command::Off { .. });
     let (user, request) = match command {
-        Command::Show { address } => (address.clone(), AdminRequest::SieveShow { address }),
+        Command::Show { address } => (address.clone(), AdminRequest::sieve_show(address)),
         Command::Set {
             address,
             targets,
             keep_copy,
         } => (
             address.clone(),
-            AdminRequest::ForwardSet {
-                address,
-                targets,
-                keep_copy,
-            },
+            AdminRequest::forward_set(address, targets, keep_copy),
         ),
         Command::Off { address } => (
             address.clone(),
-            AdminRequest::ForwardSet {
-                address,
-                targets: Vec::new(),
-                keep_copy: false,
-            },
+            AdminRequest::forward_set(address, Vec::new(), false),
         ),
     };
-    let (sieve, changed) = ask_sieve(&request, context)?;
+    let (sieve, changed) = context.send(request)?;
     let forwarding = &sieve.forwarding;
     let value = json!({"user": user, "forwarding": forwarding,
         "problems": sieve.forwarding_problems, "changed": changed});
@@ -82,7 +74,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             .filter(|_| forwarding.targets.is_empty())
         {
             text += &format!(
-                "\nThe active script {name:?} may still redirect mail: mailrook sieve get {user}"
+                "\nThe active script {name:?} may still redirect mail: mailrook sieve get --account {user}"
             );
         }
         text

@@ -1,15 +1,13 @@
 //! `mailrook journal …`
 
 use clap::{Args, Subcommand};
-use mailrook_admin_api::{AdminReply, AdminRequest, JournalInfo, JournalReply, JournalRequest};
-use mailrook_types::{Address, Domain};
+use mailrook_admin_api::{JournalInfo, JournalReply, JournalRequest};
+use mailrook_types::Address;
 
 use super::{
-    CliError, Context,
-    names::{parse_address, parse_domain},
-    new_address,
+    CliError, Context, new_address,
     output::{counted, table},
-    unexpected_reply,
+    scope::Scope,
 };
 
 /// Subcommands of `mailrook journal`.
@@ -41,53 +39,44 @@ pub struct JournalArguments {
     /// Local account or remote address that receives the journal reports
     #[arg(value_parser = new_address::parse)]
     to: Address,
-    /// Cover only the mail of this domain
-    #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
-    domain: Option<Domain>,
-    /// Cover only the mail of this account
-    #[arg(long, value_parser = parse_address)]
-    account: Option<Address>,
+    #[command(flatten)]
+    scope: Scope,
 }
 
 impl From<JournalArguments> for JournalInfo {
     fn from(arguments: JournalArguments) -> JournalInfo {
         JournalInfo {
             to: arguments.to,
-            domain: arguments.domain,
-            account: arguments.account,
+            domain: arguments.scope.domain,
+            account: arguments.scope.account,
         }
     }
 }
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let request = match command {
-        Command::Add(arguments) => JournalRequest::Add(arguments.into()),
-        Command::Remove(arguments) => JournalRequest::Remove(arguments.into()),
-        Command::List => JournalRequest::List,
+    let (is_add, call) = match command {
+        Command::Add(arguments) => (true, JournalRequest::add(arguments.into())),
+        Command::Remove(arguments) => (false, JournalRequest::remove(arguments.into())),
+        Command::List => {
+            let reply = context.send(JournalRequest::list())?;
+            context.output.print(&reply, || list_text(&reply));
+            return Ok(());
+        }
     };
-    let reply = ask(request.clone(), context)?;
-    let text = || match (&request, reply.journals.first(), reply.changed) {
-        (JournalRequest::List, ..) => list_text(&reply),
-        (JournalRequest::Add(_), Some(journal), true) => format!("Now journaling {journal}."),
-        (JournalRequest::Add(_), Some(journal), false) => {
+    let reply = context.send(call)?;
+    let text = || match (is_add, reply.journals.first(), reply.changed) {
+        (true, Some(journal), true) => format!("Now journaling {journal}."),
+        (true, Some(journal), false) => {
             format!("Nothing changed: already journaling {journal}.")
         }
-        (JournalRequest::Remove(_), Some(journal), true) => {
+        (false, Some(journal), true) => {
             format!("Stopped journaling {journal}.")
         }
         _ => "Nothing changed.".to_owned(),
     };
     context.output.print(&reply, text);
     Ok(())
-}
-
-/// Sends a request about journals.
-pub fn ask(request: JournalRequest, context: &Context) -> Result<JournalReply, CliError> {
-    match context.ask(&AdminRequest::Journal(request))? {
-        AdminReply::Journal { journal_reply } => Ok(*journal_reply),
-        other => Err(unexpected_reply(&other)),
-    }
 }
 
 fn list_text(reply: &JournalReply) -> String {

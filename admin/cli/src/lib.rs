@@ -49,12 +49,15 @@ mod remote;
 mod report;
 mod report_import;
 mod rule;
+mod scope;
 mod sending;
 mod server;
 mod session;
+mod share;
 mod sieve;
 mod sieve_test;
 mod status;
+pub mod syntax;
 pub mod systemd;
 mod trace;
 mod vacation;
@@ -67,8 +70,11 @@ use std::{
 };
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminClient, AdminClientError, AdminReply, AdminRequest, ConsoleSession};
+use mailrook_admin_api::{
+    AdminCall, AdminClient, AdminClientError, AdminReply, AdminRequest, ConsoleSession, Pages,
+};
 use mailrook_config::{AdminSocketConfig, Config, ConfigError, DEFAULT_PATH};
+use mailrook_types::UnexpectedReply;
 use thiserror::Error;
 
 pub use backup::{BackupCommand, run_backup};
@@ -83,22 +89,16 @@ pub use sieve::list_scripts;
 /// Commands that need a running server.
 #[derive(Debug, Subcommand)]
 pub enum ServerCommand {
-    /// Manage local domains
+    /// Manage local domains, their DKIM keys and their reports
     #[command(subcommand)]
     Domain(domain::Command),
-    /// Manage DKIM signing keys
-    #[command(subcommand)]
-    Dkim(dkim::Command),
-    /// Summarise the DMARC and TLS reports that other servers send
-    #[command(subcommand)]
-    Report(report::Command),
     /// Manage ACME certificates
     #[command(subcommand)]
     Certificate(certificate::Command),
     /// Manage accounts and passwords
     #[command(subcommand)]
     Account(account::Command),
-    /// Manage default quotas
+    /// Show and set the quotas of accounts, domains and the site
     #[command(subcommand)]
     Quota(quota::Command),
     /// Delete old mail from Trash and Junk automatically
@@ -110,9 +110,12 @@ pub enum ServerCommand {
     /// Reject, allow, hold or discard mail by sender, client, recipient or header
     #[command(subcommand)]
     Rule(rule::Command),
-    /// Manage mailboxes, shares and account moves
+    /// List, locate and configure an account's mailboxes
     #[command(subcommand)]
     Mailbox(mailbox::Command),
+    /// Share accounts and mailboxes with other users
+    #[command(subcommand)]
+    Share(share::Command),
     /// Manage other mail servers that hold the mail of some users
     #[command(subcommand)]
     Backend(backend::Command),
@@ -125,23 +128,16 @@ pub enum ServerCommand {
     /// Train and inspect the Bayesian spam filter
     #[command(subcommand)]
     Bayes(bayes::Command),
-    /// Move accounts to balance the shards
-    #[command(
-        after_help = "Examples:\n  mailrook rebalance --dry-run\n  mailrook rebalance --rate \
-         20MB\n\nRebalancing starts ordinary account moves: manage them with `mailrook mailbox \
-         move list|pause|cancel`."
-    )]
-    Rebalance(moves::RebalanceArguments),
     /// List, inspect and close client sessions
     #[command(subcommand)]
     Session(session::Command),
     /// Send copies of all mail to an archive
     #[command(subcommand)]
     Journal(journal::Command),
-    /// Manage the outbound mail queue
+    /// Manage the outbound mail queue, and holds on mail
     #[command(subcommand)]
     Queue(queue::Command),
-    /// Limit, hold or relay the outbound mail of senders
+    /// Limit or relay the outbound mail of senders
     #[command(subcommand)]
     Sending(sending::Command),
     /// Show what happened to messages, on all nodes
@@ -163,9 +159,6 @@ pub enum ServerCommand {
         after_help = "Examples:\n  mailrook status\n  mailrook status --watch\n  mailrook status --json\n  mailrook status --ready > /dev/null"
     )]
     Status(status::StatusArguments),
-    /// Set up virtual IPs that fail over between nodes
-    #[command(subcommand)]
-    Vip(vip::Command),
     /// Check DNS, certificates, ports, block lists and server health
     #[command(
         after_help = "Examples:\n  mailrook doctor\n  mailrook doctor example.org\n  mailrook doctor \
@@ -180,18 +173,6 @@ pub enum ServerCommand {
         after_help = "Example:\n  mailrook reload\n\nLists the changed settings that need a restart."
     )]
     Reload,
-    /// Erase deleted mail from the disks of all nodes now
-    #[command(
-        after_help = "Example:\n  mailrook erase-deleted\n\nRewrites the files that contain deleted mail, one \
-         node at a time, at store.gc_rate_max. This may take hours. It deletes no\nmail, and does not \
-         change backups. Exits with status 1 if deleted mail may remain, and reports where and \
-         why."
-    )]
-    EraseDeleted {
-        /// Skip recently deleted mail instead of waiting five minutes for it
-        #[arg(long)]
-        no_wait: bool,
-    },
     /// Stop the server gracefully
     #[command(after_help = "Example:\n  mailrook stop")]
     Stop,
@@ -204,18 +185,16 @@ pub enum ServerCommand {
 pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
     match command {
         ServerCommand::Domain(command) => domain::run(command, context),
-        ServerCommand::Dkim(command) => dkim::run(command, context),
-        ServerCommand::Report(command) => report::run(command, context),
         ServerCommand::Certificate(command) => certificate::run(command, context),
         ServerCommand::Account(command) => account::run(command, context),
         ServerCommand::Alias(command) => alias::run(command, context),
         ServerCommand::Rule(command) => rule::run(command, context),
         ServerCommand::Mailbox(command) => mailbox::run(command, context),
+        ServerCommand::Share(command) => share::run(command, context),
         ServerCommand::Backend(command) => backend::run(command, context),
         ServerCommand::Migrate(command) => migrate::run(command, context),
         ServerCommand::Sieve(command) => sieve::run(command, context),
         ServerCommand::Bayes(command) => bayes::run(command, context),
-        ServerCommand::Rebalance(arguments) => moves::rebalance(&arguments, context),
         ServerCommand::Session(command) => session::run(command, context),
         ServerCommand::Sending(command) => sending::run(command, context),
         ServerCommand::Journal(command) => journal::run(command, context),
@@ -224,12 +203,10 @@ pub fn run(command: ServerCommand, context: &Context) -> Result<(), CliError> {
         ServerCommand::Admin(command) => administrator::run(command, context),
         ServerCommand::Audit(arguments) => audit::run(&arguments, context),
         ServerCommand::Status(arguments) => status::run(&arguments, context),
-        ServerCommand::Vip(command) => vip::run(command, context),
         ServerCommand::Doctor(arguments) => doctor::run(&arguments, context),
         ServerCommand::Quota(command) => quota::run(command, context),
         ServerCommand::Autoexpunge(command) => autoexpunge::run(command, context),
         ServerCommand::Reload => server::reload(context),
-        ServerCommand::EraseDeleted { no_wait } => erasure::run(no_wait, context),
         ServerCommand::Stop => server::stop(context),
     }
 }
@@ -273,6 +250,12 @@ impl From<AdminClientError> for CliError {
                 CliError::Unreachable(text)
             }
         }
+    }
+}
+
+impl From<UnexpectedReply> for CliError {
+    fn from(error: UnexpectedReply) -> CliError {
+        AdminClientError::from(error).into()
     }
 }
 
@@ -387,7 +370,36 @@ impl Context {
         }
     }
 
-    /// Sends one request to the running server.
+    /// Sends a call to the running server, and returns its result.
+    pub fn send<T>(&self, call: AdminCall<T>) -> Result<T, CliError> {
+        Ok(call.decoder.decode(self.ask(&call.request)?)?)
+    }
+
+    /// Like [`Context::send`], and also returns the whole reply, for commands that print it as JSON.
+    fn send_with_reply<T>(&self, call: AdminCall<T>) -> Result<(T, AdminReply), CliError> {
+        let reply = self.ask(&call.request)?;
+        Ok((call.decoder.decode(reply.clone())?, reply))
+    }
+
+    /// Fetches the next page of a list; `None` after the last page.
+    pub fn next_page<T>(&self, pages: &mut Pages<T>) -> Result<Option<T>, CliError> {
+        let Some(request) = pages.request() else {
+            return Ok(None);
+        };
+        let reply = self.ask(request)?;
+        Ok(Some(pages.accept(reply)?))
+    }
+
+    /// Fetches all records of a list.
+    pub fn collect<T>(&self, first: AdminCall<Vec<T>>) -> Result<Vec<T>, CliError> {
+        let (mut pages, mut all) = (Pages::new(first), Vec::new());
+        while let Some(page) = self.next_page(&mut pages)? {
+            all.extend(page);
+        }
+        Ok(all)
+    }
+
+    /// Sends one request to the running server, and returns the reply without decoding it.
     pub fn ask(&self, request: &AdminRequest) -> Result<AdminReply, CliError> {
         self.ask_all(|client| async move { Ok(client.call(request).await?) })
     }
@@ -414,9 +426,4 @@ impl Context {
         let runtime = runtime.map_err(|error| CliError::Refused(error.to_string()))?;
         runtime.block_on(conversation(client))
     }
-}
-
-/// Returns the error for a response of the wrong type.
-fn unexpected_reply(reply: &AdminReply) -> CliError {
-    CliError::Refused(format!("unexpected response from the server: {reply:?}"))
 }

@@ -1,7 +1,7 @@
 //! `mailrook account lockout`
 
 use clap::Args;
-use mailrook_admin_api::{AccountLockout, AdminReply, AdminRequest};
+use mailrook_admin_api::{AccountLockout, AdminRequest};
 use mailrook_types::Address;
 use serde_json::json;
 
@@ -11,7 +11,6 @@ use super::{
     output::{counted, table},
     password::{PasswordSource, quoted_names},
     session::undone,
-    unexpected_reply,
 };
 
 /// Arguments of `mailrook account lockout`.
@@ -46,10 +45,7 @@ pub fn run(arguments: LockoutArguments, context: &Context) -> Result<(), CliErro
     };
     let chosen = source.obtain(&address, context)?;
     let password = chosen.secret.clone();
-    let lockout = match context.ask(&AdminRequest::AccountLockout { address, password })? {
-        AdminReply::Lockout { lockout } => lockout,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let lockout = context.send(AdminRequest::account_lockout(address, password))?;
     let is_replaced = lockout.account.passwords > 0 && lockout.account.ldap_id.is_none();
     let generated = chosen.generated().filter(|_| is_replaced);
     let value = json!({"lockout": lockout, "password": generated});
@@ -87,7 +83,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
     }
     if lockout.held_jobs > 0 {
         lines.push(format!(
-            "Held {}; review with `mailrook queue list --user {user}`, then run `mailrook sending release {user}`, with --delete to delete the mail.",
+            "Held {}; review with `mailrook queue list --account {user}`, then run `mailrook queue release --account {user} --ongoing`, with --delete to delete the mail.",
             counted(lockout.held_jobs, "queued job", "queued jobs")
         ));
     }
@@ -107,7 +103,7 @@ fn report(lockout: &AccountLockout, generated: Option<&str>) -> String {
             })
             .collect();
         lines.push(
-            "These shares were kept; use `mailrook mailbox unshare` to remove any that the intruder added:"
+            "These shares were kept; use `mailrook share remove --mailbox` to remove any that the intruder added:"
                 .to_owned(),
         );
         lines.push(

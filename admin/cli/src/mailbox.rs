@@ -1,13 +1,12 @@
 //! `mailrook mailbox …`
 
 use clap::Subcommand;
-use mailrook_admin_api::{AdminReply, AdminRequest, MailboxInfo, MailboxShare, ShareGrantee};
-use mailrook_types::{Address, Rights, SpecialUse, UnknownRight};
+use mailrook_admin_api::{AdminRequest, MailboxInfo};
+use mailrook_types::{Address, SpecialUse};
 
 use super::{
-    CliError, Context, moves,
+    CliError, Context,
     output::{human_bytes, table},
-    unexpected_reply,
 };
 
 /// Subcommands of `mailrook mailbox`.
@@ -27,49 +26,6 @@ pub enum Command {
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
-    /// Share a mailbox with a user or group, or change their rights
-    #[command(
-        after_help = "Examples:\n  mailrook mailbox share info@example.org INBOX bob@example.org write\n  \
-         mailrook mailbox share info@example.org Archive anyone read\n\nBob sees the mailbox as \
-         `Other Users/info@example.org/INBOX`."
-    )]
-    Share {
-        /// Owner of the mailbox
-        #[arg(value_parser = Address::parse)]
-        owner: Address,
-        /// Name of the mailbox
-        mailbox: String,
-        /// Account to share with, an alias to share with all its members, or `anyone` for all users
-        /// of the owner's domain
-        #[arg(value_parser = ShareGrantee::parse)]
-        user: ShareGrantee,
-        /// Rights to grant: `read`, `write`, `all`, or RFC 4314 letters such as `lrs`
-        #[arg(value_parser = parse_rights)]
-        rights: Rights,
-    },
-    /// Revoke a user's rights to a mailbox
-    #[command(
-        after_help = "Example:\n  mailrook mailbox unshare info@example.org INBOX bob@example.org"
-    )]
-    Unshare {
-        /// Owner of the mailbox
-        #[arg(value_parser = Address::parse)]
-        owner: Address,
-        /// Name of the mailbox
-        mailbox: String,
-        /// Account or alias whose rights to revoke, or `anyone`
-        #[arg(value_parser = ShareGrantee::parse)]
-        user: ShareGrantee,
-    },
-    /// List an account's shared mailboxes and their users
-    #[command(after_help = "Example:\n  mailrook mailbox shares info@example.org")]
-    Shares {
-        /// Owner of the mailboxes
-        #[arg(value_parser = Address::parse)]
-        owner: Address,
-        /// Show only this mailbox
-        mailbox: Option<String>,
-    },
     /// Make a mailbox the account's Sent, Drafts, Trash, Junk or Archive folder
     #[command(
         after_help = "Examples:\n  mailrook mailbox special-use alice@example.org Papierkorb trash\n  mailrook \
@@ -86,13 +42,6 @@ pub enum Command {
         #[arg(value_name = "USE", value_parser = parse_special_use)]
         special_use: SpecialUseArgument,
     },
-    /// Move accounts to another shard while they stay online
-    #[command(
-        args_conflicts_with_subcommands = true,
-        subcommand_negates_reqs = true,
-        after_help = "Examples:\n  mailrook mailbox move alice@example.org --to shard:3\n  mailrook mailbox move --domain example.org --to node2 --dry-run\n  mailrook mailbox move --file users.txt --to shard:3 --rate 20MB\n  mailrook mailbox move list\n  mailrook mailbox move cancel 17"
-    )]
-    Move(moves::AccountMoveArguments),
 }
 
 /// Special-use attribute given on the command line; `None` for `none`.
@@ -109,53 +58,11 @@ fn parse_special_use(text: &str) -> Result<SpecialUseArgument, &'static str> {
     }
 }
 
-/// Parses RFC 4314 rights or a shorthand: `read` (read and set `\Seen`), `write` (manage messages
-/// like the owner) or `all`.
-fn parse_rights(text: &str) -> Result<Rights, UnknownRight> {
-    match text {
-        "read" => Rights::parse("lrs"),
-        "write" => Rights::parse("lrswite"),
-        "all" => Ok(Rights::ALL),
-        letters => Rights::parse(letters),
-    }
-}
-
-fn set_share(
-    context: &Context,
-    (owner, mailbox, with): (Address, String, ShareGrantee),
-    rights: Rights,
-    done: String,
-) -> Result<(), CliError> {
-    let share = AdminRequest::MailboxShare {
-        owner,
-        mailbox,
-        with,
-        rights: rights.to_string(),
-    };
-    match context.ask(&share)? {
-        reply @ AdminReply::Done { .. } => {
-            context.output.print(&reply, || done);
-            Ok(())
-        }
-        ref reply @ AdminReply::Noted { ref note, .. } => {
-            context.output.print(reply, || note.clone());
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::List { address } => {
-            let AdminReply::Mailboxes { user, mailboxes } =
-                context.ask(&AdminRequest::MailboxList { address })?
-            else {
-                return Err(CliError::Refused(
-                    "unexpected response from the server".to_owned(),
-                ));
-            };
+            let (user, mailboxes) = context.send(AdminRequest::mailbox_list(address))?;
             let row = |mailbox: &MailboxInfo| {
                 vec![
                     mailbox.name.clone(),
@@ -182,8 +89,9 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             context.output.print(&mailboxes, text);
         }
-        Command::Where { address } => match context.ask(&AdminRequest::MailboxWhere { address })? {
-            AdminReply::Where(found) => context.output.print(&found, || {
+        Command::Where { address } => {
+            let found = context.send(AdminRequest::mailbox_where(address))?;
+            context.output.print(&found, || {
                 format!(
                     "{} is on shard {}, led by {}, with replicas on {}.",
                     found.user,
@@ -191,52 +99,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                     found.leader.as_deref().unwrap_or("no node at present"),
                     found.replicas.join(", ")
                 )
-            }),
-            other => return Err(unexpected_reply(&other)),
-        },
-        Command::Share {
-            owner,
-            mailbox,
-            user,
-            rights,
-        } => {
-            if rights.is_empty() {
-                let text = "specify at least one right; use `mailrook mailbox unshare` to revoke all rights";
-                return Err(CliError::Usage(text.to_owned()));
-            }
-            let done = format!("{user} has the rights {rights} to {mailbox} of {owner}.");
-            return set_share(context, (owner, mailbox, user), rights, done);
-        }
-        Command::Unshare {
-            owner,
-            mailbox,
-            user,
-        } => {
-            let done = format!("{user} has no rights to {mailbox} of {owner}.");
-            return set_share(context, (owner, mailbox, user), Rights::NONE, done);
-        }
-        Command::Shares { owner, mailbox } => {
-            let none = match &mailbox {
-                Some(mailbox) => format!("{owner} does not share {mailbox}."),
-                None => format!("{owner} shares no mailboxes."),
-            };
-            match context.ask(&AdminRequest::MailboxShares { owner, mailbox })? {
-                AdminReply::Shares { shares } => {
-                    let row = |share: &MailboxShare| {
-                        vec![
-                            share.mailbox.clone(),
-                            share.with.to_string(),
-                            share.rights.clone(),
-                        ]
-                    };
-                    let text = || {
-                        let rows: Vec<_> = shares.iter().map(row).collect();
-                        table(&["MAILBOX", "WITH", "RIGHTS"], &rows, &none)
-                    };
-                    context.output.print(&shares, text);
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
+            });
         }
         Command::SpecialUse {
             address,
@@ -248,29 +111,14 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 Some(attribute) => format!("{mailbox} of {address} is now {attribute}."),
                 None => format!("{mailbox} of {address} has no special use."),
             };
-            let list = AdminRequest::MailboxList {
-                address: address.clone(),
-            };
+            let (_, mailboxes) = context.send(AdminRequest::mailbox_list(address.clone()))?;
             let mut lines = vec![done];
-            match context.ask(&list)? {
-                AdminReply::Mailboxes { mailboxes, .. } => {
-                    lines.extend(lost_special_uses(&mailboxes, &mailbox, attribute));
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-            let request = AdminRequest::MailboxSpecialUse {
-                address,
-                mailbox,
-                special_use: attribute.map(str::to_owned),
-            };
-            match context.ask(&request)? {
-                reply @ AdminReply::Done { .. } => {
-                    context.output.print(&reply, || lines.join("\n"))
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
+            lines.extend(lost_special_uses(&mailboxes, &mailbox, attribute));
+            let call =
+                AdminRequest::mailbox_special_use(address, mailbox, attribute.map(str::to_owned));
+            let ((), reply) = context.send_with_reply(call)?;
+            context.output.print(&reply, || lines.join("\n"));
         }
-        Command::Move(arguments) => return moves::run(arguments, context),
     }
     Ok(())
 }

@@ -10,11 +10,11 @@ use std::{
 };
 
 use mailrook_admin_api::{
-    AccountMoveInfo, AccountMoveRequest, AdminClient, AdminClientError, AdminReply, AdminRequest,
+    AccountMoveInfo, AccountMoveRequest, AdminClient, AdminClientError, AdminRequest,
 };
 use tokio::time::Instant;
 
-use super::{CliError, moves::AT_ONCE, unexpected_reply};
+use super::{CliError, moves::AT_ONCE};
 
 /// Polling interval for the progress of moves.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
@@ -33,9 +33,8 @@ pub(super) async fn wait(
     shows: bool,
 ) -> Result<Vec<AccountMoveInfo>, CliError> {
     let look = async |ids: &[u64]| {
-        client
-            .call(&AdminRequest::MoveShow { ids: ids.to_vec() })
-            .await
+        let (moves, paused, _) = client.send(AdminRequest::move_show(ids.to_vec())).await?;
+        Ok((moves, paused))
     };
     let interrupted = async {
         if tokio::signal::ctrl_c().await.is_err() {
@@ -54,8 +53,8 @@ async fn wait_unless(
         biased;
         settled = settled => settled,
         () = interrupted => Err(CliError::Interrupted(
-            "stopped waiting; the moves continue: `mailrook mailbox move list` shows them, \
-             `mailrook mailbox move cancel` cancels them"
+            "stopped waiting; the moves continue: `mailrook cluster move list` shows them, \
+             `mailrook cluster move cancel` cancels them"
                 .to_owned(),
         )),
     }
@@ -64,7 +63,7 @@ async fn wait_unless(
 /// Polls the unfinished moves by calling `look`, in batches of the maximum request size, until all
 /// have finished.
 async fn until_settled(
-    look: impl AsyncFn(&[u64]) -> Result<AdminReply, AdminClientError>,
+    look: impl AsyncFn(&[u64]) -> Result<(Vec<AccountMoveInfo>, bool), AdminClientError>,
     asked: &[AccountMoveRequest],
     shows: bool,
 ) -> Result<Vec<AccountMoveInfo>, CliError> {
@@ -92,7 +91,7 @@ async fn until_settled(
         if rests && !left.is_empty() && !told {
             told = true;
             bar.say(
-                "the moves are paused until `mailrook mailbox move resume`; Ctrl-C stops waiting \
+                "the moves are paused until `mailrook cluster move resume`; Ctrl-C stops waiting \
              without cancelling them",
             );
         }
@@ -110,21 +109,20 @@ async fn until_settled(
 /// Fetches the state of moves, retrying for up to `SILENCE_MAX` while the server is unreachable or
 /// unavailable.
 async fn patiently(
-    look: &impl AsyncFn(&[u64]) -> Result<AdminReply, AdminClientError>,
+    look: &impl AsyncFn(&[u64]) -> Result<(Vec<AccountMoveInfo>, bool), AdminClientError>,
     ids: &[u64],
     bar: &mut ProgressBar,
 ) -> Result<(Vec<AccountMoveInfo>, bool), CliError> {
     let (begun, mut told) = (Instant::now(), false);
     loop {
         let error = match look(ids).await {
-            Ok(AdminReply::Moves { moves, paused, .. }) => return Ok((moves, paused)),
-            Ok(other) => return Err(unexpected_reply(&other)),
+            Ok(progress) => return Ok(progress),
             Err(error @ AdminClientError::Refused(_)) => return Err(error.into()),
             Err(error) => error,
         };
         if begun.elapsed() >= SILENCE_MAX {
             return Err(CliError::Unreachable(format!(
-                "{error}; the moves continue in the background: run `mailrook mailbox move list` \
+                "{error}; the moves continue in the background: run `mailrook cluster move list` \
                  on any node to see them"
             )));
         }
@@ -213,7 +211,7 @@ mod tests {
         ids.map(one).collect()
     }
 
-    fn shown(ids: &[u64], settled: bool) -> Result<AdminReply, AdminClientError> {
+    fn shown(ids: &[u64], settled: bool) -> Result<(Vec<AccountMoveInfo>, bool), AdminClientError> {
         let info = |id: &u64| AccountMoveInfo {
             id: *id,
             user: format!("u{id}@example.org"),
@@ -229,11 +227,7 @@ mod tests {
             asked: String::new(),
             changed: String::new(),
         };
-        Ok(AdminReply::Moves {
-            moves: ids.iter().map(info).collect(),
-            paused: false,
-            rate_bytes_per_second: None,
-        })
+        Ok((ids.iter().map(info).collect(), false))
     }
 
     fn away() -> AdminClientError {

@@ -1,4 +1,4 @@
-//! `mailrook mailbox move …` and `mailrook rebalance`
+//! `mailrook cluster move …` and `mailrook cluster rebalance`
 
 use std::{
     collections::BTreeSet,
@@ -8,8 +8,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, AdminClient,
-    AdminReply, AdminRequest, ShardLoad, UnreachedNode,
+    AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, AdminCall,
+    AdminClient, AdminRequest, Pages, ShardLoad, UnreachedNode,
 };
 use mailrook_config::ByteSize;
 use mailrook_types::{Address, Domain};
@@ -19,7 +19,6 @@ use super::{
     CliError, Context,
     move_progress::wait,
     output::{human_bytes, table},
-    unexpected_reply,
 };
 
 /// Maximum number of accounts or moves per request.
@@ -28,13 +27,13 @@ pub(super) const AT_ONCE: usize = 1_000;
 /// Maximum size of an address list file: enough for a million addresses.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Arguments of `mailrook mailbox move`: accounts and their destination, or a subcommand.
+/// Arguments of `mailrook cluster move`: accounts and their destination, or a subcommand.
 #[derive(Debug, Args)]
 pub struct AccountMoveArguments {
     #[command(subcommand)]
     command: Option<Command>,
     /// Addresses of the accounts
-    #[arg(value_parser = Address::parse, value_name = "USER", required_unless_present_any = ["domain", "file"])]
+    #[arg(value_parser = Address::parse, value_name = "ADDRESS", required_unless_present_any = ["domain", "file"])]
     users: Vec<Address>,
     /// Move all accounts of this domain
     #[arg(long, value_parser = Domain::parse, conflicts_with_all = ["users", "file"])]
@@ -52,7 +51,7 @@ pub struct AccountMoveArguments {
     how: MoveOptions,
 }
 
-/// Options shared by `mailbox move` and `rebalance`.
+/// Options shared by `cluster move` and `rebalance`.
 #[derive(Debug, Args)]
 struct MoveOptions {
     /// Set the combined rate limit of all moves, including later ones, in bytes per second; "none"
@@ -64,7 +63,7 @@ struct MoveOptions {
     no_wait: bool,
 }
 
-/// Arguments of `mailrook rebalance`.
+/// Arguments of `mailrook cluster rebalance`.
 #[derive(Debug, Args)]
 pub struct RebalanceArguments {
     /// Only show what would be moved
@@ -77,53 +76,53 @@ pub struct RebalanceArguments {
     how: MoveOptions,
 }
 
-/// Subcommands of `mailrook mailbox move`.
+/// Subcommands of `mailrook cluster move`.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// List pending moves
-    #[command(after_help = "Example:\n  mailrook mailbox move list --all")]
+    #[command(after_help = "Example:\n  mailrook cluster move list --all")]
     List {
         /// Include finished moves
         #[arg(long)]
         all: bool,
     },
     /// Show one move
-    #[command(after_help = "Example:\n  mailrook mailbox move show 17")]
+    #[command(after_help = "Example:\n  mailrook cluster move show 17")]
     Show {
         /// Move ID, as shown by `list`
         id: u64,
     },
     /// Pause moves; without IDs, pause all current and future moves
-    #[command(after_help = "Example:\n  mailrook mailbox move pause")]
+    #[command(after_help = "Example:\n  mailrook cluster move pause")]
     Pause {
         /// Move IDs
         ids: Vec<u64>,
     },
     /// Resume moves; without IDs, resume all moves
-    #[command(after_help = "Example:\n  mailrook mailbox move resume")]
+    #[command(after_help = "Example:\n  mailrook cluster move resume")]
     Resume {
         /// Move IDs
         ids: Vec<u64>,
     },
     /// Cancel unfinished moves; the accounts stay on their current shards
-    #[command(after_help = "Example:\n  mailrook mailbox move cancel 17")]
+    #[command(after_help = "Example:\n  mailrook cluster move cancel 17")]
     Cancel {
         /// Move IDs
         #[arg(required = true)]
         ids: Vec<u64>,
     },
     /// List pinned accounts, which automatic rebalancing does not move
-    #[command(after_help = "Example:\n  mailrook mailbox move pins")]
+    #[command(after_help = "Example:\n  mailrook cluster move pins")]
     Pins,
     /// Let automatic rebalancing move an account again
-    #[command(after_help = "Example:\n  mailrook mailbox move unpin alice@example.org")]
+    #[command(after_help = "Example:\n  mailrook cluster move unpin alice@example.org")]
     Unpin {
         /// Address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
     },
     /// Set the combined rate limit of all moves
-    #[command(after_help = "Example:\n  mailrook mailbox move rate 20MB")]
+    #[command(after_help = "Example:\n  mailrook cluster move rate 20MB")]
     Rate {
         /// Bytes per second; "none" for no limit
         #[arg(value_parser = MoveRate::parse, value_name = "SIZE|none")]
@@ -141,7 +140,7 @@ impl MoveRate {
             "none" => Ok(MoveRate(None)),
             size => match ByteSize::parse(size)?.0 {
                 0 => Err(
-                    "the rate must be above 0; to pause moves, use `mailrook mailbox move pause`"
+                    "the rate must be above 0; to pause moves, use `mailrook cluster move pause`"
                         .to_owned(),
                 ),
                 bytes => Ok(MoveRate(Some(bytes))),
@@ -150,7 +149,7 @@ impl MoveRate {
     }
 }
 
-/// Runs `mailrook mailbox move …`.
+/// Runs `mailrook cluster move …`.
 pub fn run(arguments: AccountMoveArguments, context: &Context) -> Result<(), CliError> {
     match arguments.command {
         None => ask(&arguments, context),
@@ -158,53 +157,38 @@ pub fn run(arguments: AccountMoveArguments, context: &Context) -> Result<(), Cli
         Some(Command::Show { id }) => show(id, context),
         Some(Command::Pause { ids }) => done(
             context,
-            &AdminRequest::MovePause { ids, paused: true },
+            AdminRequest::move_pause(ids, true),
             "Moves paused.",
         ),
         Some(Command::Resume { ids }) => done(
             context,
-            &AdminRequest::MovePause { ids, paused: false },
+            AdminRequest::move_pause(ids, false),
             "Moves resumed.",
         ),
         Some(Command::Cancel { ids }) => done(
             context,
-            &AdminRequest::MoveCancel { ids },
+            AdminRequest::move_cancel(ids),
             "Moves cancelled; the accounts stay on their current shards.",
         ),
         Some(Command::Pins) => pins(context),
         Some(Command::Unpin { address }) => {
             let text = format!("{address} is no longer pinned.");
-            done(context, &AdminRequest::MoveUnpin { address }, &text)
+            done(context, AdminRequest::move_unpin(address), &text)
         }
         Some(Command::Rate { rate }) => set_rate(rate, context),
     }
 }
 
-fn done(context: &Context, request: &AdminRequest, text: &str) -> Result<(), CliError> {
-    match context.ask(request)? {
-        AdminReply::Done { done } => {
-            context
-                .output
-                .print(&json!({"done": done}), || text.to_owned());
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+fn done(context: &Context, call: AdminCall<()>, text: &str) -> Result<(), CliError> {
+    context.send(call)?;
+    (context.output).print(&json!({"done": true}), || text.to_owned());
+    Ok(())
 }
 
 fn pins(context: &Context) -> Result<(), CliError> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        match context.ask(&AdminRequest::MovePins { after })? {
-            AdminReply::Pins { pinned, next } => {
-                all.extend(pinned);
-                after = next;
-            }
-            other => return Err(unexpected_reply(&other)),
-        }
-        if after.is_none() {
-            break;
-        }
+    let (mut all, mut pages) = (Vec::new(), Pages::new(AdminRequest::move_pins(None)));
+    while let Some((pinned, _)) = context.next_page(&mut pages)? {
+        all.extend(pinned);
     }
     context.output.print(&all, || {
         let rows: Vec<_> = all.iter().map(|user| vec![user.to_string()]).collect();
@@ -222,7 +206,7 @@ fn set_rate(rate: MoveRate, context: &Context) -> Result<(), CliError> {
         ),
         None => "Moves are no longer rate-limited.".to_owned(),
     };
-    done(context, &AdminRequest::MoveRate { bytes_per_second }, &text)
+    done(context, AdminRequest::move_rate(bytes_per_second), &text)
 }
 
 impl MoveOptions {
@@ -230,13 +214,9 @@ impl MoveOptions {
         let Some(MoveRate(bytes_per_second)) = self.rate else {
             return Ok(());
         };
-        match client
-            .call(&AdminRequest::MoveRate { bytes_per_second })
-            .await?
-        {
-            AdminReply::Done { .. } => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
+        Ok(client
+            .send(AdminRequest::move_rate(bytes_per_second))
+            .await?)
     }
 }
 
@@ -258,15 +238,8 @@ fn ask(arguments: &AccountMoveArguments, context: &Context) -> Result<(), CliErr
         }
         let mut asked = Vec::new();
         for users in users.chunks(AT_ONCE) {
-            let request = AdminRequest::MailboxMove {
-                users: users.to_vec(),
-                to: to.clone(),
-                dry_run: arguments.dry_run,
-            };
-            match client.call(&request).await? {
-                AdminReply::MovesAsked { asked: some } => asked.extend(some),
-                other => return Err(unexpected_reply(&other)),
-            }
+            let call = AdminRequest::mailbox_move(users.to_vec(), to.clone(), arguments.dry_run);
+            asked.extend(client.send(call).await?);
         }
         let waits = !arguments.dry_run && !arguments.how.no_wait;
         let moves = match waits {
@@ -350,7 +323,7 @@ fn fail_with(asked: &[AccountMoveRequest], moves: &[AccountMoveInfo]) -> Result<
         (0, 0) => return Ok(()),
         (0, _) => format!(
             "{elsewhere} of {} accounts were already moving to another shard: see `mailrook \
-             mailbox move list`, and `cancel` those moves if needed",
+             cluster move list`, and `cancel` those moves if needed",
             asked.len()
         ),
         _ => format!("{failed} of {} accounts were not moved", asked.len()),
@@ -386,22 +359,12 @@ pub(super) async fn accounts_of(
     client: &AdminClient,
     domain: &Domain,
 ) -> Result<Vec<Address>, CliError> {
-    let mut all: Vec<Address> = Vec::new();
-    loop {
-        let request = AdminRequest::AccountList {
-            domain: Some(domain.clone()),
-            after: all.last().cloned(),
-            prefix: None,
-            limit: None,
-        };
-        match client.call(&request).await? {
-            AdminReply::Accounts { accounts } if accounts.is_empty() => return Ok(all),
-            AdminReply::Accounts { accounts } => {
-                all.extend(accounts.into_iter().map(|account| account.user));
-            }
-            other => return Err(unexpected_reply(&other)),
-        }
+    let first = AdminRequest::account_list(Some(domain.clone()), None, None, None);
+    let (mut pages, mut all) = (Pages::new(first), Vec::new());
+    while let Some(accounts) = client.next_page(&mut pages).await? {
+        all.extend(accounts.into_iter().map(|account| account.user));
     }
+    Ok(all)
 }
 
 /// Reads one address per line, skipping empty lines and lines that start with #.
@@ -435,33 +398,17 @@ fn addresses_in(text: &str) -> Result<Vec<Address>, String> {
 }
 
 fn list(all: bool, context: &Context) -> Result<(), CliError> {
-    let (moves, paused, rate) = context.ask_all(|client| async move {
-        let mut found: Vec<AccountMoveInfo> = Vec::new();
-        loop {
-            let request = AdminRequest::MoveList {
-                pending: !all,
-                after: found.last().map(|info| info.id),
-            };
-            match client.call(&request).await? {
-                AdminReply::Moves {
-                    moves,
-                    paused,
-                    rate_bytes_per_second,
-                } => {
-                    if moves.is_empty() {
-                        return Ok((found, paused, rate_bytes_per_second));
-                    }
-                    found.extend(moves);
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-        }
-    })?;
+    let mut pages = Pages::new(AdminRequest::move_list(!all, None));
+    let (mut moves, mut paused, mut rate) = (Vec::new(), false, None);
+    while let Some((page, is_paused, bytes_per_second)) = context.next_page(&mut pages)? {
+        moves.extend(page);
+        (paused, rate) = (is_paused, bytes_per_second);
+    }
     let value = json!({"moves": moves, "paused": paused, "rate_bytes_per_second": rate});
     context.output.print(&value, || {
         let mut text = String::new();
         if paused {
-            text += "All moves are paused: run `mailrook mailbox move resume` to continue.\n";
+            text += "All moves are paused: run `mailrook cluster move resume` to continue.\n";
         }
         if let Some(rate) = rate {
             text += &format!("Moves are limited to {} per second.\n", human_bytes(rate));
@@ -495,18 +442,14 @@ fn moves_table(moves: &[AccountMoveInfo]) -> String {
 }
 
 fn show(id: u64, context: &Context) -> Result<(), CliError> {
-    match context.ask(&AdminRequest::MoveShow { ids: vec![id] })? {
-        AdminReply::Moves { moves, .. } => {
-            let Some(info) = moves.first() else {
-                return Err(CliError::Refused(format!(
-                    "there is no move {id}; see `mailrook mailbox move list --all`"
-                )));
-            };
-            context.output.print(info, || show_text(info));
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let (moves, ..) = context.send(AdminRequest::move_show(vec![id]))?;
+    let Some(info) = moves.first() else {
+        return Err(CliError::Refused(format!(
+            "there is no move {id}; see `mailrook cluster move list --all`"
+        )));
+    };
+    context.output.print(info, || show_text(info));
+    Ok(())
 }
 
 fn show_text(info: &AccountMoveInfo) -> String {
@@ -529,7 +472,7 @@ fn show_text(info: &AccountMoveInfo) -> String {
         text += &format!("  cause          {cause}\n");
     }
     if info.paused && !info.settled {
-        text += "  paused         until `mailrook mailbox move resume`\n";
+        text += "  paused         until `mailrook cluster move resume`\n";
     }
     text += &format!(
         "  copied         {} messages, {}\n  unavailable    {} ms\n  requested      {}\n  last changed   {}",
@@ -542,7 +485,7 @@ fn show_text(info: &AccountMoveInfo) -> String {
     text
 }
 
-/// Runs `mailrook rebalance`.
+/// Runs `mailrook cluster rebalance`.
 pub fn rebalance(arguments: &RebalanceArguments, context: &Context) -> Result<(), CliError> {
     if arguments.stop {
         return stop(context);
@@ -553,20 +496,12 @@ pub fn rebalance(arguments: &RebalanceArguments, context: &Context) -> Result<()
             arguments.how.set_rate(&client).await?;
         }
         let plan = arguments.plan;
-        match client.call(&AdminRequest::Rebalance { plan }).await? {
-            AdminReply::Balance {
-                shards,
-                moves,
-                unreached,
-            } => {
-                let settled = match plan || arguments.how.no_wait {
-                    true => Vec::new(),
-                    false => wait(&client, &moves, !is_json).await?,
-                };
-                Ok((shards, moves, settled, unreached))
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let (shards, moves, unreached) = client.send(AdminRequest::rebalance(plan)).await?;
+        let settled = match plan || arguments.how.no_wait {
+            true => Vec::new(),
+            false => wait(&client, &moves, !is_json).await?,
+        };
+        Ok((shards, moves, settled, unreached))
     })?;
     let waited = !arguments.plan && !arguments.how.no_wait;
     let results: Vec<Value> = match waited {
@@ -625,23 +560,11 @@ fn requests(an_hour: Option<u64>) -> String {
 
 fn stop(context: &Context) -> Result<(), CliError> {
     let stopped = context.ask_all(|client| async move {
-        let (mut ids, mut after) = (Vec::new(), None);
-        loop {
-            let pending = true;
-            match client
-                .call(&AdminRequest::MoveList { pending, after })
-                .await?
-            {
-                AdminReply::Moves { moves, .. } => {
-                    let Some(last) = moves.last() else { break };
-                    after = Some(last.id);
-                    let open = |info: &&AccountMoveInfo| {
-                        ["waiting", "copying"].contains(&info.state.as_str())
-                    };
-                    ids.extend(moves.iter().filter(open).map(|info| info.id));
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
+        let (mut ids, mut pages) = (Vec::new(), Pages::new(AdminRequest::move_list(true, None)));
+        while let Some((moves, ..)) = client.next_page(&mut pages).await? {
+            let open =
+                |info: &&AccountMoveInfo| ["waiting", "copying"].contains(&info.state.as_str());
+            ids.extend(moves.iter().filter(open).map(|info| info.id));
         }
         let mut stopped = 0;
         for id in ids {

@@ -2,16 +2,14 @@
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminRequest, LifecycleReply, LifecycleRequest, Offboarding, OffboardingRequest,
-    OffboardingStep, StepOutcome,
+    LifecycleRequest, Offboarding, OffboardingRequest, OffboardingStep, StepOutcome,
 };
 use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
-    CliError, Context, account, confirm, delegation,
+    CliError, Context, confirm, delegation,
     dependents::{Dependents, address_settings},
-    domain_alias::{ask, unexpected},
     output::{counted, table},
     session::undone,
 };
@@ -50,17 +48,14 @@ pub fn run(arguments: OffboardArguments, context: &Context) -> Result<(), CliErr
             arguments.address
         ))?;
     }
-    let request = LifecycleRequest::AccountOffboard(OffboardingRequest {
+    let request = LifecycleRequest::account_offboard(OffboardingRequest {
         address: arguments.address,
         forward_to: arguments.forward_to,
         auto_reply: arguments.auto_reply,
         hand_over_to: arguments.hand_over_to,
         dry_run,
     });
-    let done = match ask(request, context)? {
-        LifecycleReply::Offboarding(done) => done,
-        other => return Err(unexpected(other)),
-    };
+    let done = context.send(request)?;
     let result = json!({"user": done.user, "dry_run": dry_run, "steps": done.steps,
         "sessions": done.sessions, "references": done.references, "dependents": dependents});
     context
@@ -124,12 +119,8 @@ pub fn rename(
 ) -> Result<(), CliError> {
     let settings = address_settings(vec![from.clone()], !keep_old_address, context)?;
     let delegates = delegation::senders_as(from, context)?;
-    let request = LifecycleRequest::AccountRename {
-        from: from.clone(),
-        to,
-        keep_old_address,
-    };
-    let (account, _) = account::one(context.ask(&AdminRequest::Lifecycle(request))?)?;
+    let request = LifecycleRequest::account_rename(from.clone(), to, keep_old_address);
+    let account = context.send(request)?;
     let is_other_address = from.to_lowercase() != account.user.to_lowercase();
     let kept = is_other_address && keep_old_address;
     let result =

@@ -170,6 +170,14 @@ fn escaped_except(text: &str, kept: &[char]) -> String {
     safe
 }
 
+/// Formats the properties of one object, one per line.
+pub(crate) fn fields(rows: &[(&str, String)]) -> String {
+    let lines = rows
+        .iter()
+        .map(|(name, value)| format!("{name:<18}{value}"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 /// Formats a size for display: `1.5 MB`.
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [(&str, u64); 4] = [

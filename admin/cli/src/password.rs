@@ -5,13 +5,13 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, FIRST_PASSWORD, PasswordInfo, PasswordScope, Secret,
+    AccountInfo, AdminCall, AdminRequest, FIRST_PASSWORD, PasswordInfo, PasswordScope, Secret,
 };
 use mailrook_sasl::password_weakness;
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{CliError, Context, account::one, confirm, output::table, unexpected_reply};
+use super::{CliError, Context, app_password, confirm, output::table};
 use crate::random_password::generate;
 
 /// Maximum bytes read for a password. Longer than any password; it guards against piping in the
@@ -21,9 +21,9 @@ const PASSWORD_BYTES_MAX: u64 = 4096;
 /// Subcommands of `mailrook account password`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add another password, for example for a second device
+    /// Add a password, or an app password for one device or mail client
     #[command(
-        after_help = "Examples:\n  mailrook account password add alice@example.org phone --generate\n  mailrook account password add alice@example.org scanner --scope smtp --generate\n  mailrook account password add alice@example.org laptop --scope imap,smtp"
+        after_help = "Examples:\n  mailrook account password add alice@example.org \"Old phone\" --app --scope imap,smtp\n  mailrook account password add alice@example.org scanner --scope smtp --generate\n  mailrook account password add alice@example.org laptop\n\nA generated password is shown only once."
     )]
     Add {
         /// Address of the account
@@ -31,9 +31,13 @@ pub enum Command {
         address: Address,
         /// Name of the password
         name: String,
-        /// Services that accept the password, such as imap,smtp; all by default
+        /// Services that accept the password, such as imap,smtp; all by default. For an app password,
+        /// imap includes pop3 and ManageSieve
         #[arg(long = "scope", value_enum, value_delimiter = ',')]
         scopes: Vec<PasswordScope>,
+        /// Have the server generate an app password, and print it
+        #[arg(long, conflicts_with_all = ["password_stdin", "generate"])]
+        app: bool,
         /// Source of the password
         #[command(flatten)]
         source: PasswordSource,
@@ -62,6 +66,9 @@ pub enum Command {
         /// Address of the account
         #[arg(value_parser = Address::parse)]
         address: Address,
+        /// List only the app passwords, with their last use
+        #[arg(long)]
+        app: bool,
     },
     /// Remove a password
     #[command(
@@ -74,6 +81,9 @@ pub enum Command {
         address: Address,
         /// Name of the password
         name: String,
+        /// Remove an app password, and report the sessions that this closes
+        #[arg(long)]
+        app: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
@@ -165,17 +175,20 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             address,
             name,
             scopes,
+            app: true,
+            ..
+        } => app_password::add(address, name, scopes, context),
+        Command::Add {
+            address,
+            name,
+            scopes,
             source,
+            ..
         } => {
             let chosen = source.obtain(&address, context)?;
             let password = chosen.secret.clone();
-            let request = AdminRequest::PasswordAdd {
-                address,
-                name: name.clone(),
-                scopes,
-                password,
-            };
-            set(context, &request, &name, &chosen)
+            let call = AdminRequest::password_add(address, name.clone(), scopes, password);
+            set(context, call, &name, &chosen)
         }
         Command::Set {
             address,
@@ -184,20 +197,25 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         } => {
             let chosen = source.obtain(&address, context)?;
             let password = chosen.secret.clone();
-            let request = AdminRequest::PasswordSet {
-                address,
-                name: name.clone(),
-                password,
-            };
-            set(context, &request, &name, &chosen)
+            let call = AdminRequest::password_set(address, name.clone(), password);
+            set(context, call, &name, &chosen)
         }
-        Command::List { address } => list(address, context),
-        Command::Remove { address, name, yes } => {
+        Command::List { address, app: true } => app_password::list(address, context),
+        Command::List { address, .. } => list(address, context),
+        Command::Remove {
+            address,
+            name,
+            app: true,
+            ..
+        } => app_password::remove(address, name, context),
+        Command::Remove {
+            address, name, yes, ..
+        } => {
             if confirm::can_ask(yes) {
                 ask_for_last(context, &address, &name)?;
             }
             let said = format!("Removed the password {name:?}.");
-            let (account, _) = one(context.ask(&AdminRequest::PasswordRemove { address, name })?)?;
+            let account = context.send(AdminRequest::password_remove(address, name))?;
             if account.passwords == 0 {
                 let user = &account.user;
                 context.output.warn(&format!(
@@ -213,33 +231,24 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 /// Asks for confirmation before the last password is removed: that prevents all logins, and the
 /// password cannot be recovered.
 fn ask_for_last(context: &Context, address: &Address, name: &str) -> Result<(), CliError> {
-    let request = AdminRequest::PasswordList {
-        address: address.clone(),
-    };
-    match context.ask(&request)? {
-        AdminReply::Passwords { passwords } if matches!(passwords.as_slice(), [last] if last.name == name) => {
-            confirm::ask(&format!(
-                "Remove the last password of {address}? Nobody will be able to log in to the account."
-            ))
-        }
-        AdminReply::Passwords { .. } => Ok(()),
-        other => Err(unexpected_reply(&other)),
+    let passwords = context.send(AdminRequest::password_list(address.clone()))?;
+    match passwords.as_slice() {
+        [last] if last.name == name => confirm::ask(&format!(
+            "Remove the last password of {address}? Nobody will be able to log in to the account."
+        )),
+        _ => Ok(()),
     }
 }
 
 fn set(
     context: &Context,
-    request: &AdminRequest,
+    call: AdminCall<AccountInfo>,
     name: &str,
     chosen: &NewPassword,
 ) -> Result<(), CliError> {
-    let AdminReply::Account { account, .. } = context.ask(request)? else {
-        return Err(CliError::Refused(
-            "unexpected response from the server".to_owned(),
-        ));
-    };
+    let replaces = matches!(call.request, AdminRequest::PasswordSet { .. });
+    let account = context.send(call)?;
     let generated = chosen.generated();
-    let replaces = matches!(request, AdminRequest::PasswordSet { .. });
     if replaces && account.passwords > 1 {
         context
             .output
@@ -263,16 +272,13 @@ fn set(
 /// Lists the passwords that stay valid after one is changed, because an intruder may have added
 /// them.
 fn other_passwords_warning(context: &Context, address: &Address, changed: &str) -> String {
-    let request = AdminRequest::PasswordList {
-        address: address.clone(),
-    };
-    let names = match context.ask(&request) {
-        Ok(AdminReply::Passwords { passwords }) => {
+    let names = match context.send(AdminRequest::password_list(address.clone())) {
+        Ok(passwords) => {
             let names = passwords.iter().map(|password| &password.name);
             quoted_names(names.filter(|name| *name != changed))
         }
         // The change has succeeded, so it must not be reported as failed.
-        _ => "see `mailrook account password list`".to_owned(),
+        Err(_) => "see `mailrook account password list`".to_owned(),
     };
     format!(
         "other passwords and app passwords stay valid: {names}. If the password was stolen, run `mailrook account lockout {address}`"
@@ -286,10 +292,7 @@ pub(super) fn quoted_names<'a>(names: impl Iterator<Item = &'a String>) -> Strin
 }
 
 fn list(address: Address, context: &Context) -> Result<(), CliError> {
-    let passwords = match context.ask(&AdminRequest::PasswordList { address })? {
-        AdminReply::Passwords { passwords } => passwords,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let passwords = context.send(AdminRequest::password_list(address))?;
     let row = |password: &PasswordInfo| {
         vec![
             password.name.clone(),

@@ -1,9 +1,9 @@
-//! `mailrook quota …` and `mailrook account quota`
+//! `mailrook quota …`
 
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AccountInfo, AccountWithUsage, AdminReply, AdminRequest, DefaultQuotaInfo, EffectiveLimit,
-    EffectiveQuota, LimitSetting, QuotaReply, QuotaRequest, QuotaSource,
+    AccountInfo, AccountWithUsage, AdminCall, AdminRequest, DefaultQuotaInfo, EffectiveLimit,
+    EffectiveQuota, LimitSetting, Pages, QuotaRequest, QuotaSource, ScriptOwner,
 };
 use mailrook_config::ByteSize;
 use mailrook_types::{Address, Domain};
@@ -11,62 +11,73 @@ use serde_json::json;
 
 use super::{
     CliError, Context,
-    account::one,
-    names::parse_domain,
     output::{counted, human_bytes, table},
-    unexpected_reply,
+    scope::{RequiredScope, Scope},
 };
 
 /// Subcommands of `mailrook quota`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Set or show the default quota, used by accounts without their own quota
+    /// Set an account's quota, or the default quota of a domain or the site
     #[command(
-        after_help = "Examples:\n  mailrook quota default\n  mailrook quota default 5GB\n  mailrook quota \
-         default --domain example.org 20GB --messages 500000\n  mailrook quota default --domain \
-         example.org default\n\nAn account's own quota overrides its domain's default, which \
-         overrides the site's."
+        after_help = "Examples:\n  mailrook quota set --account alice@example.org 5GB\n  mailrook quota set \
+         --domain example.org 20GB --messages 500000\n  mailrook quota set --site 5GB\n  mailrook \
+         quota set --account alice@example.org default\n\nAn account's own quota overrides its \
+         domain's default, which overrides the site's."
     )]
-    Default {
-        /// Apply to this domain's default quota instead of the site's
-        #[arg(long, value_parser = parse_domain)]
-        domain: Option<Domain>,
-        /// Storage quota, such as 5GB; "none" for no limit; "default" to inherit the site quota;
-        /// unchanged if omitted
-        #[arg(value_parser = parse_size)]
+    Set {
+        #[command(flatten)]
+        scope: RequiredScope,
+        /// Storage quota, such as 5GB; "none" for no limit; "default" to inherit the domain or
+        /// site quota; unchanged if omitted
+        #[arg(required_unless_present = "messages", value_parser = parse_size)]
         size: Option<LimitSetting>,
         /// Maximum number of messages, "none" or "default"; unchanged if omitted
         #[arg(long, value_name = "N", value_parser = parse_count)]
         messages: Option<LimitSetting>,
     },
+    /// Show an account's quota, or the default quotas
+    #[command(
+        after_help = "Examples:\n  mailrook quota show\n  mailrook quota show --domain example.org\n  mailrook \
+         quota show --account alice@example.org\n\n`mailrook account list --fullest` lists the \
+         accounts that are closest to their quota."
+    )]
+    Show(Scope),
 }
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let Command::Default {
-        domain,
-        size,
-        messages,
-    } = command;
-    let request = match (size, messages) {
-        (None, None) => QuotaRequest::DefaultList { domain },
-        _ => QuotaRequest::DefaultSet {
-            domain,
-            bytes: size,
-            messages,
+    match command {
+        Command::Show(scope) => match scope.account {
+            Some(address) => show_for_account(context, address),
+            None => list_defaults(context, scope.domain),
         },
-    };
-    match ask(context, request)? {
-        QuotaReply::Defaults(defaults) => {
-            let row = |default: &DefaultQuotaInfo| describe(default).to_vec();
-            let rows: Vec<_> = defaults.iter().map(row).collect();
-            let text = || table(&["DEFAULT FOR", "SIZE", "MESSAGES"], &rows, "");
-            context.output.print(&defaults, text);
-            Ok(())
+        Command::Set {
+            scope,
+            size,
+            messages,
+        } => {
+            let domain = match scope.selected() {
+                ScriptOwner::Account(address) => {
+                    return set_for_account(context, address, size, messages);
+                }
+                ScriptOwner::Domain(domain) => Some(domain),
+                ScriptOwner::Site => None,
+            };
+            let (default, changed) =
+                context.send(QuotaRequest::default_set(domain, size, messages))?;
+            apply(context, &default, changed)
         }
-        QuotaReply::DefaultSet { default, changed } => apply(context, &default, changed),
-        other => Err(unexpected(other)),
     }
+}
+
+fn list_defaults(context: &Context, domain: Option<Domain>) -> Result<(), CliError> {
+    let defaults = context.send(QuotaRequest::default_list(domain))?;
+    let row = |default: &DefaultQuotaInfo| describe(default).to_vec();
+    let rows: Vec<_> = defaults.iter().map(row).collect();
+    let text = || table(&["DEFAULT FOR", "SIZE", "MESSAGES"], &rows, "");
+    context.output.print(&defaults, text);
+    Ok(())
 }
 
 /// Applies a new default quota to the accounts, and reports the effect.
@@ -76,11 +87,8 @@ fn apply(context: &Context, default: &DefaultQuotaInfo, changed: bool) -> Result
         None => QuotaSource::Site,
     };
     let (mut following, mut over_quota, mut unreached) = (0, 0, 0);
-    let request = |after| QuotaRequest::Apply {
-        domain: default.domain.clone(),
-        after,
-    };
-    let applied = for_each_account(context, request, |listed| {
+    let first = QuotaRequest::apply(default.domain.clone(), None);
+    let applied = for_each_account(context, first, |listed| {
         let quota = effective(&listed.account);
         following += u64::from([quota.bytes.source, quota.messages.source].contains(&Some(level)));
         over_quota += u64::from(listed.used_percent.is_some_and(|percent| percent >= 100));
@@ -139,17 +147,38 @@ fn describe(default: &DefaultQuotaInfo) -> [String; 3] {
     ]
 }
 
-/// Runs `mailrook account quota`.
-pub(super) fn set_for_account(
+fn show_for_account(context: &Context, address: Address) -> Result<(), CliError> {
+    let (account, usage, _) = context.send(AdminRequest::account_show(address))?;
+    let result = json!({"account": &account, "usage": usage});
+    context.output.print(&result, || match &usage {
+        Some(usage) => format!(
+            "{}\nUsed: {} in {}.",
+            account_quota_text(&account),
+            human_bytes(usage.bytes),
+            counted(usage.messages, "message", "messages")
+        ),
+        None => account_quota_text(&account),
+    });
+    Ok(())
+}
+
+fn account_quota_text(account: &AccountInfo) -> String {
+    let quota = effective(account);
+    format!(
+        "Quota of {}: size {}, messages {}.",
+        account.user,
+        limit_text(quota.bytes, human_bytes),
+        limit_text(quota.messages, |count| count.to_string())
+    )
+}
+
+fn set_for_account(
     context: &Context,
     address: Address,
     size: Option<LimitSetting>,
     messages: Option<LimitSetting>,
 ) -> Result<(), CliError> {
-    let show = AdminRequest::AccountShow {
-        address: address.clone(),
-    };
-    let (before, _) = one(context.ask(&show)?)?;
+    let (before, ..) = context.send(AdminRequest::account_show(address.clone()))?;
     let stored = |setting: Option<LimitSetting>, current: EffectiveLimit| match setting {
         // A server of an older release has no defaults, and would take this for a limit.
         Some(LimitSetting::Unlimited) if before.effective_quota.is_none() => None,
@@ -157,23 +186,19 @@ pub(super) fn set_for_account(
         None if current.source != Some(QuotaSource::Account) => None,
         None => current.limit.or(LimitSetting::Unlimited.to_stored()),
     };
-    let request = AdminRequest::AccountQuota {
+    // Both limits are always sent, because a server of an older release resets an omitted one.
+    let quota_bytes = Some(stored(size, effective(&before).bytes));
+    let quota_messages = Some(stored(messages, effective(&before).messages));
+    let account = context.send(AdminRequest::account_quota(
         address,
-        quota_bytes: stored(size, effective(&before).bytes),
-        quota_messages: stored(messages, effective(&before).messages),
-    };
-    let (account, _) = one(context.ask(&request)?)?;
-    let quota = effective(&account);
-    let changed = quota != effective(&before);
+        quota_bytes,
+        quota_messages,
+    ))?;
+    let changed = effective(&account) != effective(&before);
     let result = json!({"account": &account, "changed": changed});
     context.output.print(&result, || {
-        format!(
-            "{}Quota of {}: size {}, messages {}.",
-            if changed { "" } else { "Nothing changed. " },
-            account.user,
-            limit_text(quota.bytes, human_bytes),
-            limit_text(quota.messages, |count| count.to_string())
-        )
+        let unchanged = if changed { "" } else { "Nothing changed. " };
+        format!("{unchanged}{}", account_quota_text(&account))
     });
     Ok(())
 }
@@ -212,34 +237,14 @@ pub(super) fn limit_with_source(limit: EffectiveLimit, show: fn(u64) -> String) 
 /// Fetches all accounts with their usage, one page at a time.
 pub(super) fn for_each_account(
     context: &Context,
-    request: impl Fn(Option<Address>) -> QuotaRequest,
+    first: AdminCall<(Vec<AccountWithUsage>, Option<Address>)>,
     mut visit: impl FnMut(AccountWithUsage),
 ) -> Result<(), CliError> {
-    let mut after = None;
-    loop {
-        match ask(context, request(after))? {
-            QuotaReply::Usage { accounts, next } => {
-                accounts.into_iter().for_each(&mut visit);
-                after = next;
-            }
-            other => return Err(unexpected(other)),
-        }
-        if after.is_none() {
-            return Ok(());
-        }
+    let mut pages = Pages::new(first);
+    while let Some((accounts, _)) = context.next_page(&mut pages)? {
+        accounts.into_iter().for_each(&mut visit);
     }
-}
-
-pub(super) fn ask(context: &Context, request: QuotaRequest) -> Result<QuotaReply, CliError> {
-    match context.ask(&AdminRequest::Quota(request))? {
-        AdminReply::Quota { quota_reply } => Ok(*quota_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-pub(super) fn unexpected(reply: QuotaReply) -> CliError {
-    let quota_reply = Box::new(reply);
-    unexpected_reply(&AdminReply::Quota { quota_reply })
+    Ok(())
 }
 
 /// Parses the keywords that mean "no limit" or "inherit the default".
@@ -251,7 +256,7 @@ pub(super) fn parse_keyword(text: &str) -> Option<LimitSetting> {
     }
 }
 
-pub(super) fn parse_size(text: &str) -> Result<LimitSetting, String> {
+fn parse_size(text: &str) -> Result<LimitSetting, String> {
     if let Some(setting) = parse_keyword(text) {
         return Ok(setting);
     }
@@ -259,7 +264,7 @@ pub(super) fn parse_size(text: &str) -> Result<LimitSetting, String> {
     Ok(LimitSetting::Value(size.0))
 }
 
-pub(super) fn parse_count(text: &str) -> Result<LimitSetting, String> {
+fn parse_count(text: &str) -> Result<LimitSetting, String> {
     let count = || text.trim().parse().ok().map(LimitSetting::Value);
     let wrong = || "use a number such as 100000, \"none\" or \"default\"".to_owned();
     parse_keyword(text).or_else(count).ok_or_else(wrong)

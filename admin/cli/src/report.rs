@@ -1,13 +1,12 @@
-//! `mailrook report …`
+//! `mailrook domain report …`
 
 use std::{collections::BTreeSet, path::PathBuf};
 
 use chrono::Utc;
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DmarcSource, DmarcSummary, REPORT_ROWS_MAX, ReportCoverage,
-    ReportMailbox, ReportReply, ReportRequest, ReportSelection, TlsFailure, TlsSessions,
-    TlsSummary,
+    AdminCall, DmarcSource, DmarcSummary, Pages, REPORT_ROWS_MAX, ReportCoverage, ReportMailbox,
+    ReportRequest, ReportSelection, TlsFailure, TlsSessions, TlsSummary,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::{Address, Domain};
@@ -17,30 +16,30 @@ use super::{
     CliError, Context,
     names::{parse_address, parse_domain},
     output::{counted, table},
-    report_import, unexpected_reply,
+    report_import,
 };
 
 /// Maximum number of names from a list to show in one table cell.
 const NAMES_SHOWN: usize = 3;
 
-/// Subcommands of `mailrook report`.
+/// Subcommands of `mailrook domain report`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Summarise received DMARC reports by sending host
     #[command(
-        after_help = "Examples:\n  mailrook report dmarc\n  mailrook report dmarc example.org --since \
+        after_help = "Examples:\n  mailrook domain report dmarc\n  mailrook domain report dmarc example.org --since \
          7d\n\nA message fails DMARC if it passes neither SPF nor DKIM for the domain in its From \
          field.\nThe sources with the most failures come first."
     )]
     Dmarc(SummaryArguments),
     /// Summarise received TLS reports by reporter and MX host
     #[command(
-        after_help = "Examples:\n  mailrook report tls\n  mailrook report tls example.org --since 2026-12-01"
+        after_help = "Examples:\n  mailrook domain report tls\n  mailrook domain report tls example.org --since 2026-12-01"
     )]
     Tls(SummaryArguments),
     /// Add DMARC and TLS reports from files
     #[command(
-        after_help = "Examples:\n  mailrook report import report.xml.gz\n  mailrook report import \
+        after_help = "Examples:\n  mailrook domain report import report.xml.gz\n  mailrook domain report import \
          /var/mail/dmarc Maildir/.Reports\n\nA report that is already known counts once. Exits with \
          status 1 if a report was rejected."
     )]
@@ -54,25 +53,25 @@ pub enum Command {
     Mailbox(MailboxCommand),
 }
 
-/// Subcommands of `mailrook report mailbox`.
+/// Subcommands of `mailrook domain report mailbox`.
 #[derive(Debug, Subcommand)]
 pub enum MailboxCommand {
     /// Read reports from an account, in addition to the postmasters' accounts
-    #[command(after_help = "Example:\n  mailrook report mailbox add dmarc@example.org")]
+    #[command(after_help = "Example:\n  mailrook domain report mailbox add dmarc@example.org")]
     Add {
         /// Account to read reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
     },
     /// Stop reading reports from an account that was added with `add`
-    #[command(after_help = "Example:\n  mailrook report mailbox remove dmarc@example.org")]
+    #[command(after_help = "Example:\n  mailrook domain report mailbox remove dmarc@example.org")]
     Remove {
         /// Account to stop reading reports from; an alias selects its member accounts
         #[arg(value_parser = parse_address)]
         address: Address,
     },
     /// List the accounts whose mail is searched for DMARC and TLS reports
-    #[command(after_help = "Example:\n  mailrook report mailbox list")]
+    #[command(after_help = "Example:\n  mailrook domain report mailbox list")]
     List,
 }
 
@@ -94,31 +93,14 @@ pub struct SummaryArguments {
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
         Command::Dmarc(arguments) => {
-            let selection = arguments.into();
-            summarize(ReportRequest::Dmarc { selection }, context)
+            summarize(ReportRequest::dmarc(arguments.into()), dmarc_text, context)
         }
         Command::Tls(arguments) => {
-            let selection = arguments.into();
-            summarize(ReportRequest::Tls { selection }, context)
+            summarize(ReportRequest::tls(arguments.into()), tls_text, context)
         }
         Command::Import { files } => report_import::run(&files, context),
         Command::Mailbox(command) => run_mailbox(command, context),
     }
-}
-
-/// Sends a request about reports.
-pub(super) fn ask(context: &Context, request: ReportRequest) -> Result<ReportReply, CliError> {
-    match context.ask(&AdminRequest::Report(request))? {
-        AdminReply::Report { report_reply } => Ok(*report_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-/// Returns the error for a reply of the wrong type.
-pub(super) fn unexpected(reply: ReportReply) -> CliError {
-    unexpected_reply(&AdminReply::Report {
-        report_reply: Box::new(reply),
-    })
 }
 
 impl From<SummaryArguments> for ReportSelection {
@@ -149,24 +131,21 @@ fn parse_since(text: &str) -> Result<i64, String> {
 }
 
 /// Reads new report mail, and prints a summary.
-fn summarize(request: ReportRequest, context: &Context) -> Result<(), CliError> {
-    // Other roles than site see the reports that the server has read on its own.
-    let mut from = context.may_call("report/catch-up")?.then_some(0);
+fn summarize<T: serde::Serialize>(
+    call: AdminCall<T>,
+    text: fn(&T) -> String,
+    context: &Context,
+) -> Result<(), CliError> {
     let mut unread = Vec::new();
-    while from.is_some() {
-        match ask(context, ReportRequest::CatchUp { from })? {
-            ReportReply::CatchUp { next, errors } => {
-                from = next;
-                unread.extend(errors);
-            }
-            other => return Err(unexpected(other)),
+    // Other roles than site see the reports that the server has read on its own.
+    if context.may_call("report/catch-up")? {
+        let mut pages = Pages::new(ReportRequest::catch_up(Some(0)));
+        while let Some((_, errors)) = context.next_page(&mut pages)? {
+            unread.extend(errors);
         }
     }
-    match ask(context, request)? {
-        ReportReply::Dmarc(summary) => context.output.print(&summary, || dmarc_text(&summary)),
-        ReportReply::Tls(summary) => context.output.print(&summary, || tls_text(&summary)),
-        other => return Err(unexpected(other)),
-    }
+    let summary = context.send(call)?;
+    context.output.print(&summary, || text(&summary));
     match unread.is_empty() {
         true => Ok(()),
         false => Err(CliError::Unreachable(format!(
@@ -271,7 +250,7 @@ fn summary_text(kind: &str, coverage: &ReportCoverage, totals: &str, tables: &[S
     let mut blocks = vec![match coverage.reports {
         0 => format!(
             "No {kind} reports since {since}. `mailrook doctor` checks that they are requested, and\n\
-             `mailrook report mailbox list` shows the accounts that they are read from.\n"
+             `mailrook domain report mailbox list` shows the accounts that they are read from.\n"
         ),
         reports => {
             let reports = counted(
@@ -317,22 +296,15 @@ fn run_mailbox(command: MailboxCommand, context: &Context) -> Result<(), CliErro
         MailboxCommand::List => return list_mailboxes(context),
         MailboxCommand::Add { address } => {
             let unchanged = format!("{address} is already a report mailbox.");
-            (ReportRequest::MailboxAdd { address }, "Added", unchanged)
+            (ReportRequest::mailbox_add(address), "Added", unchanged)
         }
         MailboxCommand::Remove { address } => {
             let unchanged =
                 format!("{address} was not added as a report mailbox; nothing changed.");
-            (
-                ReportRequest::MailboxRemove { address },
-                "Removed",
-                unchanged,
-            )
+            (ReportRequest::mailbox_remove(address), "Removed", unchanged)
         }
     };
-    let accounts = match ask(context, request)? {
-        ReportReply::MailboxesChanged(accounts) => accounts,
-        other => return Err(unexpected(other)),
-    };
+    let accounts = context.send(request)?;
     context.output.print(&json!({ "changed": accounts }), || {
         let lines = accounts
             .iter()
@@ -347,10 +319,7 @@ fn run_mailbox(command: MailboxCommand, context: &Context) -> Result<(), CliErro
 }
 
 fn list_mailboxes(context: &Context) -> Result<(), CliError> {
-    let mailboxes = match ask(context, ReportRequest::MailboxList)? {
-        ReportReply::Mailboxes(mailboxes) => mailboxes,
-        other => return Err(unexpected(other)),
-    };
+    let mailboxes = context.send(ReportRequest::mailbox_list())?;
     let row = |mailbox: &ReportMailbox| {
         let domains = mailbox
             .postmaster_of
@@ -366,7 +335,8 @@ fn list_mailboxes(context: &Context) -> Result<(), CliError> {
     };
     context.output.print(&mailboxes, || {
         let rows: Vec<_> = mailboxes.iter().map(row).collect();
-        let nothing = "No account receives reports. Add one: mailrook report mailbox add ADDRESS";
+        let nothing =
+            "No account receives reports. Add one: mailrook domain report mailbox add ADDRESS";
         table(&["ACCOUNT", "ADDED", "POSTMASTER OF"], &rows, nothing)
     });
     Ok(())

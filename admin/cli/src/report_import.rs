@@ -1,4 +1,4 @@
-//! `mailrook report import`
+//! `mailrook domain report import`
 
 use std::{
     fs,
@@ -8,16 +8,13 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::GzEncoder};
-use mailrook_admin_api::{
-    ImportedReport, REPORT_FILE_BYTES_MAX, ReportDescription, ReportReply, ReportRequest,
-};
+use mailrook_admin_api::{ImportedReport, REPORT_FILE_BYTES_MAX, ReportDescription, ReportRequest};
 use serde::Serialize;
 
 use super::{
     CliError, Context,
     message_files::{MessageFiles, messages},
     output::{counted, escaped, human_bytes},
-    report::{ask, unexpected},
 };
 
 /// Maximum size of a file, which is read into memory. Only an mbox can usefully be this large.
@@ -111,18 +108,12 @@ fn import(name: String, input: &[u8], context: &Context) -> Result<Vec<Outcome>,
         let cause = format!("too large: more than {limit} when compressed");
         return Ok(vec![rejected(name, cause)]);
     };
-    let request = ReportRequest::Import {
-        name: name.clone(),
-        content,
-    };
+    let request = ReportRequest::import(name.clone(), content);
     let outcome = |report| Outcome {
         file: name.clone(),
         report,
     };
-    match ask(context, request)? {
-        ReportReply::Imported(reports) => Ok(reports.into_iter().map(outcome).collect()),
-        other => Err(unexpected(other)),
-    }
+    Ok(context.send(request)?.into_iter().map(outcome).collect())
 }
 
 /// Encodes a file for a request, compressed if necessary; `None` if it does not fit.

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use clap::{ArgGroup, Args, Subcommand};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo,
-    RuleOrigin, RuleReply, RuleRequest, RuleScope, RuleTestDestination, RuleTestMessage,
+    NewRule, RuleAction, RuleChange, RuleConditions, RuleInfo, RuleOrigin, RuleReply, RuleRequest,
+    RuleScope, RuleTestDestination, RuleTestMessage,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::{Address, Domain};
@@ -14,7 +14,7 @@ use super::{
     CliError, Context,
     names::{bare, parse_address, parse_domain},
     output::table,
-    unexpected_reply,
+    scope::Scope,
 };
 
 /// Subcommands of `mailrook rule`.
@@ -27,14 +27,14 @@ pub enum Command {
          mailrook rule add --client 192.0.2.0/24 --action reject --expires 2w\n  \
          mailrook rule add --header 'Subject: overdue invoice' --action hold\n\n\
          All given conditions must match. An allow rule for a sender applies only if SPF or DKIM \
-         authenticates that sender."
+         authenticates that sender.\nWithout --domain or --account, the rule applies to the whole site."
     )]
     Add(Box<AddArguments>),
     /// List the rules with their hit counts
     #[command(
         after_help = "Examples:\n  mailrook rule list\n  mailrook rule list --account alice@example.org --json"
     )]
-    List(ScopeArguments),
+    List(ListArguments),
     /// Remove rules
     #[command(after_help = "Example:\n  mailrook rule remove 7kq2m9xd")]
     Remove {
@@ -50,9 +50,9 @@ pub enum Command {
     Test(Box<TestArguments>),
 }
 
-/// Arguments that select the recipients of a rule.
+/// Arguments that select the rules to list.
 #[derive(Debug, Args)]
-pub struct ScopeArguments {
+pub struct ListArguments {
     /// Local domain that the rule belongs to
     #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
@@ -82,7 +82,7 @@ pub struct AddArguments {
     #[arg(long, value_enum, ignore_case = true)]
     action: RuleAction,
     #[command(flatten)]
-    scope: ScopeArguments,
+    scope: Scope,
     /// Mail that the rule applies to
     #[arg(long, value_enum, ignore_case = true, default_value = "inbound")]
     origin: RuleOrigin,
@@ -116,29 +116,24 @@ pub struct TestArguments {
     #[arg(long)]
     proven: bool,
     /// Assume that this account submits the message
-    #[arg(long, value_parser = parse_address, value_name = "ACCOUNT")]
+    #[arg(long = "account", alias = "login", value_parser = parse_address, value_name = "ACCOUNT")]
     login: Option<Address>,
 }
 
-impl From<ScopeArguments> for RuleScope {
-    fn from(ScopeArguments { domain, account }: ScopeArguments) -> RuleScope {
+impl From<ListArguments> for RuleScope {
+    fn from(ListArguments { domain, account }: ListArguments) -> RuleScope {
         RuleScope { domain, account }
     }
 }
 
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let request = match command {
-        Command::List(scope) => return list(&scope.into(), context),
-        Command::Remove { ids } => RuleRequest::Remove { ids },
-        Command::Add(add) => RuleRequest::Add {
-            rule: Box::new(new_rule(*add)),
-        },
-        Command::Test(test) => RuleRequest::Test {
-            message: Box::new(test_message(*test)?),
-        },
-    };
-    ask_and_print(request, context)
+    match command {
+        Command::List(scope) => list(scope.into(), context),
+        Command::Remove { ids } => remove(ids, context),
+        Command::Add(arguments) => add(new_rule(*arguments), context),
+        Command::Test(arguments) => test(test_message(*arguments)?, context),
+    }
 }
 
 /// Sets the senders who may send mail to an alias, or shows them if `senders` is empty.
@@ -147,7 +142,25 @@ pub(super) fn alias_senders(
     senders: Vec<String>,
     context: &Context,
 ) -> Result<(), CliError> {
-    ask_and_print(RuleRequest::AliasSenders { alias, senders }, context)
+    let call = RuleRequest::alias_senders(alias, senders);
+    let is_change = call.request.is_audited();
+    let (alias, senders, changed) = context.send(call)?;
+    let start = if is_change && !changed {
+        "Nothing changed. "
+    } else {
+        ""
+    };
+    let text = format!(
+        "{start}{alias} accepts mail from: {}",
+        senders_text(Some(senders.as_slice()))
+    );
+    let reply = RuleReply::AliasSenders {
+        alias,
+        senders,
+        changed,
+    };
+    context.output.print(&reply, || text);
+    Ok(())
 }
 
 /// Describes the senders of an alias; `None` stands for anyone.
@@ -162,7 +175,10 @@ pub(super) fn senders_text(senders: Option<&[String]>) -> String {
 
 fn new_rule(add: AddArguments) -> NewRule {
     NewRule {
-        scope: add.scope.into(),
+        scope: RuleScope {
+            domain: add.scope.domain,
+            account: add.scope.account,
+        },
         conditions: RuleConditions {
             sender: add.sender,
             client: add.client,
@@ -190,40 +206,52 @@ fn test_message(test: TestArguments) -> Result<RuleTestMessage, CliError> {
     })
 }
 
-fn ask(request: RuleRequest, context: &Context) -> Result<RuleReply, CliError> {
-    match context.ask(&AdminRequest::Rule(request))? {
-        AdminReply::Rule { rule_reply } => Ok(*rule_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-fn ask_and_print(request: RuleRequest, context: &Context) -> Result<(), CliError> {
-    let is_change = request.is_audited();
-    let reply = ask(request, context)?;
-    context.output.print(&reply, || text(&reply, is_change));
-    if let RuleReply::Added {
-        warning: Some(warning),
-        ..
-    } = &reply
-    {
-        context.output.warn(warning);
+fn add(rule: NewRule, context: &Context) -> Result<(), CliError> {
+    let (change, rule, warning) = context.send(RuleRequest::add(Box::new(rule)))?;
+    let text = match change {
+        RuleChange::Added => format!("Added {}.", summary(&rule)),
+        RuleChange::Changed => format!("Changed {}.", summary(&rule)),
+        RuleChange::Unchanged => format!("Nothing changed. There is {}.", summary(&rule)),
+    };
+    let reply = RuleReply::Added {
+        change,
+        rule,
+        warning: warning.clone(),
+    };
+    context.output.print(&reply, || text);
+    if let Some(warning) = warning {
+        context.output.warn(&warning);
     }
     Ok(())
 }
 
-fn list(scope: &RuleScope, context: &Context) -> Result<(), CliError> {
-    let mut all: Vec<RuleInfo> = Vec::new();
-    loop {
-        let (scope, after) = (scope.clone(), all.last().map(|last| last.id.clone()));
-        match ask(RuleRequest::List { scope, after }, context)? {
-            RuleReply::Rules { rules } if rules.is_empty() => break,
-            RuleReply::Rules { rules } => all.extend(rules),
-            other => {
-                let rule_reply = Box::new(other);
-                return Err(unexpected_reply(&AdminReply::Rule { rule_reply }));
-            }
-        }
-    }
+fn remove(ids: Vec<String>, context: &Context) -> Result<(), CliError> {
+    let removed = context.send(RuleRequest::remove(ids))?;
+    let line = |rule: &RuleInfo| format!("Removed {}.", summary(rule));
+    let text = removed.iter().map(line).collect::<Vec<_>>().join("\n");
+    (context.output).print(&RuleReply::Removed { removed }, || text);
+    Ok(())
+}
+
+fn test(message: RuleTestMessage, context: &Context) -> Result<(), CliError> {
+    let (alias_refusal, rejected_at_rcpt, destinations, omitted) =
+        context.send(RuleRequest::test(Box::new(message)))?;
+    let text = match &alias_refusal {
+        Some(why) => format!("Rejected: {why}."),
+        None => test_text(rejected_at_rcpt, &destinations, omitted),
+    };
+    let reply = RuleReply::Tested {
+        alias_refusal,
+        rejected_at_rcpt,
+        destinations,
+        omitted,
+    };
+    context.output.print(&reply, || text);
+    Ok(())
+}
+
+fn list(scope: RuleScope, context: &Context) -> Result<(), CliError> {
+    let mut all = context.collect(RuleRequest::list(scope, None))?;
     all.sort_by(|a, b| a.created.cmp(&b.created));
     context.output.print(&all, || rule_table(&all));
     if all.iter().any(|rule| rule.hits.is_none()) {
@@ -231,43 +259,6 @@ fn list(scope: &RuleScope, context: &Context) -> Result<(), CliError> {
         context.output.warn(text);
     }
     Ok(())
-}
-
-fn text(reply: &RuleReply, is_change: bool) -> String {
-    match reply {
-        RuleReply::Added { change, rule, .. } => match change {
-            RuleChange::Added => format!("Added {}.", summary(rule)),
-            RuleChange::Changed => format!("Changed {}.", summary(rule)),
-            RuleChange::Unchanged => format!("Nothing changed. There is {}.", summary(rule)),
-        },
-        RuleReply::Rules { rules } => rule_table(rules),
-        RuleReply::Removed { removed } => {
-            let line = |rule: &RuleInfo| format!("Removed {}.", summary(rule));
-            removed.iter().map(line).collect::<Vec<_>>().join("\n")
-        }
-        RuleReply::Tested {
-            alias_refusal: Some(why),
-            ..
-        } => format!("Rejected: {why}."),
-        RuleReply::Tested {
-            rejected_at_rcpt,
-            destinations,
-            omitted,
-            ..
-        } => test_text(*rejected_at_rcpt, destinations, *omitted),
-        RuleReply::AliasSenders {
-            alias,
-            senders,
-            changed,
-        } => {
-            let start = match is_change && !changed {
-                true => "Nothing changed. ",
-                false => "",
-            };
-            let senders = senders_text(Some(senders.as_slice()));
-            format!("{start}{alias} accepts mail from: {senders}")
-        }
-    }
 }
 
 fn summary(rule: &RuleInfo) -> String {

@@ -1,18 +1,14 @@
 //! `mailrook reload`, `stop`
 
-use mailrook_admin_api::{AdminReply, AdminRequest, ReloadResult};
+use mailrook_admin_api::{AdminRequest, ReloadResult};
 
-use super::{CliError, Context, unexpected_reply};
+use super::{CliError, Context};
 
 /// Makes the server reload its certificates and configuration.
 pub fn reload(context: &Context) -> Result<(), CliError> {
-    match context.ask(&AdminRequest::Reload)? {
-        AdminReply::Reloaded(reloaded) => {
-            context.output.print(&reloaded, || text(&reloaded));
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let reloaded = context.send(AdminRequest::reload())?;
+    context.output.print(&reloaded, || text(&reloaded));
+    Ok(())
 }
 
 fn text(told: &ReloadResult) -> String {

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, BrowserSessionInfo, SessionDetail, SessionInfo, SessionPage,
+    AdminCall, AdminRequest, BrowserSessionInfo, Pages, SessionDetail, SessionInfo, SessionPage,
     SessionProtocol, SessionStall, SessionsEnded, UnreachedNode, format_duration_ms,
 };
 use mailrook_types::{Address, Domain, ShardId};
@@ -10,7 +10,6 @@ use mailrook_types::{Address, Domain, ShardId};
 use super::{
     CliError, Context,
     output::{escaped, human_bytes, shard_name, table},
-    unexpected_reply,
 };
 
 /// Subcommands of `mailrook session`.
@@ -18,14 +17,14 @@ use super::{
 pub enum Command {
     /// List connections by node, oldest first, followed by browser logins
     #[command(
-        after_help = "Examples:\n  mailrook session list\n  mailrook session list --user alice@example.org\n  \
+        after_help = "Examples:\n  mailrook session list\n  mailrook session list --account alice@example.org\n  \
          mailrook session list --node mail1 --protocol imap --json\n\nA session ID is the node \
          name followed by the ID in that node's log. Unreachable nodes are reported on standard \
          error."
     )]
     List {
-        /// Filter by user
-        #[arg(long, value_parser = Address::parse, value_name = "ADDRESS", conflicts_with = "domain")]
+        /// Filter by account
+        #[arg(long = "account", alias = "user", value_parser = Address::parse, value_name = "ADDRESS", conflicts_with = "domain")]
         user: Option<Address>,
         /// Filter by the user's domain
         #[arg(long, value_parser = Domain::parse)]
@@ -49,9 +48,9 @@ pub enum Command {
     /// Close a session, or all sessions of a user including browser logins; clients may log in
     /// again
     #[command(
-        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --user \
+        after_help = "Examples:\n  mailrook session kill mail1-5kx0c2m9rt\n  mailrook session kill --account \
          alice@example.org --reason \"your password was changed\"\n\nA command in progress may \
-         finish first; after five seconds (one second with --user) the connection is dropped. To \
+         finish first; after five seconds (one second with --account) the connection is dropped. To \
          prevent\nnew logins, use `mailrook account disable` or `mailrook account \
          lockout`.\nExits with status 3 if a node that may have matching sessions is unreachable."
     )]
@@ -59,8 +58,8 @@ pub enum Command {
         /// Session ID
         #[arg(required_unless_present = "user", conflicts_with = "user")]
         id: Option<String>,
-        /// Close all sessions of this user
-        #[arg(long, value_parser = Address::parse, value_name = "ADDRESS")]
+        /// Close all sessions of this account
+        #[arg(long = "account", alias = "user", value_parser = Address::parse, value_name = "ADDRESS")]
         user: Option<Address>,
         /// Reason to send to the client
         #[arg(long, value_name = "TEXT")]
@@ -76,42 +75,25 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             domain,
             node,
             protocol,
-        } => list(context, |after| AdminRequest::SessionList {
-            user: user.clone(),
-            domain: domain.clone(),
-            node: node.clone(),
-            protocol,
-            after,
-        }),
+        } => list(
+            context,
+            AdminRequest::session_list(user, domain, node, protocol, None),
+        ),
         Command::Show { id } => show(id, context),
         Command::Kill { id, user, reason } => {
-            kill(&AdminRequest::SessionKill { id, user, reason }, context)
+            kill(AdminRequest::session_kill(id, user, reason), context)
         }
     }
 }
 
-fn list(
-    context: &Context,
-    request: impl Fn(Option<String>) -> AdminRequest,
-) -> Result<(), CliError> {
-    let all = context.ask_all(|client| async move {
-        let mut all = SessionPage::default();
-        loop {
-            match client.call(&request(all.next.take())).await? {
-                AdminReply::Sessions(page) => {
-                    all.sessions.extend(page.sessions);
-                    all.unreached.extend(page.unreached);
-                    all.browsers.extend(page.browsers);
-                    all.browsers_incomplete = all.browsers_incomplete.or(page.browsers_incomplete);
-                    all.next = page.next;
-                    if all.next.is_none() {
-                        return Ok(all);
-                    }
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-        }
-    })?;
+fn list(context: &Context, first: AdminCall<SessionPage>) -> Result<(), CliError> {
+    let (mut all, mut pages) = (SessionPage::default(), Pages::new(first));
+    while let Some(page) = context.next_page(&mut pages)? {
+        all.sessions.extend(page.sessions);
+        all.unreached.extend(page.unreached);
+        all.browsers.extend(page.browsers);
+        all.browsers_incomplete = all.browsers_incomplete.or(page.browsers_incomplete);
+    }
     context.output.print(&all, || {
         let rows: Vec<_> = all.sessions.iter().map(row).collect();
         let heads = [
@@ -176,10 +158,7 @@ fn missing(unreached: &[UnreachedNode], what: &str) -> Option<String> {
 }
 
 fn show(id: String, context: &Context) -> Result<(), CliError> {
-    let detail = match context.ask(&AdminRequest::SessionShow { id })? {
-        AdminReply::Session(detail) => detail,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let detail = context.send(AdminRequest::session_show(id))?;
     context.output.print(&detail, || text(&detail));
     Ok(())
 }
@@ -243,11 +222,8 @@ fn stall(stall: &SessionStall) -> Vec<String> {
     ]
 }
 
-fn kill(request: &AdminRequest, context: &Context) -> Result<(), CliError> {
-    let ended = match context.ask(request)? {
-        AdminReply::Ended(ended) => ended,
-        other => return Err(unexpected_reply(&other)),
-    };
+fn kill(request: AdminCall<SessionsEnded>, context: &Context) -> Result<(), CliError> {
+    let ended = context.send(request)?;
     context.output.print(&ended, || told(&ended));
     undone(&ended).map_or(Ok(()), |text| Err(CliError::Unreachable(text)))
 }

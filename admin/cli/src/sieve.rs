@@ -8,16 +8,15 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Subcommand;
-use mailrook_admin_api::{
-    AccountSieveInfo, AdminReply, AdminRequest, ScriptOwner, SieveScriptInfo,
-};
+use mailrook_admin_api::{AdminReply, AdminRequest, ScriptOwner, SieveScriptInfo};
 use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
     CliError, Context,
     output::{human_bytes, table},
-    sieve_test, unexpected_reply,
+    scope::{RequiredScope, options_for},
+    sieve_test,
 };
 
 /// Maximum script size: the highest limit that any server configuration allows.
@@ -28,32 +27,32 @@ const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 pub enum Command {
     /// List the scripts of an account, a domain or the site
     #[command(
-        after_help = "Examples:\n  mailrook sieve list alice@example.org\n  mailrook sieve list example.org\n  mailrook sieve list site"
+        after_help = "Examples:\n  mailrook sieve list --account alice@example.org\n  mailrook sieve list --domain example.org\n  mailrook sieve list --site"
     )]
     List {
-        /// Address of an account, a domain, or "site"
-        owner: ScriptOwner,
+        #[command(flatten)]
+        scope: RequiredScope,
     },
     /// Print a script
     #[command(
-        after_help = "Examples:\n  mailrook sieve get alice@example.org\n  mailrook sieve get alice@example.org rules\n  mailrook sieve get site before"
+        after_help = "Examples:\n  mailrook sieve get --account alice@example.org\n  mailrook sieve get --account alice@example.org rules\n  mailrook sieve get --site before"
     )]
     Get {
-        /// Address of an account, a domain, or "site"
-        owner: ScriptOwner,
+        #[command(flatten)]
+        scope: RequiredScope,
         /// Name of the script [default: the active one]
         name: Option<String>,
     },
     /// Check and store a script, replacing one with the same name
     #[command(
-        after_help = "Examples:\n  mailrook sieve put alice@example.org rules rules.sieve --activate\n  mailrook \
-         sieve put example.org after domain.sieve\n  mailrook sieve put site before site.sieve\n\nThe \
+        after_help = "Examples:\n  mailrook sieve put --account alice@example.org rules rules.sieve --activate\n  mailrook \
+         sieve put --domain example.org after domain.sieve\n  mailrook sieve put --site before site.sieve\n\nThe \
          scripts \"before\" and \"after\" of the site and of a domain run around each user's own.\nThe \
          site's other scripts are for `include :global`."
     )]
     Put {
-        /// Address of an account, a domain, or "site"
-        owner: ScriptOwner,
+        #[command(flatten)]
+        scope: RequiredScope,
         /// Name of the script
         name: String,
         /// File with the script, or - for standard input
@@ -64,28 +63,28 @@ pub enum Command {
         activate: bool,
     },
     /// Set an account's active script, which filters its incoming mail
-    #[command(after_help = "Example:\n  mailrook sieve activate alice@example.org rules")]
+    #[command(after_help = "Example:\n  mailrook sieve activate --account alice@example.org rules")]
     Activate {
         /// Email address of the account
-        #[arg(value_parser = Address::parse)]
+        #[arg(long = "account", value_parser = Address::parse)]
         address: Address,
         /// Name of the script
         name: String,
     },
     /// Stop running an account's active script, but keep it
-    #[command(after_help = "Example:\n  mailrook sieve deactivate alice@example.org")]
+    #[command(after_help = "Example:\n  mailrook sieve deactivate --account alice@example.org")]
     Deactivate {
         /// Email address of the account
-        #[arg(value_parser = Address::parse)]
+        #[arg(long = "account", value_parser = Address::parse)]
         address: Address,
     },
     /// Remove a script; an account's active script must be deactivated first
     #[command(
-        after_help = "Examples:\n  mailrook sieve remove alice@example.org rules\n  mailrook sieve remove site before"
+        after_help = "Examples:\n  mailrook sieve remove --account alice@example.org rules\n  mailrook sieve remove --site before"
     )]
     Remove {
-        /// Address of an account, a domain, or "site"
-        owner: ScriptOwner,
+        #[command(flatten)]
+        scope: RequiredScope,
         /// Name of the script
         name: String,
     },
@@ -96,18 +95,19 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::List { owner } => list(&owner, context),
-        Command::Get { owner, name } => get(owner, name, context),
+        Command::List { scope } => list(&scope.selected(), context),
+        Command::Get { scope, name } => get(scope.selected(), name, context),
         Command::Put {
-            owner,
+            scope,
             name,
             file,
             activate,
-        } => put(&owner, &name, &file, activate, context),
+        } => put(&scope.selected(), &name, &file, activate, context),
         Command::Activate { address, name } => set_active(&address, Some(name), context),
         Command::Test(arguments) => sieve_test::run(&arguments, &context.output),
         Command::Deactivate { address } => set_active(&address, None, context),
-        Command::Remove { owner, name } => {
+        Command::Remove { scope, name } => {
+            let owner = scope.selected();
             let said = format!("Removed the script {name:?} of {owner}.");
             let reply = context.ask(&AdminRequest::SieveRemove { owner, name })?;
             context.output.print(&reply, || said);
@@ -121,28 +121,13 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     }
 }
 
-/// Sends a request that returns an account's Sieve data. The returned flag is true if the request
-/// changed that data.
-pub(super) fn ask_sieve(
-    request: &AdminRequest,
-    context: &Context,
-) -> Result<(AccountSieveInfo, bool), CliError> {
-    match context.ask(request)? {
-        AdminReply::Sieve { sieve, changed } => Ok((*sieve, changed)),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
 /// Fetches the scripts of an account, a domain or the site.
 pub fn list_scripts(
     owner: &ScriptOwner,
     context: &Context,
 ) -> Result<Vec<SieveScriptInfo>, CliError> {
     let owner = owner.clone();
-    match context.ask(&AdminRequest::SieveList { owner })? {
-        AdminReply::SieveScripts { scripts } => Ok(scripts),
-        other => Err(unexpected_reply(&other)),
-    }
+    context.send(AdminRequest::sieve_list(owner))
 }
 
 fn list(owner: &ScriptOwner, context: &Context) -> Result<(), CliError> {
@@ -164,14 +149,8 @@ fn get(owner: ScriptOwner, name: Option<String>, context: &Context) -> Result<()
         Some(name) => name,
         None => only_active_script(&owner, context)?,
     };
-    let request = AdminRequest::SieveGet {
-        owner,
-        name: name.clone(),
-    };
-    let encoded = match context.ask(&request)? {
-        AdminReply::SieveScript { script } => script,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let request = AdminRequest::sieve_get(owner, name.clone());
+    let encoded = context.send(request)?;
     let text = STANDARD.decode(&encoded);
     let text = text.map_err(|error| CliError::Refused(error.to_string()))?;
     let readable = String::from_utf8_lossy(&text);
@@ -200,7 +179,8 @@ fn only_active_script(owner: &ScriptOwner, context: &Context) -> Result<String, 
         _ => "several active scripts",
     };
     Err(CliError::Refused(format!(
-        "{owner} has {problem}; specify a script from `mailrook sieve list {owner}`"
+        "{owner} has {problem}; specify a script from `mailrook sieve list {}`",
+        options_for(owner)
     )))
 }
 
@@ -220,22 +200,15 @@ fn put(
         }
         _ => None,
     };
-    let request = AdminRequest::SievePut {
-        owner: owner.clone(),
-        name: name.to_owned(),
-        script: STANDARD.encode(read_script(file)?),
-    };
-    let (mut active, included_by, warnings) = match context.ask(&request)? {
-        AdminReply::SieveStored {
-            active,
-            included_by,
-            warnings,
-        } => (active, included_by, warnings),
-        other => return Err(unexpected_reply(&other)),
-    };
+    let request = AdminRequest::sieve_put(
+        owner.clone(),
+        name.to_owned(),
+        STANDARD.encode(read_script(file)?),
+    );
+    let (mut active, included_by, warnings) = context.send(request)?;
     if let Some(address) = account.filter(|_| activate) {
         let (address, name) = (address.clone(), Some(name.to_owned()));
-        context.ask(&AdminRequest::SieveActivate { address, name })?;
+        context.send(AdminRequest::sieve_activate(address, name))?;
         active = true;
     }
     let value = json!({"owner": owner, "name": name, "active": active,
@@ -245,7 +218,7 @@ fn put(
             (true, _, _) => "It is active.".to_owned(),
             (false, Some(includer), _) => format!("It runs because {includer:?} includes it."),
             (false, None, Some(_)) => {
-                format!("It is not active; to run it: mailrook sieve activate {owner} {name:?}")
+                format!("It is not active; to run it: mailrook sieve activate --account {owner} {name:?}")
             }
             (false, None, None) => {
                 "It runs only where a script includes it with `include :global`.".to_owned()
@@ -285,11 +258,8 @@ fn read_script(file: &Path) -> Result<Vec<u8>, CliError> {
 }
 
 fn set_active(address: &Address, name: Option<String>, context: &Context) -> Result<(), CliError> {
-    let request = AdminRequest::SieveActivate {
-        address: address.clone(),
-        name,
-    };
-    let (sieve, changed) = ask_sieve(&request, context)?;
+    let request = AdminRequest::sieve_activate(address.clone(), name);
+    let (sieve, changed) = context.send(request)?;
     let active = sieve.active_script();
     let value = json!({"user": address, "active": active, "changed": changed});
     context.output.print(&value, || match (active, changed) {

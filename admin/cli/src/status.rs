@@ -7,7 +7,7 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
+    AdminRequest, BackupStatus, ClusterStatus, Finding, ListenerInfo, LocalClusterView,
     LocalReplicaStatus, MigrationSummary, NodeLossImpact, PeerNodeStatus, QueueOverview,
     RaftGroupStatus, ScrubStatus, ServerStatus,
 };
@@ -22,7 +22,6 @@ use super::{
     cluster::node_table,
     output::{counted, human_bytes, one_line, shard_name, table},
     queue::{missing, one_line_overview},
-    unexpected_reply,
 };
 
 /// Arguments of `mailrook status`.
@@ -64,34 +63,29 @@ pub fn run(arguments: &StatusArguments, context: &Context) -> Result<(), CliErro
     if arguments.watch {
         return watch(context);
     }
-    match context.ask(&AdminRequest::Status)? {
-        AdminReply::Status(status) => {
-            let problems = problems(&status);
-            let report = StatusReport {
-                status: &status,
-                problems: &problems,
-            };
-            context.output.print(&report, || text(&status));
-            if arguments.ready && !status.ready {
-                return Err(CliError::Unreachable("the server is not ready".to_owned()));
-            }
-            if arguments.check && !problems.is_empty() {
-                let count = counted(problems.len() as u64, "problem", "problems");
-                return Err(CliError::Refused(format!("{count} found")));
-            }
-            Ok(())
-        }
-        other => Err(unexpected_reply(&other)),
+    let status = context.send(AdminRequest::status())?;
+    let problems = problems(&status);
+    let report = StatusReport {
+        status: &status,
+        problems: &problems,
+    };
+    context.output.print(&report, || text(&status));
+    if arguments.ready && !status.ready {
+        return Err(CliError::Unreachable("the server is not ready".to_owned()));
     }
+    if arguments.check && !problems.is_empty() {
+        let count = counted(problems.len() as u64, "problem", "problems");
+        return Err(CliError::Refused(format!("{count} found")));
+    }
+    Ok(())
 }
 
 /// Refreshes the status until a permanent error occurs or standard output is closed.
 fn watch(context: &Context) -> Result<(), CliError> {
     let is_terminal = io::stdout().is_terminal();
     while !context.output.has_failed() {
-        let shown = match context.ask(&AdminRequest::Status) {
-            Ok(AdminReply::Status(status)) => text(&status),
-            Ok(other) => return Err(unexpected_reply(&other)),
+        let shown = match context.send(AdminRequest::status()) {
+            Ok(status) => text(&status),
             // The server may come back, so keep polling.
             Err(error @ CliError::Unreachable(_)) => error.to_string(),
             Err(error) => return Err(error),

@@ -4,15 +4,13 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AccountLoginsInfo, AdminReply, AdminRequest, MessageTrace, TRACED_MESSAGES_MAX,
-    TraceClientInfo, TraceEventInfo, TraceReply, TraceRequest, TraceResult,
+    AccountLoginsInfo, MessageTrace, TRACED_MESSAGES_MAX, TraceClientInfo, TraceEventInfo,
+    TraceRequest, TraceResult,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::{Address, Timestamp};
 
-use super::{
-    CliError, Context, counted, human_bytes, one_line, point_in_time::parse_past, unexpected_reply,
-};
+use super::{CliError, Context, counted, human_bytes, one_line, point_in_time::parse_past};
 
 /// Maximum displayed length of a line, in characters; longer than any line that the server stores.
 const LINE_CHARS_MAX: usize = 2_000;
@@ -52,45 +50,40 @@ enum Command {
 }
 
 pub fn run(arguments: Arguments, context: &Context) -> Result<(), CliError> {
-    let request = match arguments.command {
-        Some(Command::Retention { days }) => TraceRequest::Retention { days },
-        None => {
-            check_order(arguments.since, arguments.until)?;
-            TraceRequest::Search {
-                query: arguments.query.unwrap_or_default(),
-                since_ms: arguments.since.map(|time| time.0),
-                until_ms: arguments.until.map(end_of_second),
-                limit: arguments.limit,
-            }
-        }
-    };
-    match ask(request, context)? {
-        TraceReply::Trace(result) => context.output.print(&result, || trace_text(&result)),
-        TraceReply::Retention(retention) => context.output.print(&retention, || {
-            match (retention.retention_days, retention.changed) {
-                (0, true) => {
-                    "Turned tracing off. Existing events stay until they expire.".to_owned()
-                }
-                (days, true) => format!("New trace events are kept for {}.", days_text(days)),
-                (days, false) => retention_text(days),
-            }
-        }),
-        other => return Err(unexpected(other)),
+    if let Some(Command::Retention { days }) = arguments.command {
+        return retention(days, context);
     }
+    check_order(arguments.since, arguments.until)?;
+    let result = context.send(TraceRequest::search(
+        arguments.query.unwrap_or_default(),
+        arguments.since.map(|time| time.0),
+        arguments.until.map(end_of_second),
+        arguments.limit,
+    ))?;
+    context.output.print(&result, || trace_text(&result));
+    Ok(())
+}
+
+fn retention(days: Option<u32>, context: &Context) -> Result<(), CliError> {
+    let retention = context.send(TraceRequest::retention(days))?;
+    context.output.print(&retention, || {
+        match (retention.retention_days, retention.changed) {
+            (0, true) => "Turned tracing off. Existing events stay until they expire.".to_owned(),
+            (days, true) => format!("New trace events are kept for {}.", days_text(days)),
+            (days, false) => retention_text(days),
+        }
+    });
     Ok(())
 }
 
 /// Fetches an account's logins. The rest of `account show` does not depend on them, so a failure is
 /// only a warning.
 pub(super) fn logins(address: &Address, context: &Context) -> Option<AccountLoginsInfo> {
-    let address = address.clone();
-    let error = match ask(TraceRequest::Logins { address }, context) {
-        Ok(TraceReply::Logins(logins)) => return Some(logins),
-        Ok(other) => unexpected(other),
-        Err(error) => error,
-    };
-    (context.output).warn(&format!("cannot read the account's logins: {error}"));
-    None
+    let logins = context.send(TraceRequest::logins(address.clone()));
+    if let Err(error) = &logins {
+        (context.output).warn(&format!("cannot read the account's logins: {error}"));
+    }
+    logins.ok()
 }
 
 /// Formats logins as rows of `account show`.
@@ -114,18 +107,6 @@ pub(super) fn login_rows(logins: &AccountLoginsInfo) -> Vec<(&'static str, Strin
         rows.push(("failed login", text));
     }
     rows
-}
-
-pub(super) fn ask(request: TraceRequest, context: &Context) -> Result<TraceReply, CliError> {
-    match context.ask(&AdminRequest::Trace(request))? {
-        AdminReply::Trace { trace_reply } => Ok(*trace_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-pub(super) fn unexpected(reply: TraceReply) -> CliError {
-    let trace_reply = Box::new(reply);
-    unexpected_reply(&AdminReply::Trace { trace_reply })
 }
 
 /// Rounds a time up to the last millisecond of its second, because times are shown in seconds and `--until` is

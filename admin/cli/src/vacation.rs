@@ -11,7 +11,7 @@ use mailrook_admin_api::{AdminRequest, VacationInfo};
 use mailrook_types::{Address, Timestamp};
 use serde_json::json;
 
-use super::{CliError, Context, sieve::ask_sieve};
+use super::{CliError, Context};
 
 /// Subcommands of `mailrook account vacation`.
 #[derive(Debug, Subcommand)]
@@ -19,7 +19,7 @@ pub enum Command {
     /// Turn on an account's vacation reply, replacing any previous one
     #[command(
         after_help = "Example:\n  mailrook account vacation set alice@example.org --subject \"Out of office\" \
-         --text \"Back on 7 January.\" --from 2026-12-24 --until 2027-01-06\n\nA date is 2026-12-24, \
+         --text \"Back on 7 January.\" --since 2026-12-24 --until 2027-01-06\n\nA date is 2026-12-24, \
          24.12.2026, today, tomorrow or a weekday, optionally followed by a time such as 17:00.\nIt is in \
          this machine's time zone, unless written as 2026-12-24T17:00:00+01:00."
     )]
@@ -34,7 +34,7 @@ pub enum Command {
         #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
         text: String,
         /// First day on which to reply [default: now]
-        #[arg(long, value_name = "DATE")]
+        #[arg(long = "since", alias = "from", value_name = "DATE")]
         from: Option<String>,
         /// Last day on which to reply, inclusive [default: until turned off]
         #[arg(long, value_name = "DATE")]
@@ -61,8 +61,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let now = Local::now();
     let is_off = matches!(command, Command::Off { .. });
     let (user, request) = match command {
-        Command::Show { address } => (address.clone(), AdminRequest::SieveShow { address }),
-        Command::Off { address } => (address.clone(), AdminRequest::VacationOff { address }),
+        Command::Show { address } => (address.clone(), AdminRequest::sieve_show(address)),
+        Command::Off { address } => (address.clone(), AdminRequest::vacation_off(address)),
         Command::Set {
             address,
             subject,
@@ -94,11 +94,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             };
             (
                 address.clone(),
-                AdminRequest::VacationSet { address, vacation },
+                AdminRequest::vacation_set(address, vacation),
             )
         }
     };
-    let (sieve, changed) = ask_sieve(&request, context)?;
+    let (sieve, changed) = context.send(request)?;
     let vacation = &sieve.vacation;
     let value = json!({"user": user, "vacation": vacation, "changed": changed});
     context.output.print(&value, || {
@@ -148,7 +148,7 @@ pub(super) fn status<Z: TimeZone>(vacation: &VacationInfo, now: &DateTime<Z>) ->
     text
 }
 
-/// Parses `--from` and `--until` in the zone of `now`. The end is exclusive.
+/// Parses `--since` and `--until` in the zone of `now`. The end is exclusive.
 fn parse_period<Z: TimeZone>(
     from: Option<&str>,
     until: Option<&str>,
@@ -156,7 +156,7 @@ fn parse_period<Z: TimeZone>(
 ) -> Result<(Option<Timestamp>, Option<Timestamp>), String> {
     let start = from.map(|text| parse_time(text, false, now, now.date_naive()));
     let start = start.transpose()?;
-    // In `--from friday --until monday`, the Monday is the one after that Friday.
+    // In `--since friday --until monday`, the Monday is the one after that Friday.
     let first_day = start.as_ref().unwrap_or(now).date_naive();
     let end = until.map(|text| parse_time(text, true, now, first_day.max(now.date_naive())));
     let end = end.transpose()?;
@@ -165,7 +165,7 @@ fn parse_period<Z: TimeZone>(
             return Err(format!("--until {text:?} is in the past"));
         }
         if start.as_ref().is_some_and(|start| end <= start) {
-            return Err(format!("--until {text:?} is not after --from"));
+            return Err(format!("--until {text:?} is not after --since"));
         }
     }
     let stamp = |time: DateTime<Z>| Timestamp::from_secs(time.timestamp());
@@ -284,7 +284,7 @@ mod tests {
     fn periods_without_effect_and_ambiguous_dates_are_refused() {
         for (from, until, expected) in [
             ("2026-01-01", "2026-01-06", "is in the past"),
-            ("2027-01-06", "2027-01-05", "is not after --from"),
+            ("2027-01-06", "2027-01-05", "is not after --since"),
             ("today", "01/02/2027", "is not a valid date"),
             ("today", "24.12.26", "is not a valid date"),
             ("today", "2027-02-30", "is not a valid date"),

@@ -14,7 +14,7 @@ use super::{
 #[derive(Debug, Args)]
 pub struct SelectionArguments {
     /// Select only this mailbox and its children
-    #[arg(long, value_name = "MAILBOX")]
+    #[arg(long = "mailbox", alias = "folder", value_name = "MAILBOX")]
     folder: Option<String>,
     /// Select only messages with these words in the subject or an address
     #[arg(long, value_name = "WORDS")]

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use mailrook_admin_api::{AdminReply, AdminRequest, QueueFilter, QueuedJobInfo};
+use mailrook_admin_api::{AdminRequest, Pages, QueueFilter, QueuedJobInfo};
 use mailrook_admin_cli::{Context, Output, one_line};
 use mailrook_sendmail::{FAILED_SUFFIX, all_spooled, own_spooled};
 use rustix::process::geteuid;
@@ -82,27 +82,15 @@ fn list_all(config: PathBuf, spool: &Path) -> Result<(), String> {
 /// Passes each page of the queue to `take`. Fails at the end if a shard did not respond.
 fn read_queue(config: PathBuf, take: impl Fn(Vec<QueuedJobInfo>)) -> Result<(), String> {
     let context = Context::new(config, Output::new(false));
-    let (mut after, mut is_complete) = (None, true);
-    loop {
-        let filter = QueueFilter::default();
-        let reply = context.ask(&AdminRequest::QueueList {
-            filter,
-            after,
-            limit: None,
-        });
-        let AdminReply::QueuePage(page) = reply.map_err(|error| error.to_string())? else {
-            return Err("unexpected reply from the server".to_owned());
-        };
+    let mut pages = Pages::new(AdminRequest::queue_list(QueueFilter::default(), None, None));
+    let mut is_complete = true;
+    while let Some(page) = (context.next_page(&mut pages)).map_err(|error| error.to_string())? {
         take(page.queued);
         is_complete &= page.unreached.is_empty();
-        after = page.next;
-        match (&after, is_complete) {
-            (Some(_), _) => {}
-            (None, true) => return Ok(()),
-            (None, false) => {
-                return Err("a shard is not responding; see `mailrook queue list`".to_owned());
-            }
-        }
+    }
+    match is_complete {
+        true => Ok(()),
+        false => Err("a shard is not responding; see `mailrook queue list`".to_owned()),
     }
 }
 

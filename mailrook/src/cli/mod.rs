@@ -15,11 +15,13 @@ mod released;
 #[cfg(test)]
 mod tests;
 mod usage;
+#[cfg(test)]
+mod vocabulary;
 
 use std::{ffi::OsStr, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
-use mailrook_admin_cli::{CliError, Context, Output, RemoteArguments, ServerCommand};
+use mailrook_admin_cli::{CliError, Context, Output, RemoteArguments, ServerCommand, syntax};
 use mailrook_config::DEFAULT_PATH;
 use mailrook_setup::SetupArgs;
 
@@ -33,6 +35,8 @@ pub use usage::parse;
     name = "mailrook",
     version,
     arg_required_else_help = true,
+    help_template = syntax::help_template(),
+    // Shown in the man page only.
     after_help = "Examples:\n  mailrook dev                                  run a throwaway server with test \
      accounts\n  mailrook setup                                set up this machine, with a first \
      domain and account\n  mailrook config check                         validate the \
@@ -82,7 +86,7 @@ pub enum Command {
     /// Commands handled by a running server.
     #[command(flatten)]
     Running(ServerCommand),
-    /// Create, configure, upgrade and recover the cluster
+    /// Create, configure, balance, upgrade and recover the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Add, list, drain and remove cluster nodes

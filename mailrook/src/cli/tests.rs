@@ -1,11 +1,11 @@
 //! Tests of the command line's arguments.
 
-use clap::{CommandFactory, Parser, error::ErrorKind};
+use clap::{CommandFactory, error::ErrorKind};
 
 use super::*;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(line.split(' '))
+    usage::read(line.split(' '))
 }
 
 #[test]
@@ -14,7 +14,7 @@ fn is_well_formed() {
 }
 
 #[test]
-fn takes_what_the_manual_shows() {
+fn current_and_former_command_lines_are_accepted() {
     for line in [
         "mailrook setup",
         "mailrook setup --host-name mail.example.org --domain example.org --account alice --generate --dry-run",
@@ -35,6 +35,11 @@ fn takes_what_the_manual_shows() {
         "mailrook backend unassign example.org",
         "mailrook domain add example.org",
         "mailrook domain list --json",
+        "mailrook domain show example.org",
+        "mailrook alias show t@example.org",
+        "mailrook queue flush",
+        "mailrook quota show --account a@example.org",
+        "mailrook rule add --site --sender spam.example --action reject",
         "mailrook domain catch-all example.org a@example.org",
         "mailrook domain catch-all example.org --none",
         "mailrook domain dns example.org --json",
@@ -276,6 +281,40 @@ fn refuses_what_makes_no_sense() {
         (
             "mailrook vip config keepalived 192.0.2.10 --node 192.0.2.1",
             ErrorKind::MissingRequiredArgument,
+        ),
+        ("mailrook quota set 5GB", ErrorKind::MissingRequiredArgument),
+        (
+            "mailrook quota set --site --domain example.org 5GB",
+            ErrorKind::ArgumentConflict,
+        ),
+        ("mailrook sieve list", ErrorKind::MissingRequiredArgument),
+        (
+            "mailrook sending limits --messages 5",
+            ErrorKind::MissingRequiredArgument,
+        ),
+        (
+            "mailrook share list --mailboxes",
+            ErrorKind::MissingRequiredArgument,
+        ),
+        (
+            "mailrook queue hold --all --ongoing",
+            ErrorKind::ArgumentConflict,
+        ),
+        (
+            "mailrook queue release 3-1f4a --delete",
+            ErrorKind::ArgumentConflict,
+        ),
+        (
+            "mailrook queue release --account a@example.org --delete",
+            ErrorKind::MissingRequiredArgument,
+        ),
+        (
+            "mailrook account password add a@example.org phone --app --password-stdin",
+            ErrorKind::ArgumentConflict,
+        ),
+        (
+            "mailrook account app-password set a@example.org",
+            ErrorKind::InvalidSubcommand,
         ),
         ("mailrook acount list", ErrorKind::InvalidSubcommand),
         ("mailrook dev --base-port 65530", ErrorKind::ValueValidation),

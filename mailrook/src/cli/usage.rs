@@ -1,31 +1,11 @@
-//! Argument parsing: accepts command names familiar from other programs, and reports usage errors
-//! in the same format as other errors.
+//! Argument parsing, and usage errors in the same format as other errors.
 
 use std::{env, ffi::OsString, process::ExitCode};
 
-use clap::{Command, CommandFactory, FromArgMatches, error::ErrorKind, parser::ValueSource};
+use clap::{CommandFactory, FromArgMatches, error::ErrorKind, parser::ValueSource};
+use mailrook_admin_cli::syntax::{self, with_familiar_names};
 
 use super::{Cli, Output};
-
-/// Command names familiar from other programs, accepted as hidden aliases.
-const HABITS: [(&str, &[&str]); 16] = [
-    ("admin", &["admins", "administrator"]),
-    ("token", &["tokens"]),
-    ("account", &["accounts", "user", "users"]),
-    ("domain", &["domains"]),
-    ("alias", &["aliases"]),
-    ("rule", &["rules"]),
-    ("mailbox", &["mailboxes"]),
-    ("session", &["sessions"]),
-    ("node", &["nodes"]),
-    ("password", &["passwd", "passwords"]),
-    ("add", &["create", "new"]),
-    ("create", &["add", "new"]),
-    ("remove", &["delete", "del", "rm"]),
-    ("delete", &["remove", "del", "rm"]),
-    ("list", &["ls"]),
-    ("reload", &["refresh"]),
-];
 
 /// Parses the command line. On error, returns the exit code to use without running a command.
 pub fn parse() -> Result<Cli, ExitCode> {
@@ -48,11 +28,12 @@ pub fn parse() -> Result<Cli, ExitCode> {
 }
 
 /// Parses these arguments, which begin with the program's name.
-pub(super) fn read<T: Into<OsString> + Clone>(
+pub(super) fn read<T: Into<OsString>>(
     arguments: impl IntoIterator<Item = T>,
 ) -> Result<Cli, clap::Error> {
-    let mut command = with_habits(Cli::command());
-    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    let mut command = with_familiar_names(Cli::command());
+    let line = arguments.into_iter().map(Into::into).collect();
+    let mut matches = syntax::parse(&mut command, line)?;
     let has_config = matches.value_source("config") == Some(ValueSource::CommandLine);
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
@@ -62,21 +43,6 @@ pub(super) fn read<T: Into<OsString> + Clone>(
         return Err(command.error(ErrorKind::ArgumentConflict, text));
     }
     Ok(cli)
-}
-
-/// Adds the command aliases familiar from other programs, except where a subcommand of that name
-/// exists.
-fn with_habits(command: Command) -> Command {
-    let below = command.get_subcommands();
-    let taken: Vec<String> = below.map(|below| below.get_name().to_owned()).collect();
-    command.mut_subcommands(|below| {
-        let habits = HABITS.iter().filter(|(name, _)| *name == below.get_name());
-        let words = habits.flat_map(|(_, words)| words.iter().copied());
-        let free: Vec<&'static str> = words
-            .filter(|word| !taken.iter().any(|taken| taken == word))
-            .collect();
-        with_habits(below.aliases(free))
-    })
 }
 
 fn wants_json(arguments: &[OsString]) -> bool {
@@ -104,7 +70,7 @@ mod tests {
 
     #[test]
     fn the_words_of_others_are_understood() {
-        with_habits(Cli::command()).debug_assert();
+        with_familiar_names(Cli::command()).debug_assert();
         for line in [
             "mailrook user create a@example.org --generate",
             "mailrook account delete a@example.org --yes",

@@ -6,9 +6,11 @@ use std::{
     process::Stdio,
 };
 
+use serde_json::json;
+
 use crate::{
     by_hand::Machines,
-    harness::{Dev, mailrook, outcome, wait},
+    harness::{Dev, failing_dns, mailrook, outcome, wait},
 };
 
 #[test]
@@ -223,4 +225,44 @@ fn missing_store_fails_startup_when_store_create_is_false() {
     let said = fs::read_to_string(folder.path().join("log")).unwrap();
     assert!(said.contains("is its disk mounted?"), "{said}");
     assert!(!folder.path().join("data/store/FORMAT").exists());
+}
+
+#[test]
+fn domain_show_and_alias_show_describe_one_object() {
+    let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
+    machines.start(1);
+    let node = &machines.nodes[0];
+    let done = |line: &str| node.done(&line.split(' ').collect::<Vec<_>>());
+    done("domain add a.test");
+    done("domain alias add b.test a.test");
+    done("account add ann@a.test --no-password");
+    done("alias add team@a.test ann@a.test");
+    done("alias add team2@a.test team@a.test");
+    done("domain catch-all a.test ann@a.test");
+
+    let domain = node.json(&["domain", "show", "a.test", "--json"]).unwrap();
+    assert_eq!(domain["domain"]["catch_all"], "ann@a.test");
+    assert_eq!(domain["alias_domains"], json!(["b.test"]));
+    assert_eq!(
+        (&domain["accounts"], &domain["aliases"]),
+        (&json!(1), &json!(2))
+    );
+    let shown = done("domain show b.test");
+    assert!(shown.contains("alias of          a.test"), "{shown}");
+    let refusal = node.refused(&["domain", "show", "c.test"]);
+    assert!(
+        refusal.contains("c.test is not a local domain"),
+        "{refusal}"
+    );
+
+    assert_eq!(
+        done("alias show Team@a.test"),
+        "alias             team@a.test\ntargets           ann@a.test\nsenders           anyone\n"
+    );
+    let refusal = node.refused(&["alias", "show", "ann@a.test"]);
+    assert!(
+        refusal.contains("there is no alias ann@a.test"),
+        "{refusal}"
+    );
 }

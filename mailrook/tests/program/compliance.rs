@@ -209,3 +209,20 @@ fn rejected_journal_report_stays_queued_and_shows_in_status() {
     });
     assert!(!run("status").1.contains(problem));
 }
+
+#[test]
+fn queue_flush_delivers_deferred_mail_at_once() {
+    let (port, is_open) = archive();
+    let machines = site(port);
+    let node = &machines.nodes[0];
+    let run = |line: &str| node.run(&words(line));
+    node.done(&words("journal add in@archive.test --domain a.test"));
+    send(node, &[ANN], "minutes");
+    until("the deferral", || shows(run("journal list"), "550 5.1.1"));
+
+    is_open.store(true, Ordering::Relaxed);
+    node.done(&words("queue flush"));
+    until("the delivery", || {
+        shows(run("queue summary"), "Nothing is queued")
+    });
+}

@@ -124,7 +124,8 @@ fn outbound_spike_is_held_and_per_sender_limits_and_relay_hosts_apply() {
     let status = node.run(&["status"]).1;
     assert!(status.contains("ann@a.test is on hold"), "{status}");
     let refusal = node.refused(&["queue", "release", "--user", USER]);
-    assert!(refusal.contains("sending release"), "{refusal}");
+    let advice = format!("queue release --account {USER} --ongoing");
+    assert!(refusal.contains(&advice), "{refusal}");
     default.expect(&[]);
 
     let said = done("sending release <Ann@a.test>");

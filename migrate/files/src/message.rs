@@ -13,7 +13,7 @@ use crate::export::search_results::{self, ResultsExportArguments};
 pub enum MessageCommand {
     /// Find messages in all accounts
     #[command(
-        after_help = "Examples:\n  mailrook message search --from @phish.example --since 2d\n  \
+        after_help = "Examples:\n  mailrook message search --sender @phish.example --since 2d\n  \
          mailrook message search --account alice@example.org --subject invoice --json\n\n\
          A message must meet all criteria. Texts match as substrings, in any letter case.\n\
          Exits with status 3 if some mail could not be searched, and lists that mail."
@@ -21,7 +21,7 @@ pub enum MessageCommand {
     Search(SearchArguments),
     /// Permanently remove the messages that a search finds
     #[command(
-        after_help = "Examples:\n  mailrook message remove --from @phish.example --since 2d --dry-run\n  \
+        after_help = "Examples:\n  mailrook message remove --sender @phish.example --since 2d --dry-run\n  \
          mailrook message remove --message-id 4711@phish.example --yes\n\n\
          Lists the messages, asks for confirmation, and removes only the listed ones. They do not \
          go to Trash.\n\

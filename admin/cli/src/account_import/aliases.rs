@@ -11,7 +11,7 @@ use mailrook_admin_api::{
 use mailrook_types::{Address, Domain};
 
 use super::{Entry, Row, failed, report};
-use crate::{CliError, Context, account, domain, unexpected_reply};
+use crate::{CliError, Context, account, domain};
 
 /// Number of concurrent requests, so that their Raft log writes are batched.
 const CONCURRENCY: usize = 16;
@@ -204,12 +204,8 @@ impl Directory {
             ));
         }
         let (address, keep_copy) = (address.clone(), !own.is_empty());
-        let show = AdminRequest::SieveShow {
-            address: address.clone(),
-        };
-        let present = match client.call(&show).await {
-            Ok(AdminReply::Sieve { sieve, .. }) => sieve.forwarding,
-            Ok(other) => return Err(unexpected_reply(&other)),
+        let present = match client.send(AdminRequest::sieve_show(address.clone())).await {
+            Ok((sieve, _)) => sieve.forwarding,
             Err(AdminClientError::Refused(reason)) => return Ok(failed(reason)),
             Err(error) => return Err(error.into()),
         };

@@ -21,11 +21,11 @@ use std::{
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
+    AdminRequest, IMPORTED_ACCOUNTS_MAX, ImportOutcome, ImportResult, ImportedAccount,
 };
 use mailrook_types::{Address, Domain};
 
-use super::{CliError, Context, alias, counted, unexpected_reply};
+use super::{CliError, Context, alias, counted};
 
 /// Maximum size of an import file: enough for a million accounts.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -240,10 +240,7 @@ fn import(rows: &mut [Row], dry_run: bool, context: &Context) -> Result<(), CliE
     }
     for batch in pending.chunks_mut(IMPORTED_ACCOUNTS_MAX) {
         let accounts = batch.iter().map(|(account, _)| account.clone()).collect();
-        let outcomes = match context.ask(&AdminRequest::AccountImport { accounts, dry_run })? {
-            AdminReply::AccountsImported { imported_accounts } => imported_accounts,
-            other => return Err(unexpected_reply(&other)),
-        };
+        let outcomes = context.send(AdminRequest::account_import(accounts, dry_run))?;
         for ((_, slot), outcome) in batch.iter_mut().zip(outcomes) {
             **slot = Some(outcome);
         }

@@ -6,14 +6,14 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 use mailrook_admin_api::{
-    AccountSyncOptions, AccountSyncReply, AccountSyncRequest, AccountSyncRun, AccountSyncSelection,
-    AdminClient, AdminReply, AdminRequest, Secret,
+    AccountSyncOptions, AccountSyncProgress, AccountSyncRequest, AccountSyncRun,
+    AccountSyncSelection, AdminClient, AdminRequest, Secret,
 };
 use mailrook_types::Address;
 use serde_json::json;
 
 pub(super) use self::report::status_line;
-use super::{CliError, Context, account, confirm::confirm, password::read_line, unexpected_reply};
+use super::{CliError, Context, confirm::confirm, password::read_line};
 
 /// Arguments of `mailrook account sync`.
 #[derive(Debug, Args)]
@@ -107,10 +107,7 @@ pub fn unlink(arguments: UnlinkArguments, context: &Context) -> Result<(), CliEr
         Some(address) => AccountSyncSelection::Only(vec![address]),
         None => AccountSyncSelection::All,
     };
-    let unlinked = match ask(AccountSyncRequest::Unlink { select, dry_run }, context)? {
-        AccountSyncReply::Unlinked(unlinked) => unlinked,
-        other => return Err(unexpected(other)),
-    };
+    let unlinked = context.send(AccountSyncRequest::unlink(select, dry_run))?;
     let mut value = json!(unlinked);
     value["dry_run"] = json!(dry_run);
     context
@@ -123,11 +120,8 @@ pub fn unlink(arguments: UnlinkArguments, context: &Context) -> Result<(), CliEr
 pub(super) fn removal_note(address: &Address, context: &Context) -> &'static str {
     let address = address.clone();
     // An error shows again when the account is removed.
-    match context
-        .ask(&AdminRequest::AccountShow { address })
-        .and_then(account::one)
-    {
-        Ok((account, _)) if account.ldap_id.is_some() => {
+    match context.send(AdminRequest::account_show(address)) {
+        Ok((account, ..)) if account.ldap_id.is_some() => {
             "\nThe account is synced from LDAP: while its entry matches ldap.user_filter, the next \
              sync adds it again, without its mail."
         }
@@ -140,33 +134,28 @@ async fn start_and_wait(
     options: AccountSyncOptions,
     show: impl Fn(&str),
 ) -> Result<AccountSyncRun, CliError> {
-    let mut request = AccountSyncRequest::Start(options);
+    let mut call = AccountSyncRequest::start(options);
     loop {
         // The server delays each reply until the sync ends, for a few seconds at most.
-        match unwrap_reply(client.call(&AdminRequest::AccountSync(request)).await?)? {
-            AccountSyncReply::Run(run) => return Ok(run),
-            AccountSyncReply::Pending { id, done, planned } => {
+        match client.send(call).await? {
+            AccountSyncProgress::Finished(run) => return Ok(*run),
+            AccountSyncProgress::Pending { id, done, planned } => {
                 show(&match planned {
                     0 => "waiting for LDAP, or for another sync".to_owned(),
                     _ => format!("{done} of {planned} changes made"),
                 });
-                request = AccountSyncRequest::Poll { id };
+                call = AccountSyncRequest::poll(id);
             }
-            other => return Err(unexpected(other)),
         }
     }
 }
 
 fn show_status(context: &Context) -> Result<(), CliError> {
-    match ask(AccountSyncRequest::Status, context)? {
-        AccountSyncReply::Status(status) => {
-            context
-                .output
-                .print(&status, || report::status_text(&status));
-            Ok(())
-        }
-        other => Err(unexpected(other)),
-    }
+    let status = context.send(AccountSyncRequest::status())?;
+    context
+        .output
+        .print(&status, || report::status_text(&status));
+    Ok(())
 }
 
 fn explain(login: &str, arguments: &SyncArguments, context: &Context) -> Result<(), CliError> {
@@ -181,14 +170,11 @@ fn explain(login: &str, arguments: &SyncArguments, context: &Context) -> Result<
         return Err(CliError::Usage(text.to_owned()));
     };
     let unreadable = |error| CliError::Refused(format!("cannot read the password: {error}"));
-    let request = AccountSyncRequest::Explain {
-        login: login.to_owned(),
-        password: password.transpose().map_err(unreadable)?.map(Secret::new),
-    };
-    let steps = match ask(request, context)? {
-        AccountSyncReply::Explanation(steps) => steps,
-        other => return Err(unexpected(other)),
-    };
+    let request = AccountSyncRequest::explain(
+        login.to_owned(),
+        password.transpose().map_err(unreadable)?.map(Secret::new),
+    );
+    let steps = context.send(request)?;
     context
         .output
         .print(&json!({"steps": steps}), || report::steps_text(&steps));
@@ -199,20 +185,4 @@ fn explain(login: &str, arguments: &SyncArguments, context: &Context) -> Result<
             steps.len()
         ))),
     }
-}
-
-fn ask(request: AccountSyncRequest, context: &Context) -> Result<AccountSyncReply, CliError> {
-    unwrap_reply(context.ask(&AdminRequest::AccountSync(request))?)
-}
-
-fn unwrap_reply(reply: AdminReply) -> Result<AccountSyncReply, CliError> {
-    match reply {
-        AdminReply::AccountSync { account_sync_reply } => Ok(*account_sync_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-fn unexpected(reply: AccountSyncReply) -> CliError {
-    let account_sync_reply = Box::new(reply);
-    unexpected_reply(&AdminReply::AccountSync { account_sync_reply })
 }

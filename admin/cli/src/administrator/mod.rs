@@ -4,8 +4,8 @@ mod token;
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, AdministratorInfo, AdministratorReply, AdministratorRequest,
-    NewSecondFactor, Role, RoleGrant, Secret,
+    AdministratorInfo, AdministratorReply, AdministratorRequest, NewSecondFactor, Role, RoleGrant,
+    Secret,
 };
 use mailrook_types::{Address, Domain};
 
@@ -14,7 +14,6 @@ use crate::{
     confirm::confirm,
     names::{parse_address, parse_domain},
     output::table,
-    unexpected_reply,
 };
 
 /// Subcommands of `mailrook admin`.
@@ -94,12 +93,12 @@ impl GrantArguments {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     let (request, text): (_, fn(&AdministratorReply) -> String) = match command {
-        Command::List => (AdministratorRequest::List, list_text),
+        Command::List => (AdministratorRequest::list(), list_text),
         Command::Set { address, grant } => {
             let grant = grant.into_grant()?;
-            (AdministratorRequest::Set { address, grant }, set_text)
+            (AdministratorRequest::set(address, grant), set_text)
         }
-        Command::Remove { address } => (AdministratorRequest::Remove { address }, remove_text),
+        Command::Remove { address } => (AdministratorRequest::remove(address), remove_text),
         Command::SecondFactor { address, yes } => {
             if !yes {
                 confirm(&format!(
@@ -108,25 +107,16 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 ))?;
             }
             (
-                AdministratorRequest::SecondFactor { address },
+                AdministratorRequest::second_factor(address),
                 second_factor_text,
             )
         }
         Command::Token(command) => return token::run(command, context),
         Command::Whoami => return whoami(context),
     };
-    let reply = ask(request, context)?;
+    let reply = context.send(request)?;
     context.output.print(&reply, || text(&reply));
     Ok(())
-}
-
-fn ask(request: AdministratorRequest, context: &Context) -> Result<AdministratorReply, CliError> {
-    match context.ask(&AdminRequest::Administrator(request))? {
-        AdminReply::Administrator {
-            administrator_reply,
-        } => Ok(*administrator_reply),
-        other => Err(unexpected_reply(&other)),
-    }
 }
 
 fn whoami(context: &Context) -> Result<(), CliError> {

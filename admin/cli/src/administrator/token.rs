@@ -6,7 +6,7 @@ use clap::Subcommand;
 use mailrook_admin_api::{AdminTokenInfo, AdministratorReply, AdministratorRequest};
 use mailrook_config::TimeSpan;
 
-use super::{GrantArguments, ask};
+use super::GrantArguments;
 use crate::{CliError, Context, output::table, point_in_time::parse_span};
 
 /// Subcommands of `mailrook admin token`.
@@ -51,17 +51,17 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             grant,
             expires,
         } => {
-            let request = AdministratorRequest::TokenAdd {
+            let request = AdministratorRequest::token_add(
                 name,
-                grant: grant.into_grant()?,
-                lifetime_seconds: expires.map(|TimeSpan(time)| time.as_secs()),
-            };
+                grant.into_grant()?,
+                expires.map(|TimeSpan(time)| time.as_secs()),
+            );
             (request, add_text)
         }
-        Command::List => (AdministratorRequest::TokenList, list_text),
-        Command::Remove { name } => (AdministratorRequest::TokenRemove { name }, remove_text),
+        Command::List => (AdministratorRequest::token_list(), list_text),
+        Command::Remove { name } => (AdministratorRequest::token_remove(name), remove_text),
     };
-    let reply = ask(request, context)?;
+    let reply = context.send(request)?;
     context.output.print(&reply, || text(&reply));
     Ok(())
 }

@@ -4,12 +4,12 @@ mod settings;
 
 use clap::Subcommand;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, BackendChange, BackendDeliveryTarget, BackendInfo, BackendProbe,
-    BackendServer, BackendSetting, ClientAddressMethod,
+    AdminCall, AdminReply, AdminRequest, BackendChange, BackendDeliveryTarget, BackendInfo,
+    BackendProbe, BackendServer, BackendSetting, ClientAddressMethod,
 };
 use mailrook_types::{Address, Domain};
 
-use super::{CliError, Context, output::table, unexpected_reply};
+use super::{CliError, Context, output::table};
 use settings::Settings;
 
 /// Subcommands of `mailrook backend`.
@@ -53,14 +53,14 @@ pub enum Command {
     },
     /// Test the connection from this node to each server of a back end
     #[command(
-        after_help = "Examples:\n  mailrook backend check old\n  mailrook backend check old --user \
+        after_help = "Examples:\n  mailrook backend check old\n  mailrook backend check old --account \
          alice@example.org\n\nExits with status 1 if a check fails."
     )]
     Check {
         /// Name of the back end
         name: String,
         /// Also log in as this user with the master or OAuth credentials
-        #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
+        #[arg(long = "account", alias = "user", value_name = "ADDRESS", value_parser = Address::parse)]
         user: Option<Address>,
     },
     /// Route logins and mail to a back end, for an account or for a domain's unknown users
@@ -130,7 +130,7 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::Add { name, settings } => {
             let next = format!("Check it: mailrook backend check {name}\n");
             let settings = Box::new(settings.into_change()?);
-            show(&AdminRequest::BackendAdd { name, settings }, &next, context)
+            show(AdminRequest::backend_add(name, settings), &next, context)
         }
         Command::Set {
             name,
@@ -145,11 +145,11 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 let text = "specify a setting to change: see `mailrook backend set --help`";
                 return Err(CliError::Usage(text.to_owned()));
             }
-            show(&AdminRequest::BackendSet { name, settings }, "", context)
+            show(AdminRequest::backend_set(name, settings), "", context)
         }
         Command::List => list(context),
-        Command::Show { name } => show(&AdminRequest::BackendShow { name }, "", context),
-        Command::Check { name, user } => check(&AdminRequest::BackendCheck { name, user }, context),
+        Command::Show { name } => show(AdminRequest::backend_show(name), "", context),
+        Command::Check { name, user } => check(name, user, context),
         Command::Assign {
             name,
             users,
@@ -207,8 +207,7 @@ fn assign(
         _ => said,
     });
     if let Some(name) = assigned
-        && let Ok(AdminReply::Backend { backend }) =
-            context.ask(&AdminRequest::BackendShow { name })
+        && let Ok(backend) = context.send(AdminRequest::backend_show(name))
         && backend.delivery.is_none()
     {
         let name = &backend.name;
@@ -221,10 +220,7 @@ fn assign(
 }
 
 fn list(context: &Context) -> Result<(), CliError> {
-    let backends = match context.ask(&AdminRequest::BackendList)? {
-        AdminReply::Backends { backends } => backends,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let backends = context.send(AdminRequest::backend_list())?;
     let row = |backend: &BackendInfo| {
         vec![
             backend.name.clone(),
@@ -245,11 +241,12 @@ fn list(context: &Context) -> Result<(), CliError> {
 }
 
 /// Sends a request that returns a back end, and prints the back end followed by `footer`.
-fn show(request: &AdminRequest, footer: &str, context: &Context) -> Result<(), CliError> {
-    let backend = match context.ask(request)? {
-        AdminReply::Backend { backend } => backend,
-        other => return Err(unexpected_reply(&other)),
-    };
+fn show(
+    request: AdminCall<Box<BackendInfo>>,
+    footer: &str,
+    context: &Context,
+) -> Result<(), CliError> {
+    let backend = context.send(request)?;
     let or = |text: &Option<String>, none: &str| text.as_deref().unwrap_or(none).to_owned();
     let client_address = match backend.client_address {
         ClientAddressMethod::Xclient => "xclient",
@@ -288,11 +285,8 @@ fn show(request: &AdminRequest, footer: &str, context: &Context) -> Result<(), C
     Ok(())
 }
 
-fn check(request: &AdminRequest, context: &Context) -> Result<(), CliError> {
-    let probes = match context.ask(request)? {
-        AdminReply::BackendProbes { backend_probes } => backend_probes,
-        other => return Err(unexpected_reply(&other)),
-    };
+fn check(name: String, user: Option<Address>, context: &Context) -> Result<(), CliError> {
+    let probes = context.send(AdminRequest::backend_check(name, user))?;
     let row = |probe: &BackendProbe| {
         let result = probe.error.as_deref().unwrap_or("ok").to_owned();
         vec![probe.service.clone(), probe.address.clone(), result]

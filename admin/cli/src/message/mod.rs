@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, FoundMessage, MailboxLocation, MessagePage, MessageReply,
-    MessageRequest, MessageSearch,
+    AdminCall, FoundMessage, MailboxLocation, MessagePage, MessageRequest, MessageSearch, Pages,
 };
 use mailrook_types::{Address, Domain, Timestamp, UidSet};
 
@@ -18,7 +17,6 @@ use super::{
     names::{parse_address, parse_domain},
     output::{counted, one_line, table},
     point_in_time::parse_past,
-    unexpected_reply,
 };
 
 /// Maximum number of results, which are all kept in memory: about 500 MB.
@@ -40,10 +38,10 @@ pub struct SearchArguments {
     #[arg(long, value_name = "NAME")]
     mailbox: Option<String>,
     /// Text in the From field: an address, @domain or a name
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long = "sender", alias = "from", value_name = "TEXT")]
     from: Option<String>,
     /// Text in the To, Cc or Bcc field
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long = "recipient", alias = "to", value_name = "TEXT")]
     to: Option<String>,
     /// Text in the subject
     #[arg(long, value_name = "TEXT")]
@@ -58,7 +56,7 @@ pub struct SearchArguments {
     #[arg(long, value_name = "TIME", value_parser = parse_past)]
     since: Option<Timestamp>,
     /// Match messages that arrived before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_before)]
+    #[arg(long = "until", alias = "before", value_name = "TIME", value_parser = parse_before)]
     before: Option<Timestamp>,
 }
 
@@ -81,7 +79,7 @@ impl SearchArguments {
     }
 }
 
-/// Parses `--before`. `6m` is refused: if it is meant as months, it would select nearly all mail.
+/// Parses `--until`. `6m` is refused: if it is meant as months, it would select nearly all mail.
 fn parse_before(text: &str) -> Result<Timestamp, String> {
     let lower = text.trim().to_lowercase();
     let span = lower.strip_suffix(" ago").unwrap_or(&lower);
@@ -99,7 +97,7 @@ fn parse_before(text: &str) -> Result<Timestamp, String> {
 /// # Errors
 /// Fails after printing the results if any mail could not be searched.
 pub fn run_search(arguments: &SearchArguments, context: &Context) -> Result<(), CliError> {
-    let found = find(arguments.to_search(), MessageRequest::Search, context)?;
+    let found = find(arguments.to_search(), MessageRequest::search, context)?;
     context.output.print(&found, || results_text(&found));
     check_complete(&found)
 }
@@ -110,16 +108,13 @@ pub fn run_search(arguments: &SearchArguments, context: &Context) -> Result<(), 
 /// # Errors
 /// Fails if the server refuses the search, or the directory is unavailable.
 pub fn find(
-    mut search: MessageSearch,
-    request: fn(Box<MessageSearch>) -> MessageRequest,
+    search: MessageSearch,
+    request: fn(Box<MessageSearch>) -> AdminCall<MessagePage>,
     context: &Context,
 ) -> Result<MessagePage, CliError> {
     let mut all = MessagePage::default();
-    loop {
-        let page = match ask(request(Box::new(search.clone())), context)? {
-            MessageReply::Found(page) => page,
-            _ => return Err(wrong_reply()),
-        };
+    let mut pages = Pages::new(request(Box::new(search.clone())));
+    while let Some(page) = context.next_page(&mut pages)? {
         all.messages.extend(page.messages);
         all.unsearched.extend(page.unsearched);
         all.searched_accounts += page.searched_accounts;
@@ -129,10 +124,6 @@ pub fn find(
                 "more than {} match; narrow the search, for example with --since",
                 counted(RESULTS_MAX as u64, "message", "messages")
             )));
-        }
-        search.after = page.next;
-        if search.after.is_none() {
-            break;
         }
     }
     for left_out in &all.unsearched {
@@ -166,17 +157,6 @@ pub fn check_complete(found: &MessagePage) -> Result<(), CliError> {
             "the result is incomplete: some mail could not be searched".to_owned(),
         )),
     }
-}
-
-fn ask(request: MessageRequest, context: &Context) -> Result<MessageReply, CliError> {
-    match context.ask(&AdminRequest::Message(request))? {
-        AdminReply::Message { message_reply } => Ok(*message_reply),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-fn wrong_reply() -> CliError {
-    CliError::Refused("unexpected response from the server".to_owned())
 }
 
 fn results_text(found: &MessagePage) -> String {

@@ -2,14 +2,14 @@
 
 use clap::Args;
 use mailrook_admin_api::{
-    FoundMessage, JournalRequest, MESSAGES_REMOVED_MAX, MailboxLocation, MessagePage, MessageReply,
+    FoundMessage, JournalRequest, MESSAGES_REMOVED_MAX, MailboxLocation, MessagePage,
     MessageRequest,
 };
 use mailrook_types::{Uid, UidSet};
 use serde::Serialize;
 
-use super::{SearchArguments, ask, by_mailbox, check_complete, find, results_text, wrong_reply};
-use crate::{CliError, Context, confirm::confirm, journal, output::counted};
+use super::{SearchArguments, by_mailbox, check_complete, find, results_text};
+use crate::{CliError, Context, confirm::confirm, output::counted};
 
 /// Arguments of `mailrook message remove`.
 #[derive(Debug, Args)]
@@ -42,8 +42,8 @@ struct Removal<'a> {
 pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), CliError> {
     let (search, output) = (arguments.search.to_search(), &context.output);
     if !search.has_criterion() {
-        let text = "select the messages with --from, --to, --subject, --message-id, --text, --since \
-                    or --before";
+        let text = "select the messages with --sender, --recipient, --subject, --message-id, --text, --since \
+                    or --until";
         return Err(CliError::Usage(text.to_owned()));
     }
     if output.is_json() && !arguments.yes && !arguments.dry_run {
@@ -51,7 +51,7 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
         return Err(CliError::Usage(text.to_owned()));
     }
     let names_accounts = !search.accounts.is_empty();
-    let mut found = find(search, MessageRequest::Search, context)?;
+    let mut found = find(search, MessageRequest::search, context)?;
     if !names_accounts {
         spare_journals(&mut found, context)?;
     }
@@ -94,7 +94,7 @@ pub fn run_remove(arguments: &RemoveArguments, context: &Context) -> Result<(), 
 /// Excludes search results in accounts that receive journal reports. A report contains the text of
 /// the journaled message, so removing a phishing mail would otherwise remove its record too.
 fn spare_journals(found: &mut MessagePage, context: &Context) -> Result<(), CliError> {
-    for journal in journal::ask(JournalRequest::List, context)?.journals {
+    for journal in context.send(JournalRequest::list())?.journals {
         let (before, to) = (found.messages.len(), journal.to);
         (found.messages).retain(|message| message.location.account != to);
         let spared = (before - found.messages.len()) as u64;
@@ -140,14 +140,8 @@ fn remove_from(
 ) -> Result<(), CliError> {
     let all: Vec<Uid> = uids.iter().collect();
     for some in all.chunks(MESSAGES_REMOVED_MAX) {
-        let request = MessageRequest::Remove {
-            location: location.clone(),
-            uids: some.iter().copied().collect(),
-        };
-        match ask(request, context)? {
-            MessageReply::Removed(removed) => *uids = uids.difference(&removed),
-            _ => return Err(wrong_reply()),
-        }
+        let call = MessageRequest::remove(location.clone(), some.iter().copied().collect());
+        *uids = uids.difference(&context.send(call)?);
     }
     Ok(())
 }

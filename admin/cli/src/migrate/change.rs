@@ -31,12 +31,8 @@ pub(super) fn run(
         let mut report = Report::new(Some(action), selection, dry_run);
         let users = selection.addresses(&client).await?;
         for users in users.chunks(MIGRATION_BATCH_MAX) {
-            let request = AdminRequest::MigrationChange {
-                users: users.to_vec(),
-                action,
-                dry_run,
-            };
-            report.add(client.call(&request).await?)?;
+            let request = AdminRequest::migration_change(users.to_vec(), action, dry_run);
+            report.add(client.send(request).await?);
         }
         wait::complete(&mut report, &client, arguments.no_wait, context).await?;
         Ok(report)

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mailrook_admin_api::{
-    AdminReply, MigrationAction, MigrationInfo, MigrationOutcome, MigrationState,
-};
+use mailrook_admin_api::{MigrationAction, MigrationInfo, MigrationOutcome, MigrationState};
 use mailrook_types::Address;
 use serde_json::json;
 
@@ -12,7 +10,6 @@ use super::{selection::Selection, status::migration_table};
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, table},
-    unexpected_reply,
 };
 
 /// Outcomes of a command for all its accounts.
@@ -42,13 +39,9 @@ impl Report {
         }
     }
 
-    /// Adds the server's reply to one batch.
-    pub(super) fn add(&mut self, reply: AdminReply) -> Result<(), CliError> {
-        match reply {
-            AdminReply::MigrationOutcomes { outcomes } => self.outcomes.extend(outcomes),
-            other => return Err(unexpected_reply(&other)),
-        }
-        Ok(())
+    /// Adds the outcomes of one batch.
+    pub(super) fn add(&mut self, outcomes: Vec<MigrationOutcome>) {
+        self.outcomes.extend(outcomes);
     }
 
     /// Accounts for which the command has been carried out or scheduled.

@@ -13,7 +13,7 @@ use crate::{CliError, moves::accounts_of};
 #[derive(Debug, Args)]
 pub struct Selection {
     /// Addresses of the accounts
-    #[arg(value_parser = Address::parse, value_name = "USER")]
+    #[arg(value_parser = Address::parse, value_name = "ADDRESS")]
     pub(super) users: Vec<Address>,
     /// Select all accounts of this domain
     #[arg(long, value_parser = Domain::parse, conflicts_with_all = ["users", "file"])]

@@ -91,12 +91,9 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<(), CliErr
             false => MIGRATION_BATCH_MAX,
         };
         for accounts in accounts.chunks(batch) {
-            let request = AdminRequest::MigrationStart {
-                accounts: accounts.to_vec(),
-                dry_run,
-                force: arguments.force,
-            };
-            report.add(client.call(&request).await?)?;
+            let request =
+                AdminRequest::migration_start(accounts.to_vec(), dry_run, arguments.force);
+            report.add(client.send(request).await?);
         }
         wait::complete(&mut report, &client, arguments.no_wait, context).await?;
         Ok(report)

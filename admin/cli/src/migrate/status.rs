@@ -1,7 +1,7 @@
 //! `mailrook migrate status`
 
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MigrationInfo, MigrationState,
+    AdminClient, AdminRequest, MIGRATION_BATCH_MAX, MigrationInfo, MigrationState,
     format_duration_ms,
 };
 use mailrook_types::Address;
@@ -11,7 +11,6 @@ use super::selection::Selection;
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, table},
-    unexpected_reply,
 };
 
 /// Shows the selected migrations, or all of them. Fails if any migration has a problem.
@@ -78,13 +77,7 @@ async fn list(
     client: &AdminClient,
     users: Vec<Address>,
 ) -> Result<(Vec<MigrationInfo>, Option<u64>), CliError> {
-    match client.call(&AdminRequest::MigrationList { users }).await? {
-        AdminReply::Migrations {
-            migrations,
-            rate_bytes_per_second,
-        } => Ok((migrations, rate_bytes_per_second)),
-        other => Err(unexpected_reply(&other)),
-    }
+    Ok(client.send(AdminRequest::migration_list(users)).await?)
 }
 
 /// Formats migrations as a table, followed by their problems and notes.

@@ -10,13 +10,13 @@ use std::{
 
 use chrono::DateTime;
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction,
-    QueueAddressFilter, QueueEntryName, QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
+    AdminClient, AdminRequest, CHANGED_MAX, DeliveryState, QueueAction, QueueAddressFilter,
+    QueueChanges, QueueEntryName, QueueFilter, QueuedJobInfo, QueuedJobName, UnreachedShard,
 };
 use serde::Serialize;
 
 use super::{SelectionArguments, find, jobs, list::each_page, missing};
-use crate::{CliError, Context, confirm::confirm, output::counted, unexpected_reply};
+use crate::{CliError, Context, confirm::confirm, output::counted};
 
 /// Minimum queue lifetime that identifies a job as a journal report. No other mail is kept for a
 /// hundred years.
@@ -69,7 +69,7 @@ pub(super) fn run(
     {
         context.output.warn(&format!(
             "mail that {user} sends from now on is not held; to hold it too, use `mailrook \
-             sending hold {user}`"
+             queue hold --account {user} --ongoing`"
         ));
     }
     changed.require_all_shards()
@@ -112,7 +112,7 @@ impl SelectedJobs {
         }
         if !self.reports.is_empty() {
             context.output.warn(&format!(
-                "left out {}; to delete reports, specify their IDs, or their address with --to",
+                "left out {}; to delete reports, specify their IDs, or their address with --recipient",
                 counted(
                     self.reports.len() as u64,
                     "journal report",
@@ -173,15 +173,9 @@ async fn choose(
         all.extend(find(client, name).await?);
     }
     for named in all {
-        let message = match client
-            .call(&AdminRequest::QueueShow {
-                id: named.message(),
-            })
-            .await?
-        {
-            AdminReply::QueuedMessage { queued_message } => queued_message,
-            other => return Err(unexpected_reply(&other)),
-        };
+        let message = client
+            .send(AdminRequest::queue_show(named.message()))
+            .await?;
         let before = chosen.jobs.len();
         let meant = |id: &QueuedJobName| {
             matches!(named, QueueEntryName::Message(_)) || named == QueueEntryName::Job(*id)
@@ -253,29 +247,21 @@ async fn carry_out(
                 jobs(changed.chosen)
             );
         }
-        let request = AdminRequest::QueueChange {
-            jobs: some.to_vec(),
-            change,
-        };
-        match client.call(&request).await? {
-            AdminReply::QueueChanged {
-                changed_jobs,
-                reported_jobs,
-                under_way_jobs,
-                unreached,
-            } => {
-                changed.changed_jobs += changed_jobs;
-                changed.reported_jobs += reported_jobs;
-                changed.under_way_jobs += under_way_jobs;
-                let known = changed.unreached.clone();
-                let is_new =
-                    |shard: &UnreachedShard| !known.iter().any(|known| known.shard == shard.shard);
-                changed
-                    .unreached
-                    .extend(unreached.into_iter().filter(is_new));
-            }
-            other => return Err(unexpected_reply(&other)),
-        }
+        let request = AdminRequest::queue_change(some.to_vec(), change);
+        let QueueChanges {
+            changed_jobs,
+            reported_jobs,
+            under_way_jobs,
+            unreached,
+        } = client.send(request).await?;
+        changed.changed_jobs += changed_jobs;
+        changed.reported_jobs += reported_jobs;
+        changed.under_way_jobs += under_way_jobs;
+        let known = changed.unreached.clone();
+        let is_new = |shard: &UnreachedShard| !known.iter().any(|known| known.shard == shard.shard);
+        changed
+            .unreached
+            .extend(unreached.into_iter().filter(is_new));
     }
     if shows {
         let _ = write!(io::stderr(), "\r\x1b[K");

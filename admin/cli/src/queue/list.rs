@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, DeliveryState, QueueFilter, QueuedJobInfo,
-    UnreachedShard, format_duration_ms,
+    AdminClient, AdminRequest, DeliveryState, Pages, QueueFilter, QueuedJobInfo, UnreachedShard,
+    format_duration_ms,
 };
 use serde::Serialize;
 
@@ -11,7 +11,6 @@ use super::{FilterArguments, jobs, missing};
 use crate::{
     CliError, Context,
     output::{human_bytes, one_line, table},
-    unexpected_reply,
 };
 
 /// Maximum length of a remote response in the list; `show` prints it in full.
@@ -144,25 +143,13 @@ pub(super) async fn each_page(
     filter: QueueFilter,
     mut take: impl FnMut(Vec<QueuedJobInfo>),
 ) -> Result<Vec<UnreachedShard>, CliError> {
-    let (mut after, mut unreached) = (None, Vec::new());
-    loop {
-        let request = AdminRequest::QueueList {
-            filter: filter.clone(),
-            after,
-            limit: None,
-        };
-        match client.call(&request).await? {
-            AdminReply::QueuePage(page) => {
-                take(page.queued);
-                unreached.extend(page.unreached);
-                after = page.next;
-                if after.is_none() {
-                    return Ok(unreached);
-                }
-            }
-            other => return Err(unexpected_reply(&other)),
-        }
+    let mut pages = Pages::new(AdminRequest::queue_list(filter, None, None));
+    let mut unreached = Vec::new();
+    while let Some(page) = client.next_page(&mut pages).await? {
+        take(page.queued);
+        unreached.extend(page.unreached);
     }
+    Ok(unreached)
 }
 
 fn row(job: &QueuedJobInfo) -> Vec<String> {

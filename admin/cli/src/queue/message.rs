@@ -10,8 +10,8 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, QueueEntryName, QueueOrLogName, QueuedJobInfo,
-    QueuedMessageInfo, QueuedMessageName, format_duration_ms,
+    AdminClient, AdminRequest, QueueEntryName, QueueOrLogName, QueuedJobInfo, QueuedMessageInfo,
+    QueuedMessageName, format_duration_ms,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +19,6 @@ use super::{find, list::next_try};
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, one_line},
-    unexpected_reply,
 };
 
 /// Maximum size of the header shown: ten times the largest that mail clients write.
@@ -71,10 +70,7 @@ pub(super) fn show(arguments: &QueueShowArguments, context: &Context) -> Result<
     };
     let id = id.message();
     let (message, header) = context.ask_all(|client| async move {
-        let message = match client.call(&AdminRequest::QueueShow { id }).await? {
-            AdminReply::QueuedMessage { queued_message } => queued_message,
-            other => return Err(unexpected_reply(&other)),
-        };
+        let message = client.send(AdminRequest::queue_show(id)).await?;
         let header = match arguments.headers {
             true => Some(header(&client, id).await?),
             false => None,
@@ -206,10 +202,7 @@ async fn read(
     mut take: impl FnMut(&[u8]) -> Result<bool, CliError>,
 ) -> Result<(), CliError> {
     for piece in 0.. {
-        let (octets, ends) = match client.call(&AdminRequest::QueueRead { id, piece }).await? {
-            AdminReply::QueuedOctets { octets, ends } => (octets, ends),
-            other => return Err(unexpected_reply(&other)),
-        };
+        let (octets, ends) = client.send(AdminRequest::queue_read(id, piece)).await?;
         let octets = STANDARD.decode(octets);
         let octets = octets.map_err(|error| {
             CliError::Refused(format!("invalid response from the server: {error}"))

@@ -1,21 +1,21 @@
 //! `mailrook queue …`
 
 mod change;
+mod holds;
 mod list;
 mod message;
 mod summary;
 
 use clap::{Args, Subcommand};
 use mailrook_admin_api::{
-    AdminClient, AdminReply, AdminRequest, DeliveryState, QueueAction, QueueAddressFilter,
-    QueueEntryName, QueueFilter, QueueOrLogName, UnreachedShard,
+    AdminClient, AdminRequest, DeliveryState, QueueAction, QueueAddressFilter, QueueEntryName,
+    QueueFilter, QueueOrLogName, UnreachedShard,
 };
 use mailrook_config::TimeSpan;
 use mailrook_types::Address;
 
-use super::{CliError, Context, output::counted, unexpected_reply};
+use super::{CliError, Context, names::parse_address, output::counted};
 
-pub(super) use change::change_matching;
 pub(super) use summary::one_line_overview;
 
 /// Subcommands of `mailrook queue`.
@@ -23,8 +23,8 @@ pub(super) use summary::one_line_overview;
 pub enum Command {
     /// List queued mail
     #[command(
-        after_help = "Examples:\n  mailrook queue list\n  mailrook queue list --to gmail.com --older-than 1h\n  \
-         mailrook queue list --user alice@example.org --state held --json\n  mailrook queue \
+        after_help = "Examples:\n  mailrook queue list\n  mailrook queue list --recipient gmail.com --older-than 1h\n  \
+         mailrook queue list --account alice@example.org --state held --json\n  mailrook queue \
          list --sort size --limit 20\n\nEach line is a job: the delivery of one message to one \
          destination. A message for two domains has two jobs, such as\n3-1f4a.0 and 3-1f4a.1. \
          Unreachable shards are reported on standard error."
@@ -37,25 +37,62 @@ pub enum Command {
     Show(message::QueueShowArguments),
     /// Retry deferred mail now, even for destinations in backoff
     #[command(
-        after_help = "Examples:\n  mailrook queue retry 3-1f4a\n  mailrook queue retry --to example.com\n  mailrook queue retry --all"
+        after_help = "Examples:\n  mailrook queue retry 3-1f4a\n  mailrook queue retry --recipient example.com\n  mailrook queue retry --all"
     )]
     Retry(SelectionArguments),
+    /// Retry all deferred mail now
+    #[command(
+        after_help = "Example:\n  mailrook queue flush\n\nThe same as `mailrook queue retry --all`. Held mail \
+         stays on hold."
+    )]
+    Flush,
     /// Put mail on hold until it is released; held mail does not expire
     #[command(
-        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --user \
-         alice@example.org\n\nOnly mail that is queued now is held; to hold a user's new mail \
-         too, run `mailrook sending hold`.\nDeliveries in progress are not interrupted."
+        after_help = "Examples:\n  mailrook queue hold 3-1f4a.1\n  mailrook queue hold --account \
+         alice@example.org --ongoing --reason 'reported as phishing'\n\nWithout --ongoing, only \
+         mail that is queued now is held. Deliveries in progress are not interrupted.\nUnder an \
+         ongoing hold, the account can still submit mail, and local recipients still get it. If \
+         its password was\nstolen, also run `mailrook account lockout`."
     )]
-    Hold(SelectionArguments),
-    /// Release held mail for delivery
+    Hold {
+        #[command(flatten)]
+        which: SelectionArguments,
+        /// Hold the account's outbound mail, both queued and new, until it is released
+        #[arg(long, requires = "user", conflicts_with_all = OTHER_THAN_ACCOUNT)]
+        ongoing: bool,
+        /// Reason for the ongoing hold, to show in `queue holds` and `status`
+        #[arg(long, value_name = "TEXT", requires = "ongoing", conflicts_with_all = OTHER_THAN_ACCOUNT)]
+        reason: Option<String>,
+    },
+    /// List the accounts that are under an ongoing hold, with the cause
     #[command(
-        after_help = "Examples:\n  mailrook queue release 3-1f4a\n  mailrook queue release --state held"
+        after_help = "Example:\n  mailrook queue holds\n\n`mailrook queue list --state held` lists the held mail."
     )]
-    Release(SelectionArguments),
+    Holds,
+    /// Release held mail for delivery, or end an account's ongoing hold
+    #[command(
+        after_help = "Examples:\n  mailrook queue release 3-1f4a\n  mailrook queue release --state held\n  \
+         mailrook queue release --account alice@example.org --ongoing\n  mailrook queue release \
+         --account alice@example.org --ongoing --delete"
+    )]
+    Release {
+        #[command(flatten)]
+        which: SelectionArguments,
+        /// End the account's ongoing hold, and release all its held mail
+        #[arg(long, requires = "user", conflicts_with_all = OTHER_THAN_ACCOUNT)]
+        ongoing: bool,
+        /// With --ongoing: delete the held mail without notifying the sender; forwarded mail stays
+        /// held
+        #[arg(long, requires = "ongoing", conflicts_with_all = OTHER_THAN_ACCOUNT)]
+        delete: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Delete mail from the queue; the sender is not notified unless --bounce is given
     #[command(
-        after_help = "Examples:\n  mailrook queue delete 3-1f4a\n  mailrook queue delete --from '<>' --to \
-         example.com --yes\n  mailrook queue delete --bounce --to old-name.example\n\nShows the \
+        after_help = "Examples:\n  mailrook queue delete 3-1f4a\n  mailrook queue delete --sender '<>' --recipient \
+         example.com --yes\n  mailrook queue delete --bounce --recipient old-name.example\n\nShows the \
          number of matching jobs and asks for confirmation, unless --yes is given. To keep a \
          copy, run\n`mailrook queue export` first."
     )]
@@ -85,13 +122,13 @@ pub enum Command {
 #[derive(Debug, Default, Args)]
 pub struct FilterArguments {
     /// Filter by recipient domain or address
-    #[arg(long, value_parser = QueueAddressFilter::parse_recipient, value_name = "DOMAIN|ADDRESS")]
+    #[arg(long = "recipient", alias = "to", value_parser = QueueAddressFilter::parse_recipient, value_name = "DOMAIN|ADDRESS")]
     to: Option<QueueAddressFilter>,
     /// Filter by envelope sender domain or address; '<>' selects bounces
-    #[arg(long, value_parser = QueueAddressFilter::parse, value_name = "DOMAIN|ADDRESS")]
+    #[arg(long = "sender", alias = "from", value_parser = QueueAddressFilter::parse, value_name = "DOMAIN|ADDRESS")]
     from: Option<QueueAddressFilter>,
-    /// Filter by authenticated user, regardless of the sender address
-    #[arg(long, value_parser = Address::parse, value_name = "ADDRESS")]
+    /// Filter by the account that submitted the mail, regardless of the sender address
+    #[arg(long = "account", alias = "user", value_parser = parse_address, value_name = "ADDRESS")]
     user: Option<Address>,
     /// Filter by delivery state
     #[arg(long, value_enum)]
@@ -132,6 +169,10 @@ pub struct SelectionArguments {
 /// Filter options, which select jobs as an alternative to listing IDs.
 const FILTERS: [&str; 6] = ["to", "from", "user", "state", "older_than", "all"];
 
+/// Selections that exclude the options of an ongoing hold. Each of those options names them,
+/// because clap waives `requires` if the required option conflicts with one that is given.
+const OTHER_THAN_ACCOUNT: [&str; 6] = ["ids", "to", "from", "state", "older_than", "all"];
+
 /// Describes the mail that stays queued after an account is removed; empty if there is none.
 pub(super) fn leftover_mail(user: &Address, context: &Context) -> String {
     /// Number of messages whose IDs are shown.
@@ -168,11 +209,35 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::List(arguments) => list::run(&arguments, context),
         Command::Show(arguments) => message::show(&arguments, context),
         Command::Retry(which) => change::run(&which, QueueAction::Retry, true, context),
-        Command::Hold(which) => change::run(&which, QueueAction::Hold, true, context),
-        Command::Release(which) => {
-            crate::sending::check_queue_release(which.filter.user.as_ref(), context)?;
-            change::run(&which, QueueAction::Release, true, context)
+        Command::Flush => {
+            let everything = SelectionArguments {
+                ids: Vec::new(),
+                filter: FilterArguments::default(),
+                all: true,
+            };
+            change::run(&everything, QueueAction::Retry, true, context)
         }
+        Command::Hold {
+            which,
+            ongoing,
+            reason,
+        } => match &which.filter.user {
+            Some(user) if ongoing => holds::hold(user.clone(), reason.unwrap_or_default(), context),
+            _ => change::run(&which, QueueAction::Hold, true, context),
+        },
+        Command::Holds => holds::list(context),
+        Command::Release {
+            which,
+            ongoing,
+            delete,
+            yes,
+        } => match &which.filter.user {
+            Some(user) if ongoing => holds::release(user.clone(), delete, yes, context),
+            user => {
+                holds::check_queue_release(user.as_ref(), context)?;
+                change::run(&which, QueueAction::Release, true, context)
+            }
+        },
         Command::Delete { which, bounce, yes } => {
             let change = match bounce {
                 true => QueueAction::Bounce,
@@ -195,21 +260,15 @@ async fn find(
         QueueOrLogName::Queued(named) => return Ok(vec![*named]),
         QueueOrLogName::Logged(log_id) => log_id.clone(),
     };
-    let request = AdminRequest::QueueFind {
-        log_id: log_id.clone(),
-    };
-    match client.call(&request).await? {
-        AdminReply::QueueFound { found_messages } if found_messages.is_empty() => {
-            Err(CliError::Refused(format!(
-                "{log_id} is not in the queue: it was delivered, bounced or deleted, or was never queued"
-            )))
-        }
-        AdminReply::QueueFound { found_messages } => Ok(found_messages
-            .into_iter()
-            .map(QueueEntryName::Message)
-            .collect()),
-        other => Err(unexpected_reply(&other)),
+    let found = client
+        .send(AdminRequest::queue_find(log_id.clone()))
+        .await?;
+    if found.is_empty() {
+        return Err(CliError::Refused(format!(
+            "{log_id} is not in the queue: it was delivered, bounced or deleted, or was never queued"
+        )));
     }
+    Ok(found.into_iter().map(QueueEntryName::Message).collect())
 }
 
 fn jobs(count: u64) -> String {

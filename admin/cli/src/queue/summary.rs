@@ -1,7 +1,7 @@
 //! `mailrook queue summary`, and the queue's line in `mailrook status`
 
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, DestinationBacklog, QueueOverview, QueueSenders, SenderBacklog,
+    AdminRequest, DestinationBacklog, QueueOverview, QueueSenders, SenderBacklog,
     format_duration_ms,
 };
 
@@ -9,7 +9,6 @@ use super::{jobs, missing};
 use crate::{
     CliError, Context,
     output::{counted, human_bytes, one_line, table},
-    unexpected_reply,
 };
 
 /// Maximum length of a remote response in the table.
@@ -17,10 +16,7 @@ const ANSWER_CHARS_MAX: usize = 80;
 
 /// Shows the queued mail for each destination, and the top senders.
 pub(super) fn run(context: &Context) -> Result<(), CliError> {
-    let overview = match context.ask(&AdminRequest::QueueSummary { limit: None })? {
-        AdminReply::QueueOverview(overview) => overview,
-        other => return Err(unexpected_reply(&other)),
-    };
+    let overview = context.send(AdminRequest::queue_summary(None))?;
     context.output.print(&overview, || text(&overview));
     if let Some(text) = missing(
         &overview.unreached,

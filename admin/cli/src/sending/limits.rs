@@ -2,29 +2,28 @@
 
 use clap::Args;
 use mailrook_admin_api::{
-    LimitChange, LimitInfo, OwnerLimits, PerLimit, ScriptOwner, SendingReply, SendingRequest,
+    LimitChange, LimitInfo, OwnerLimits, PerLimit, SendingReply, SendingRequest,
 };
 
-use super::{ask, parse_owner, unexpected, warn_of_omitted};
-use crate::{CliError, Context, output::table};
+use super::warn_of_omitted;
+use crate::{CliError, Context, output::table, scope::Scope};
 
 /// Arguments of `mailrook sending limits`.
 #[derive(Debug, Args)]
 pub struct LimitsArguments {
-    /// Account, domain or `site`; if omitted, list all limits that are set
-    #[arg(value_parser = parse_owner)]
-    owner: Option<ScriptOwner>,
+    #[command(flatten)]
+    scope: Scope,
     /// Messages per hour, above which submission is deferred
-    #[arg(long, value_name = "N", requires = "owner")]
+    #[arg(long, value_name = "N", requires = "scope")]
     messages: Option<LimitChange>,
     /// Recipients per hour, above which submission is deferred
-    #[arg(long, value_name = "N", requires = "owner")]
+    #[arg(long, value_name = "N", requires = "scope")]
     recipients: Option<LimitChange>,
     /// Remote recipients per hour, above which outbound mail is held
-    #[arg(long, value_name = "N", requires = "owner")]
+    #[arg(long, value_name = "N", requires = "scope")]
     hold_recipients: Option<LimitChange>,
     /// Bounces per hour, above which outbound mail is held
-    #[arg(long, value_name = "N", requires = "owner")]
+    #[arg(long, value_name = "N", requires = "scope")]
     hold_bounces: Option<LimitChange>,
 }
 
@@ -35,36 +34,36 @@ pub(super) fn run(arguments: LimitsArguments, context: &Context) -> Result<(), C
         hold_recipients: arguments.hold_recipients,
         hold_bounces: arguments.hold_bounces,
     };
-    let request = match arguments.owner {
-        Some(owner) => SendingRequest::Limits { owner, changes },
-        None => SendingRequest::LimitList,
+    let Some(owner) = arguments.scope.selected() else {
+        return list(context);
     };
-    let is_change = request.is_audited();
-    let reply = ask(context, request)?;
-    let text = match &reply {
-        SendingReply::Limits {
-            owner,
-            limits,
-            hold,
-            changed,
-        } => {
-            let heading = match (is_change, changed) {
-                (true, true) => format!("Changed the limits of {owner}.\n\n"),
-                (true, false) => "Nothing changed.\n\n".to_owned(),
-                (false, _) => String::new(),
-            };
-            let hold = (hold.as_ref())
-                .map(|hold| format!("\nOutbound mail is on hold: {}.", hold.reason))
-                .unwrap_or_default();
-            format!("{heading}{}{hold}", limits_table(limits))
-        }
-        SendingReply::LimitList { owners, omitted } => {
-            warn_of_omitted(*omitted, context);
-            owners_table(owners)
-        }
-        _ => return Err(unexpected(reply)),
+    let call = SendingRequest::limits(owner, changes);
+    let is_change = call.request.is_audited();
+    let (owner, limits, hold, changed) = context.send(call)?;
+    let heading = match (is_change, changed) {
+        (true, true) => format!("Changed the limits of {owner}.\n\n"),
+        (true, false) => "Nothing changed.\n\n".to_owned(),
+        (false, _) => String::new(),
+    };
+    let footer = (hold.as_ref())
+        .map(|hold| format!("\nOutbound mail is on hold: {}.", hold.reason))
+        .unwrap_or_default();
+    let text = format!("{heading}{}{footer}", limits_table(&limits));
+    let reply = SendingReply::Limits {
+        owner,
+        limits,
+        hold,
+        changed,
     };
     context.output.print(&reply, || text);
+    Ok(())
+}
+
+fn list(context: &Context) -> Result<(), CliError> {
+    let (owners, omitted) = context.send(SendingRequest::limit_list())?;
+    warn_of_omitted(omitted, context);
+    let text = owners_table(&owners);
+    (context.output).print(&SendingReply::LimitList { owners, omitted }, || text);
     Ok(())
 }
 
@@ -97,6 +96,6 @@ fn owners_table(owners: &[OwnerLimits]) -> String {
         "HOLD RECIPIENTS",
         "HOLD BOUNCES",
     ];
-    let empty = "No limits are set; `mailrook sending limits site` shows the defaults.";
+    let empty = "No limits are set; `mailrook sending limits --site` shows the defaults.";
     table(&heads, &rows, empty)
 }

@@ -12,7 +12,7 @@ use mailrook_admin_api::{
 };
 use mailrook_types::Domain;
 
-use super::{ask, parse_owner, unexpected, warn_of_omitted};
+use super::{parse_owner, warn_of_omitted};
 use crate::{CliError, Context, output::table, password::read_line};
 
 /// Port of SMTP (RFC 5321 §4.5.4.2), the default as in `[[outgoing.route]]`.
@@ -24,7 +24,7 @@ pub enum Command {
     /// Send a sender's outbound mail through a relay host
     #[command(
         after_help = "Examples:\n  mailrook sending relay set example.org smtp.example.net\n  mailrook sending \
-         relay set news@example.org smtp.example.net:587 --user news\n  mailrook sending relay set \
+         relay set news@example.org smtp.example.net:587 --login news\n  mailrook sending relay set \
          --account shop@example.org 10.0.0.7:2525 --tls never\n\nThe command replaces all settings \
          of that sender. An address takes precedence over an account, and an account over\na \
          domain. Recipient domains with their own [[outgoing.route]] keep that route."
@@ -35,11 +35,11 @@ pub enum Command {
         /// Relay host; the port is 25 by default, and port 465 uses implicit TLS
         #[arg(value_parser = parse_host, value_name = "HOST[:PORT]")]
         host: (Domain, u16),
-        /// TLS policy; `verified` by default with --user, otherwise `policy`
+        /// TLS policy; `verified` by default with --login, otherwise `policy`
         #[arg(long, value_enum)]
         tls: Option<RelayTlsPolicy>,
         /// User name for SMTP AUTH; the password is prompted for
-        #[arg(long, value_name = "NAME")]
+        #[arg(long = "login", alias = "user", value_name = "NAME")]
         user: Option<String>,
         /// Read the password from the first line of standard input
         #[arg(long, requires = "user")]
@@ -65,53 +65,52 @@ pub struct SenderArguments {
 }
 
 pub(super) fn run(command: Command, context: &Context) -> Result<(), CliError> {
-    let request = match command {
+    let (verb, call) = match command {
         Command::Set {
             sender,
             host: (host, port),
             tls,
             user,
             password_stdin,
-        } => SendingRequest::RelaySet {
-            sender: sender.resolve()?,
-            host,
-            port,
-            tls,
-            login: user.map(|user| login(user, password_stdin)).transpose()?,
-        },
-        Command::List => SendingRequest::RelayList,
-        Command::Remove(sender) => SendingRequest::RelayRemove {
-            sender: sender.resolve()?,
-        },
+        } => {
+            let sender = sender.resolve()?;
+            let login = user.map(|user| login(user, password_stdin)).transpose()?;
+            (
+                "Set",
+                SendingRequest::relay_set(sender, host, port, tls, login),
+            )
+        }
+        Command::List => return list(context),
+        Command::Remove(sender) => ("Removed", SendingRequest::relay_remove(sender.resolve()?)),
     };
-    let verb = match request {
-        SendingRequest::RelayRemove { .. } => "Removed",
-        _ => "Set",
-    };
-    let reply = ask(context, request)?;
-    let text = match &reply {
-        SendingReply::Relay { changed: false, .. } => "Nothing changed.".to_owned(),
-        SendingReply::Relay { relay, .. } => format!(
+    let (relay, changed, warning) = context.send(call)?;
+    let text = match changed {
+        false => "Nothing changed.".to_owned(),
+        true => format!(
             "{verb} the relay host {}:{} for the {}. The change applies to queued mail at its \
              next attempt; `mailrook queue retry --all` starts that now.",
             relay.host, relay.port, relay.sender
         ),
-        SendingReply::RelayList { relays, omitted } => {
-            warn_of_omitted(*omitted, context);
-            let rows: Vec<_> = relays.iter().map(row).collect();
-            let heads = ["SENDER", "RELAY HOST", "TLS", "USER"];
-            table(&heads, &rows, "No sender has a relay host of its own.")
-        }
-        _ => return Err(unexpected(reply)),
     };
-    if let SendingReply::Relay {
-        warning: Some(warning),
-        ..
-    } = &reply
-    {
+    if let Some(warning) = &warning {
         context.output.warn(warning);
     }
+    let reply = SendingReply::Relay {
+        relay,
+        changed,
+        warning,
+    };
     context.output.print(&reply, || text);
+    Ok(())
+}
+
+fn list(context: &Context) -> Result<(), CliError> {
+    let (relays, omitted) = context.send(SendingRequest::relay_list())?;
+    warn_of_omitted(omitted, context);
+    let rows: Vec<_> = relays.iter().map(row).collect();
+    let heads = ["SENDER", "RELAY HOST", "TLS", "USER"];
+    let text = || table(&heads, &rows, "No sender has a relay host of its own.");
+    (context.output).print(&SendingReply::RelayList { relays, omitted }, text);
     Ok(())
 }
 
@@ -146,7 +145,7 @@ fn login(user: String, from_stdin: bool) -> Result<RelayLogin, CliError> {
         rpassword::prompt_password("Password for the relay host: ")
     } else {
         let text =
-            "--user needs a password: use --password-stdin, or run the command on a terminal";
+            "--login needs a password: use --password-stdin, or run the command on a terminal";
         return Err(CliError::Usage(text.to_owned()));
     };
     let password = typed

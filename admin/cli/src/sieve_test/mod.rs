@@ -24,8 +24,8 @@ use crate::{CliError, Output};
 /// Arguments of `mailrook sieve test`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  mailrook sieve test rules.sieve message.eml --from bob@example.net --to \
-     alice@example.org\n  mailrook sieve test away.sieve message.eml --from bob@example.net --to \
+    after_help = "Examples:\n  mailrook sieve test rules.sieve message.eml --sender bob@example.net --account \
+     alice@example.org\n  mailrook sieve test away.sieve message.eml --sender bob@example.net --account \
      alice@example.org --now 2026-12-24 --out sent\n\nNeeds no server and no configuration, and \
      sends nothing. Exits with status 1 if the script does not compile, or fails.\n\nThe \
      spam verdict and `spamtest` come from the message's header, as Mailrook writes it:\n  \
@@ -37,13 +37,13 @@ pub struct Arguments {
     /// Message file, or - for standard input
     message: PathBuf,
     /// Envelope sender; <> for a bounce
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_sender)]
+    #[arg(long = "sender", alias = "from", value_name = "ADDRESS", value_parser = parse_sender)]
     from: ReversePath,
     /// Address of the account that owns the script
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    #[arg(long = "account", alias = "to", value_name = "ADDRESS", value_parser = parse_address)]
     to: Address,
     /// Envelope recipient, if it was an alias or a subaddress
-    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    #[arg(long = "recipient", alias = "original-to", value_name = "ADDRESS", value_parser = parse_address)]
     original_to: Option<Address>,
     /// Mailbox that exists besides INBOX, Archive, Drafts, Junk, Sent and Trash (repeatable)
     #[arg(long, value_name = "NAME", value_parser = MailboxName::parse)]

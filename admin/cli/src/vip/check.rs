@@ -1,12 +1,12 @@
-//! `mailrook vip check`: tests whether this node may hold a virtual IP. keepalived and similar
+//! `mailrook cluster vip check`: tests whether this node may hold a virtual IP. keepalived and similar
 //! tools run it every second.
 
 use std::time::Duration;
 
-use mailrook_admin_api::{AdminReply, AdminRequest, ServerHealth};
+use mailrook_admin_api::{AdminRequest, ServerHealth};
 use tokio::time::timeout;
 
-use crate::{CliError, Context, unexpected_reply};
+use crate::{CliError, Context};
 
 /// Response timeout. A response normally takes a millisecond, so a slower server is hung.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -15,10 +15,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// with `must_be_ready`, whether it is ready.
 pub fn run(must_be_ready: bool, context: &Context) -> Result<(), CliError> {
     let health = context.ask_all(|client| async move {
-        match timeout(ANSWER_MAX, client.call(&AdminRequest::Health)).await {
-            Ok(Ok(AdminReply::Health { health })) => Ok(health),
-            Ok(Ok(other)) => Err(unexpected_reply(&other)),
-            Ok(Err(error)) => Err(error.into()),
+        match timeout(ANSWER_MAX, client.send(AdminRequest::health())).await {
+            Ok(health) => Ok(health?),
             Err(_) => Err(CliError::Unreachable(format!(
                 "the server did not respond within {} seconds",
                 ANSWER_MAX.as_secs()

@@ -1,4 +1,4 @@
-//! `mailrook vip …`: virtual IPs that fail over to a ready node. keepalived or ucarp performs the
+//! `mailrook cluster vip …`: virtual IPs that fail over to a ready node. keepalived or ucarp performs the
 //! failover; this module generates their configuration and provides their health check.
 
 mod address;
@@ -40,21 +40,21 @@ const FOR_CLIENTS: [&str; 8] = [
 /// Time for keepalived to detect a stopping server, and for the next node to take over.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Subcommands of `mailrook vip`.
+/// Subcommands of `mailrook cluster vip`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Generate a keepalived or ucarp configuration that keeps virtual IPs on ready nodes
     #[command(
-        after_help = "Examples:\n  mailrook vip config keepalived 192.0.2.10\n  mailrook vip config keepalived \
-         192.0.2.10 192.0.2.11 192.0.2.12 --output /etc/keepalived/keepalived.conf\n  mailrook \
-         vip config ucarp 192.0.2.10 | sh\n\nRun this on each node with the same addresses, and \
+        after_help = "Examples:\n  mailrook cluster vip config keepalived 192.0.2.10\n  mailrook cluster vip config keepalived \
+         192.0.2.10 192.0.2.11 192.0.2.12 --out /etc/keepalived/keepalived.conf\n  mailrook \
+         cluster vip config ucarp 192.0.2.10 | sh\n\nRun this on each node with the same addresses, and \
          again whenever a node joins or leaves. The output includes the command\nthat starts the \
          service. Multiple addresses are spread evenly over the nodes, even after a node fails."
     )]
     Config(ConfigArguments),
     /// Health check: exit with status 0 if this node may hold a virtual IP
     #[command(
-        after_help = "Examples:\n  mailrook vip check\n  mailrook vip check --ready\n\nExit status: 0 yes, 1 \
+        after_help = "Examples:\n  mailrook cluster vip check\n  mailrook cluster vip check --ready\n\nExit status: 0 yes, 1 \
          no (the server is stopping, or is cut off from the other nodes), 3 the server does not \
          respond."
     )]
@@ -75,7 +75,7 @@ pub enum MovedBy {
     Ucarp,
 }
 
-/// Arguments of `mailrook vip config`.
+/// Arguments of `mailrook cluster vip config`.
 #[derive(Debug, Args)]
 pub struct ConfigArguments {
     /// Failover daemon to configure
@@ -100,7 +100,7 @@ pub struct ConfigArguments {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_return_after)]
     return_after: TimeSpan,
     /// File or directory to write to instead of standard output
-    #[arg(long, value_name = "PATH")]
+    #[arg(long = "out", alias = "output", value_name = "PATH")]
     output: Option<PathBuf>,
 }
 

@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, ToSocketAddrs};
 
-use mailrook_admin_api::{AdminReply, AdminRequest, ClusterNodeStatus, ServerStatus};
+use mailrook_admin_api::{AdminRequest, ClusterNodeStatus, ServerStatus};
 
 use super::plan::FrontEnd;
-use crate::{CliError, Context, unexpected_reply};
+use crate::{CliError, Context};
 
 const BY_HAND: &str = "specify this node's address with --node, and each other node's with --peer";
 
@@ -18,9 +18,8 @@ pub fn of_cluster(context: &Context) -> Result<(FrontEnd, Vec<FrontEnd>), CliErr
         return Err(CliError::Refused(text.to_owned()));
     }
     let own = config.name;
-    let status = match context.ask(&AdminRequest::Status) {
-        Ok(AdminReply::Status(status)) => *status,
-        Ok(other) => return Err(unexpected_reply(&other)),
+    let status = match context.send(AdminRequest::status()) {
+        Ok(status) => *status,
         Err(CliError::Unreachable(why)) => {
             return Err(CliError::Unreachable(format!(
                 "{why}\nThe list of nodes comes from the running server. Without it, {BY_HAND}."

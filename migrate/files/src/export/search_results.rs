@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &ResultsExportArguments, context: &Context) -> Resu
         CliError::Refused(format!("cannot write {}: {error}", out.path.display()))
     })?;
     let search = arguments.search.to_search();
-    let found = find(search, MessageRequest::Export, context)?;
+    let found = find(search, MessageRequest::export, context)?;
     let export = |(account, results)| export_account(account, &results, out, context);
     let accounts: Vec<AccountExport<'_>> = by_account(&found).into_iter().map(export).collect();
     let mut is_complete = true;

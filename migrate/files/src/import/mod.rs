@@ -24,7 +24,7 @@ use crate::{
 #[command(
     after_help = "Examples:\n  mailrook import alice@example.org --from maildir:/home/alice/Maildir --dry-run\n  \
      mailrook import alice@example.org --from mbox:/var/mail/alice\n  \
-     mailrook import alice@example.org --from mbox:old.mbox.gz --into Archive/2015\n\n\
+     mailrook import alice@example.org --from mbox:old.mbox.gz --into-mailbox Archive/2015\n\n\
      Keeps UIDs, flags, keywords and dates, and changes no file. A second run adds only what is missing.\n\
      Exits with status 1 if any mail was not imported, and lists that mail."
 )]
@@ -36,7 +36,7 @@ pub struct ImportArguments {
     #[arg(long, value_name = "SOURCE", value_parser = Files::parse)]
     from: Files,
     /// Import under this folder; a single mbox file or the Maildir root goes into it instead of INBOX
-    #[arg(long, value_name = "FOLDER", value_parser = MailboxName::parse)]
+    #[arg(long = "into-mailbox", alias = "into", value_name = "MAILBOX", value_parser = MailboxName::parse)]
     into: Option<MailboxName>,
     /// Read all mail and show what would be imported, but change nothing
     #[arg(long)]

@@ -1,19 +1,19 @@
-//! `mailrook sending hold`, `holds` and `release`
+//! Ongoing holds: `mailrook queue hold --ongoing`, `release --ongoing` and `holds`
 //!
 //! Each command changes the hold with one request, and the queued jobs page by page, as the queue
 //! commands do. An interrupted command is safe to run again.
 
 use mailrook_admin_api::{
-    DeliveryState, HoldInfo, QueueAction, QueueFilter, SendingReply, SendingRequest,
+    AdminCall, DeliveryState, HoldInfo, QueueAction, QueueFilter, SendingReply, SendingRequest,
 };
 use mailrook_types::Address;
 use serde_json::json;
 
-use super::{ask, unexpected, warn_of_omitted};
+use super::change::change_matching;
 use crate::{
     CliError, Context,
     output::{counted, table},
-    queue::change_matching,
+    sending::warn_of_omitted,
 };
 
 /// Fields of [`SendingReply::Hold`].
@@ -24,7 +24,7 @@ struct HoldState {
 }
 
 pub(super) fn hold(address: Address, reason: String, context: &Context) -> Result<(), CliError> {
-    let state = ask_for_hold(context, SendingRequest::Hold { address, reason })?;
+    let state = ask_for_hold(context, SendingRequest::hold(address, reason))?;
     let user = &state.user;
     let jobs = change_matching(&[outbound_of(user)], QueueAction::Hold, true, context)?;
     let value = json!({"user": user, "hold": state.hold, "changed": state.changed,
@@ -50,7 +50,7 @@ pub(super) fn release(
     yes: bool,
     context: &Context,
 ) -> Result<(), CliError> {
-    let before = ask_for_hold(context, SendingRequest::HoldShow { address })?;
+    let before = ask_for_hold(context, SendingRequest::hold_show(address))?;
     let user = &before.user;
     let held = |redirected: bool| {
         let held = QueueFilter {
@@ -78,7 +78,7 @@ pub(super) fn release(
         (deleted_jobs, kept_jobs) = (deleted.changed_jobs, kept.chosen);
     }
     let address = user.clone();
-    let ended = ask_for_hold(context, SendingRequest::Release { address })?;
+    let ended = ask_for_hold(context, SendingRequest::release(address))?;
     // A job that a queue runner is holding right now is still listed as being sent.
     let rest = QueueFilter {
         redirected: (kept_jobs > 0).then_some(false),
@@ -103,7 +103,7 @@ pub(super) fn release(
         if kept_jobs > 0 {
             text += &format!(
                 "\nKept {} on hold: mail that the account received and forwarded, perhaps without a \
-                 copy. Review it with `mailrook queue list --user {user}`, then use `mailrook queue \
+                 copy. Review it with `mailrook queue list --account {user}`, then use `mailrook queue \
                  release` or `mailrook queue delete`.",
                 queued_jobs(kept_jobs)
             );
@@ -114,10 +114,7 @@ pub(super) fn release(
 }
 
 pub(super) fn list(context: &Context) -> Result<(), CliError> {
-    let reply = ask(context, SendingRequest::HoldList)?;
-    let SendingReply::HoldList { holds, omitted } = &reply else {
-        return Err(unexpected(reply));
-    };
+    let (holds, omitted) = context.send(SendingRequest::hold_list())?;
     let row = |hold: &HoldInfo| {
         let HoldInfo {
             user,
@@ -129,31 +126,32 @@ pub(super) fn list(context: &Context) -> Result<(), CliError> {
     };
     let rows: Vec<_> = holds.iter().map(row).collect();
     let heads = ["ACCOUNT", "SINCE", "CAUSE", "REASON"];
+    let reply = SendingReply::HoldList { holds, omitted };
     (context.output).print(&reply, || table(&heads, &rows, "No account is on hold."));
-    warn_of_omitted(*omitted, context);
+    warn_of_omitted(omitted, context);
     Ok(())
 }
 
 /// Refuses `mailrook queue release` for a `user` on hold, whose mail would be held again at once.
 /// If no user is given, warns if any account is on hold.
-pub(crate) fn check_queue_release(
+pub(super) fn check_queue_release(
     user: Option<&Address>,
     context: &Context,
 ) -> Result<(), CliError> {
     // The queue can be managed without the directory, and on servers that have no holds.
-    let Ok(SendingReply::HoldList { holds, .. }) = ask(context, SendingRequest::HoldList) else {
+    let Ok((holds, _)) = context.send(SendingRequest::hold_list()) else {
         return Ok(());
     };
     let is_held =
         |user: &Address| (holds.iter()).any(|hold| hold.user.to_lowercase() == user.to_lowercase());
     match user {
         Some(user) if is_held(user) => Err(CliError::Refused(format!(
-            "{user} is on hold, so its mail would be held again: use `mailrook sending release {user}`"
+            "{user} is on hold, so its mail would be held again: use `mailrook queue release --account {user} --ongoing`"
         ))),
         None if !holds.is_empty() => {
             context.output.warn(
-                "outbound mail of the accounts in `mailrook sending holds` is held again: use \
-                 `mailrook sending release` for it",
+                "outbound mail of the accounts in `mailrook queue holds` is held again: use \
+                 `mailrook queue release --account ADDRESS --ongoing` for it",
             );
             Ok(())
         }
@@ -161,19 +159,16 @@ pub(crate) fn check_queue_release(
     }
 }
 
-fn ask_for_hold(context: &Context, request: SendingRequest) -> Result<HoldState, CliError> {
-    match ask(context, request)? {
-        SendingReply::Hold {
-            user,
-            hold,
-            changed,
-        } => Ok(HoldState {
-            user,
-            hold,
-            changed,
-        }),
-        other => Err(unexpected(other)),
-    }
+fn ask_for_hold(
+    context: &Context,
+    call: AdminCall<(Address, Option<HoldInfo>, bool)>,
+) -> Result<HoldState, CliError> {
+    let (user, hold, changed) = context.send(call)?;
+    Ok(HoldState {
+        user,
+        hold,
+        changed,
+    })
 }
 
 fn all_of(user: &Address) -> QueueFilter {

@@ -1,0 +1,58 @@
+//! Options that select the scope of a setting: `--account`, `--domain` or `--site`.
+
+use clap::{ArgGroup, Args};
+use mailrook_admin_api::ScriptOwner;
+use mailrook_types::{Address, Domain};
+
+use crate::names::{parse_address, parse_domain};
+
+/// Scope of a setting.
+#[derive(Debug, Args)]
+#[group(id = "scope", multiple = false)]
+pub struct Scope {
+    /// Apply to this account
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    pub account: Option<Address>,
+    /// Apply to this domain
+    #[arg(long, value_parser = parse_domain)]
+    pub domain: Option<Domain>,
+    /// Apply to the whole site
+    #[arg(long)]
+    site: bool,
+}
+
+impl Scope {
+    /// Returns the selected scope; `None` if no option was given.
+    pub fn selected(self) -> Option<ScriptOwner> {
+        match (self.account, self.domain) {
+            (Some(address), _) => Some(ScriptOwner::Account(address)),
+            (None, Some(domain)) => Some(ScriptOwner::Domain(domain)),
+            (None, None) => self.site.then_some(ScriptOwner::Site),
+        }
+    }
+}
+
+/// Scope of a command that has no default scope.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("required_scope").args(["account", "domain", "site"]).required(true)))]
+pub struct RequiredScope {
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl RequiredScope {
+    /// Returns the selected scope.
+    pub fn selected(self) -> ScriptOwner {
+        // clap requires one of the options.
+        self.scope.selected().unwrap_or(ScriptOwner::Site)
+    }
+}
+
+/// Formats the options that select `owner`, for commands quoted in messages.
+pub fn options_for(owner: &ScriptOwner) -> String {
+    match owner {
+        ScriptOwner::Account(address) => format!("--account {address}"),
+        ScriptOwner::Domain(domain) => format!("--domain {domain}"),
+        ScriptOwner::Site => "--site".to_owned(),
+    }
+}
