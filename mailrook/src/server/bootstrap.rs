@@ -1,7 +1,7 @@
 //! First step of startup: binds the ports, drops root, and serves administrators and health probes,
 //! all before the store is open.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use mailrook_admin_server::{AdminEntryPoint, AdminListener, StartupHost, admin_router};
 use mailrook_config::Config;
@@ -103,8 +103,8 @@ fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedReso
     };
     privileges::make_data_dir(&config.data_dir, identity.as_ref()).map_err(at_fault)?;
     if config.has_role(NodeRole::Front) {
-        let give = |path: &Path| identity.as_ref().map_or(Ok(()), |owner| owner.give(path));
-        make_spool(&config.local.spool, give);
+        let user = identity.as_ref().map(UnixIdentity::name);
+        make_spool(&config.local.spool, user);
     }
     if let Some(identity) = &identity {
         identity.assume()?;

@@ -26,6 +26,7 @@ use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, PeerAddress, SessionId, ShutdownSignal,
     Stream,
 };
+use mailrook_pacing::Backoff;
 use mailrook_smtp_server::{
     RelayPermission, SendingLimits, SmtpEndpoint, SmtpServer, SmtpServiceKind, local_domain,
     read_reply,
@@ -63,8 +64,8 @@ const LARGE_AT_ONCE: usize = 4;
 /// Size at which a message counts as large.
 const LARGE: u64 = 1 << 20;
 
-/// Initial and maximum backoff before a deferred message is retried.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(900));
+/// Backoff before a deferred message is retried.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(900));
 
 /// Time after which a deferred message is bounced, matching the default for outbound mail.
 const EXPIRES_AFTER: Duration = Duration::from_secs(5 * 86_400);
@@ -90,7 +91,7 @@ pub struct SpoolPickup {
     endpoint: Arc<SmtpEndpoint>,
     shutdown: ShutdownSignal,
     /// Deferred messages, each with its next attempt time and current backoff.
-    waiting: Mutex<BTreeMap<(u32, String), (Instant, Duration)>>,
+    waiting: Mutex<BTreeMap<(u32, String), (Instant, Backoff)>>,
     /// Pickup permits. They are granted in FIFO order, so that users take turns.
     turns: RetrySchedule,
 }
@@ -258,15 +259,14 @@ impl SpoolPickup {
                 Ok(()) => {
                     self.waiting.lock().remove(&key);
                 }
-                Err(why) => self.put_off(key, until.map(|(_, pause)| pause), &why),
+                Err(why) => self.put_off(key, until.map_or(RETRY, |(_, backoff)| backoff), &why),
             }
         }
     }
 
-    /// Defers a message. `before` is its previous backoff.
-    fn put_off(&self, key: (u32, String), before: Option<Duration>, why: &str) {
-        let (first, last) = RETRY;
-        let pause = before.map_or(first, |pause| (pause * 2).min(last));
+    /// Defers a message by the next delay of its backoff.
+    fn put_off(&self, key: (u32, String), mut backoff: Backoff, why: &str) {
+        let pause = backoff.next_delay();
         let (uid, mail) = (key.0, &*key.1);
         let mut waiting = self.waiting.lock();
         let mut of_user = waiting.range((uid, String::new())..);
@@ -279,7 +279,7 @@ impl SpoolPickup {
                 warn!(uid, mail, why, again_in = ?pause, "sendmail message deferred")
             }
         }
-        waiting.insert(key, (Instant::now() + pause, pause));
+        waiting.insert(key, (Instant::now() + pause, backoff));
     }
 
     /// Picks up one message and removes its file. An error defers the message.
@@ -633,9 +633,11 @@ impl LocalSmtpClient {
     }
 }
 
-/// Prepares the spool directory so that local programs can write to it. Failures are logged.
-pub fn make_spool(path: &Path, give: impl Fn(&Path) -> io::Result<()>) {
-    if let Err(error) = spool::make(path, give) {
+/// Prepares the spool directory so that local programs can write to it. Failures are logged. Root
+/// passes the user that the server will switch to.
+pub fn make_spool(path: &Path, user: Option<&str>) {
+    let owner = user.map(spool::user_ids).transpose();
+    if let Err(error) = owner.and_then(|owner| spool::make(path, owner)) {
         warn!(
             path = %path.display(), %error,
             "`mailrook sendmail` is unavailable: create the spool directory with `install -d -o \

@@ -124,41 +124,44 @@ pub enum SpoolError {
     Full(PathBuf),
 }
 
-/// Creates the spool, or adopts one that root created, and transfers its ownership to the server's
-/// user.
-pub fn make(path: &Path, give: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    if !path.is_dir() {
-        DirBuilder::new().recursive(true).create(path)?;
-        give(path)?;
-    } else if is_roots_spool(path)? {
-        give(path)?;
-        let given = fs::symlink_metadata(path)?;
-        if given.uid() != 0 {
-            for user in users(path)? {
-                user.set_group(given.gid())?;
-            }
-        }
-    }
-    if fs::metadata(path)?.mode() & 0o7777 == SPOOL_MODE {
+/// Creates the spool, or adopts one that root created, and transfers it to `owner`: the UID and GID
+/// of the server's user.
+pub fn make(path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
+    let has_spool_mode = |data: fs::Metadata| data.is_dir() && data.mode() & 0o7777 == SPOOL_MODE;
+    // A link to a spool that needs no change may be used.
+    if path.is_symlink() && has_spool_mode(fs::metadata(path)?) {
         return Ok(());
     }
-    // The parent directory may belong to the server's user, so root must not follow a symlink
-    // there.
+    DirBuilder::new().recursive(true).create(path)?;
+    // The server's user may own the parent directory and replace the path at any time, so root
+    // opens it once, without following a symlink, and works only through the descriptor.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = File::from(openat(CWD, path, flags, Mode::empty())?);
-    folder.set_permissions(Permissions::from_mode(SPOOL_MODE))
+    let spool = File::from(openat(CWD, path, flags, Mode::empty())?);
+    let is_roots = spool.metadata()?.uid() == 0;
+    let is_unrelated = is_roots && !has_only_spool_entries(&spool)?;
+    if let Some((uid, gid)) = owner.filter(|_| is_roots && !is_unrelated) {
+        fchown(&spool, Some(uid), Some(gid))?;
+        for user in users_in(&spool)? {
+            user.set_group(gid)?;
+        }
+    }
+    if has_spool_mode(spool.metadata()?) {
+        return Ok(());
+    }
+    if is_unrelated {
+        let problem = "the directory belongs to root and contains other files";
+        return Err(io::Error::other(problem));
+    }
+    spool.set_permissions(Permissions::from_mode(SPOOL_MODE))
 }
 
-/// True if root owns the directory and it contains only spool entries. This keeps a mistyped path
-/// from changing the owner of an unrelated directory.
-fn is_roots_spool(path: &Path) -> io::Result<bool> {
-    let folder = fs::symlink_metadata(path)?;
-    if !folder.is_dir() || folder.uid() != 0 {
-        return Ok(false);
-    }
-    for entry in fs::read_dir(path)? {
+/// True if the directory contains only spool entries. This keeps a mistyped path from changing the
+/// owner or mode of an unrelated directory.
+fn has_only_spool_entries(spool: &File) -> io::Result<bool> {
+    for entry in Dir::read_from(spool)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        if name.parse::<u32>().is_err() && name != "lost+found" && !name.starts_with(ASIDE) {
+        let is_builtin = matches!(&*name, "." | ".." | "lost+found");
+        if name.parse::<u32>().is_err() && !is_builtin && !name.starts_with(ASIDE) {
             return Ok(false);
         }
     }
@@ -320,23 +323,29 @@ const ASIDE: &str = ".not-of-";
 
 /// Spool directories of all users who may have pending mail.
 pub fn users(spool: &Path) -> io::Result<Vec<UserSpoolFolder>> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    users_in(&File::from(openat(CWD, spool, flags, Mode::empty())?))
+}
+
+fn users_in(spool: &File) -> io::Result<Vec<UserSpoolFolder>> {
     let mut users = Vec::new();
-    for entry in fs::read_dir(spool)? {
-        let name = entry?.file_name();
-        let Some(name) = name.to_str() else { continue };
+    for entry in Dir::read_from(spool)? {
+        let entry = entry?;
+        let Ok(name) = entry.file_name().to_str() else {
+            continue;
+        };
         let aside = name.strip_prefix(ASIDE);
         let named = aside.map_or(name, |rest| rest.split('-').next().unwrap_or_default());
         let Ok(uid) = named.parse::<u32>() else {
             continue;
         };
-        let path = spool.join(name);
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let folder = openat(CWD, path.as_path(), flags, Mode::empty()).ok();
+        let folder = openat(spool, name, flags, Mode::empty()).ok();
         match folder.filter(|folder| fstat(folder).is_ok_and(|data| data.st_uid == uid)) {
             // Include directories that were moved aside: the rename may have raced with a user
             // replacing the directory.
             Some(folder) => users.push(UserSpoolFolder { folder, uid }),
-            None if aside.is_none() => put_aside(spool, &path, uid),
+            None if aside.is_none() => put_aside(spool, name, uid),
             None => {}
         }
     }
@@ -400,12 +409,12 @@ impl SpoolHealth {
 
 /// Renames a file or directory that one user created under another user's ID, because it would
 /// block that user's mail.
-fn put_aside(spool: &Path, path: &Path, uid: u32) {
-    if fs::symlink_metadata(path).is_ok_and(|data| data.uid() != uid) {
+fn put_aside(spool: &File, name: &str, uid: u32) {
+    if statat(spool, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|data| data.st_uid != uid) {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let aside = format!("{ASIDE}{uid}-{}", since.unwrap_or_default().as_nanos());
         // An error means that the entry is already gone.
-        let _ = fs::rename(path, spool.join(aside));
+        let _ = renameat(spool, name, spool, aside);
     }
 }
 
@@ -542,6 +551,13 @@ pub fn user_name(uid: u32) -> Option<String> {
     user.ok().flatten().map(|user| user.name)
 }
 
+/// Looks up the UID and GID of a local user.
+pub fn user_ids(name: &str) -> io::Result<(u32, u32)> {
+    let user = nix::unistd::User::from_name(name)?;
+    let user = user.ok_or_else(|| io::Error::other(format!("there is no user {name:?}")))?;
+    Ok((user.uid.as_raw(), user.gid.as_raw()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -559,7 +575,7 @@ mod tests {
     fn what_is_put_is_taken_once() {
         let folder = tempfile::tempdir().unwrap();
         let spool = folder.path().join("spool");
-        make(&spool, |_| Ok(())).unwrap();
+        make(&spool, None).unwrap();
         assert_eq!(fs::metadata(&spool).unwrap().mode() & 0o7777, SPOOL_MODE);
         put(&spool, &envelope(), &[b"A: 1\r\n", b"\r\n"]).unwrap();
         put(&spool, &envelope(), &[b"B: 2\r\n"]).unwrap();
@@ -579,7 +595,7 @@ mod tests {
     #[test]
     fn links_and_rubbish_are_no_mail() {
         let folder = tempfile::tempdir().unwrap();
-        make(&folder.path().join("s"), |_| Ok(())).unwrap();
+        make(&folder.path().join("s"), None).unwrap();
         let spool = folder.path().join("s");
         put(&spool, &envelope(), &[b"x"]).unwrap();
         let user = users(&spool).unwrap().remove(0);
@@ -659,7 +675,7 @@ mod tests {
     fn a_failed_mail_is_listed_and_blocks_no_small_mail() {
         let folder = tempfile::tempdir().unwrap();
         let spool = folder.path().join("spool");
-        make(&spool, |_| Ok(())).unwrap();
+        make(&spool, None).unwrap();
         put(&spool, &envelope(), &[b"x"]).unwrap();
         let user = users(&spool).unwrap().remove(0);
         let name = user.mails().unwrap().remove(0);
@@ -682,7 +698,7 @@ mod tests {
         let spool = folder.path().join("spool");
         let now = SystemTime::now();
         assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
-        make(&spool, |_| Ok(())).unwrap();
+        make(&spool, None).unwrap();
         put(&spool, &envelope(), &[b"x"]).unwrap();
         assert_eq!(SpoolHealth::read(&spool, now), SpoolHealth::default());
         assert_eq!(
@@ -692,21 +708,44 @@ mod tests {
     }
 
     #[test]
+    fn make_changes_nothing_through_a_symlink() {
+        let folder = tempfile::tempdir().unwrap();
+        let (link, target) = (folder.path().join("link"), folder.path().join("target"));
+        fs::create_dir(&target).unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let state = || {
+            let data = fs::metadata(&target).unwrap();
+            (data.uid(), data.gid(), data.mode())
+        };
+        let (before, server) = (state(), Some((70_001, 70_002)));
+        make(&link, server).unwrap_err();
+        assert_eq!(state(), before);
+
+        make(&target, None).unwrap();
+        let ready = state();
+        make(&link, server).unwrap();
+        assert_eq!(state(), ready);
+    }
+
+    #[test]
     #[ignore = "needs --system"]
     fn a_spool_of_root_is_taken_over_with_its_mail() {
         assert!(geteuid().is_root(), "[skip: needs root]");
         let folder = tempfile::tempdir().unwrap();
         let spool = folder.path().join("spool");
-        let give = |path: &Path| std::os::unix::fs::lchown(path, Some(70_001), Some(70_002));
+        let server = Some((70_001, 70_002));
         let owner = |path: &Path| fs::metadata(path).map(|of| (of.uid(), of.gid())).unwrap();
         // As after a plain `mkdir`: without setgid.
         fs::create_dir(&spool).unwrap();
         put(&spool, &envelope(), &[b"x"]).unwrap();
         fs::write(spool.join("passwd"), "").unwrap();
-        make(&spool, give).unwrap();
+        let mode = || fs::metadata(&spool).unwrap().mode();
+        let before = mode();
+        make(&spool, server).unwrap_err();
+        assert_eq!(mode(), before);
         assert_eq!(owner(&spool).0, 0, "a folder with other files is no spool");
         fs::remove_file(spool.join("passwd")).unwrap();
-        make(&spool, give).unwrap();
+        make(&spool, server).unwrap();
         assert_eq!(owner(&spool), (70_001, 70_002));
         assert_eq!(owner(&spool.join("0")), (0, 70_002));
         put(&spool, &envelope(), &[b"y"]).unwrap();
