@@ -39,6 +39,12 @@ impl RetrySchedule {
         let part = u32::from(blake3::hash(&seed).as_bytes()[0]);
         wait - wait * part / (10 * 256)
     }
+
+    /// Upper bound of [`RetrySchedule::retry_delay`].
+    #[cfg(test)]
+    pub(crate) fn longest_delay(&self) -> Duration {
+        self.waits.iter().copied().max().unwrap_or_default()
+    }
 }
 
 impl Default for RetrySchedule {

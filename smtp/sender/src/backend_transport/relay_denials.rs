@@ -6,8 +6,9 @@ use std::time::Duration;
 use mailrook_cache::Cache;
 use mailrook_types::Domain;
 
-/// Time for which a relay denial is reported. Each denied retry of queued mail restarts it.
-const LIFETIME: Duration = Duration::from_secs(3600);
+/// Time for which a relay denial is reported. Each denied retry of queued mail restarts it, so it
+/// exceeds the longest default retry delay.
+const LIFETIME: Duration = Duration::from_secs(4 * 3600);
 
 /// Maximum number of denials that are remembered.
 const ENTRIES_MAX: u64 = 100;
@@ -76,4 +77,15 @@ fn is_denial(reply: &str) -> bool {
     let status = reply.split(' ').nth(1).unwrap_or_default();
     !matches!(status.get(..4), Some("4.1." | "5.1."))
         && TEXTS.iter().any(|text| reply.contains(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RetrySchedule;
+
+    #[test]
+    fn denial_outlasts_every_default_retry_delay() {
+        assert!(RetrySchedule::default().longest_delay() < LIFETIME);
+    }
 }
