@@ -133,21 +133,18 @@ pub(super) async fn reject_larger_than_quota(
     let [Ok(DeliveryOutcome::Refused(CommandRefusal::OverQuota))] = outcomes.as_slice() else {
         return;
     };
-    // A copy that is left to the queue has a positive reply.
-    let Some(at) = (0..replies.len()).find(|at| {
-        replies[*at].code.is_temporary() && !prepared.rcpts[*at].resolved.targets.is_empty()
-    }) else {
-        return;
-    };
-    let route = &prepared.rcpts[at].resolved;
     let prefixes = plan.recipients.iter().map(|copy| copy.prefix.len() as u64);
     let size = u64::from(prepared.message.prepared.size()) + prefixes.sum::<u64>();
-    // The deferral stands if the quota cannot be read.
-    if let Err(rejection) = policy::quota::check_address(mailstore, route, size, false).await
-        && !rejection.code.is_temporary()
-    {
-        for reply in replies.iter_mut().filter(|reply| reply.code.is_temporary()) {
-            *reply = rejection.clone();
+    for (reply, rcpt) in replies.iter_mut().zip(&prepared.rcpts) {
+        // A copy that is left to the queue has a positive reply.
+        if !reply.code.is_temporary() || rcpt.resolved.targets.is_empty() {
+            continue;
+        }
+        // The recipients share the account, but each reply names its own address.
+        match policy::quota::check_address(mailstore, &rcpt.resolved, size, false).await {
+            Err(rejection) if !rejection.code.is_temporary() => *reply = rejection,
+            // The deferral also stands if the quota cannot be read.
+            _ => return,
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Delivery to mailboxes, from other systems and from a local one.
 
 use mailrook_smtp_proto::SmtpServiceKind;
-use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+use mailrook_store_api::{
+    AccountDirectory, DirectoryCalls,
+    meta::{MetaCommand, meta_command},
+};
 use mailrook_types::Address;
 
 use super::rig::Rig;
@@ -357,6 +360,36 @@ async fn a_message_larger_than_the_entire_quota_is_rejected() {
         client.message(small, &"w".repeat(900), "552 5.2.2").await;
         assert_eq!((rig.count(small).await, rig.jobs().await), (1, 0));
     }
+}
+
+#[tokio::test]
+async fn lmtp_quota_rejections_name_their_own_recipient() {
+    let (small, alias) = ("small@example.test", "tiny@example.test");
+    let rig = Rig::open().await;
+    let targets = vec![Address::parse(small).unwrap()];
+    let add = meta_command::add_alias(Address::parse(alias).unwrap(), targets);
+    rig.twin.write(add).await.unwrap().unwrap();
+    let mut client = rig.connect(SmtpServiceKind::Lmtp);
+    client.hello().await;
+    let line = "x".repeat(600);
+    let rejection = "552 5.2.2 the message is larger than the entire quota of";
+    let script = format!(
+        "C: MAIL FROM:<a@client.test>
+         S: 250
+         C: RCPT TO:<{small}>
+         S: 250
+         C: RCPT TO:<{alias}>
+         S: 250
+         C: DATA
+         S: 354
+         C: {line}
+         C: {line}
+         C: .
+         S: {rejection} {small}
+         S: {rejection} {alias}"
+    );
+    client.talk(&script).await;
+    assert_eq!(rig.count(small).await, 0);
 }
 
 #[tokio::test]
