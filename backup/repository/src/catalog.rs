@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 
+use mailrook_pacing::BytePacer;
+
 use crate::{
-    BackupError, BackupTarget, SnapshotSummary, Verified, VerifyDepth, rate::RateLimit,
+    BackupError, BackupTarget, SnapshotSummary, Verified, VerifyDepth, rate::new_pacer,
     repository::Repository, storage, verification_mark, verify::verify,
 };
 
@@ -13,7 +15,7 @@ use crate::{
 /// including the signing key.
 pub struct BackupCatalog {
     repository: Repository,
-    rate: RateLimit,
+    rate: BytePacer,
 }
 
 impl BackupCatalog {
@@ -23,13 +25,13 @@ impl BackupCatalog {
             Repository::open(storage::open(target)?, target).map_err(BackupError::for_reader)?;
         Ok(BackupCatalog {
             repository,
-            rate: RateLimit::default(),
+            rate: new_pacer(),
         })
     }
 
     /// Limits the average read rate of verification; 0 means unlimited.
     pub fn set_rate_limit(&self, bytes_per_second: u64) {
-        self.rate.set(Some(bytes_per_second));
+        self.rate.set_rate(Some(bytes_per_second));
     }
 
     /// Lists snapshots, oldest first.

@@ -83,7 +83,10 @@ impl GroupWriter {
             last => *last = Some((space, key.to_vec())),
         }
         self.records += 1;
-        self.objects.writer.rate.take(key.len() + value.len());
+        self.objects
+            .writer
+            .rate
+            .admit_blocking((key.len() + value.len()) as u64);
         self.objects.bytes += (key.len() + value.len()) as u64;
         self.trees[space_number(space)].push(key, value, &mut self.objects)
     }
@@ -108,7 +111,7 @@ impl GroupWriter {
     }
 
     fn store_large(&mut self, id: ObjectId, value: &[u8]) -> Result<(), BackupError> {
-        self.objects.writer.rate.take(value.len());
+        self.objects.writer.rate.admit_blocking(value.len() as u64);
         self.objects.bytes += value.len() as u64;
         self.objects.store(0, id, [value, &[]])
     }

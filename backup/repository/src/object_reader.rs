@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, ops::Range, sync::Arc};
 
+use mailrook_pacing::BytePacer;
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     known::{KnownObjects, KnownPack},
     pack::PackId,
     parallel,
-    rate::RateLimit,
+    rate::new_pacer,
     repository::Repository,
     secrets::ObjectId,
 };
@@ -28,7 +29,7 @@ pub(crate) struct ObjectReader {
     pub(crate) identity: Identity,
     known: RwLock<KnownObjects>,
     packs: Mutex<HashMap<PackId, Arc<OpenPack>>>,
-    pub(crate) rate: RateLimit,
+    pub(crate) rate: BytePacer,
 }
 
 /// Pack whose header is decrypted.
@@ -62,7 +63,7 @@ impl ObjectReader {
             identity,
             known,
             packs: Mutex::default(),
-            rate: RateLimit::default(),
+            rate: new_pacer(),
         })
     }
 
@@ -183,7 +184,7 @@ impl ObjectReader {
     fn read_pack(&self, pack: PackId, plain: Range<u64>) -> Result<DecryptedChunks, BackupError> {
         let open = self.open_pack(pack)?;
         let (first, sealed, to_end) = age::sealed_range(plain, open.plain_len);
-        self.rate.take((sealed.end - sealed.start) as usize);
+        self.rate.admit_blocking(sealed.end - sealed.start);
         let place = open.header_len + sealed.start..open.header_len + sealed.end;
         let sealed = self.repository.storage.read_range(&pack.file(), place)?;
         let chunks = open.key.open_range(first, sealed, to_end);

@@ -85,7 +85,7 @@ impl BackupReader {
 
     /// Limits the average rate of pack reads; 0 means unlimited.
     pub fn set_rate_limit(&self, bytes_per_second: u64) {
-        self.objects.rate.set(Some(bytes_per_second));
+        self.objects.rate.set_rate(Some(bytes_per_second));
     }
 
     /// Lists snapshots, oldest first.

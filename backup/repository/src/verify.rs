@@ -9,6 +9,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
+use mailrook_pacing::BytePacer;
 use parking_lot::Mutex;
 
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
     inventory::LATEST_FILE,
     pack::PackId,
     parallel,
-    rate::RateLimit,
+    rate::new_pacer,
     recovery_points::position_in,
     repository::Repository,
     sequence,
@@ -84,7 +85,7 @@ impl BackupReader {
         depth: VerifyDepth,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Verified, BackupError> {
-        verify(self.repository(), depth, &RateLimit::default(), progress)
+        verify(self.repository(), depth, &new_pacer(), progress)
     }
 }
 
@@ -93,7 +94,7 @@ impl BackupReader {
 pub(crate) fn verify(
     repository: &Repository,
     depth: VerifyDepth,
-    rate: &RateLimit,
+    rate: &BytePacer,
     progress: &(dyn Fn(u64, u64) + Sync),
 ) -> Result<Verified, BackupError> {
     let marks = DamageMarks::read(repository)?;
@@ -137,7 +138,7 @@ struct Finding {
 struct Verification<'a> {
     repository: &'a Repository,
     depth: VerifyDepth,
-    rate: &'a RateLimit,
+    rate: &'a BytePacer,
     /// Readable snapshots, oldest first.
     snapshots: Vec<SnapshotSummary>,
     /// Findings, keyed by the file name used in a [`DamageMark`].
@@ -370,8 +371,7 @@ impl Verification<'_> {
         if self.depth == VerifyDepth::Lists {
             return Ok(0);
         }
-        self.rate
-            .take(usize::try_from(stored_len).unwrap_or(usize::MAX));
+        self.rate.admit_blocking(stored_len);
         let content = repository.storage.read(&name)?;
         let content = content.ok_or_else(|| repository.missing(&name))?;
         if blake3::hash(&content) != index.digest {
@@ -383,8 +383,7 @@ impl Verification<'_> {
     fn log_files(&self, group: u32, log: &GroupLog) -> Result<(), BackupError> {
         let newest = self.snapshots.last().map(|one| position_in(one, group));
         parallel::for_each(LOG_READERS, log.files(), |(file, bytes)| {
-            self.rate
-                .take(usize::try_from(*bytes).unwrap_or(usize::MAX));
+            self.rate.admit_blocking(*bytes);
             let name = format!("{}/{}", archive::folder(group), file.name());
             let affected_ms = match newest.is_some_and(|newest| newest.index >= file.last.index) {
                 true => file.last.time_ms,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use crossbeam_channel::Sender;
+use mailrook_pacing::BytePacer;
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
@@ -19,7 +20,7 @@ use crate::{
     known::KnownObjects,
     latest::LatestSnapshot,
     pack::PackBuffers,
-    rate::RateLimit,
+    rate::new_pacer,
     removal,
     repository::{Repository, SnapshotListing},
     secrets::{ObjectNames, Signer},
@@ -46,7 +47,7 @@ pub(crate) struct WriterState {
     pub(crate) names: ObjectNames,
     pub(crate) signer: Signer,
     pub(crate) known: RwLock<KnownObjects>,
-    pub(crate) rate: RateLimit,
+    pub(crate) rate: BytePacer,
     pub(crate) buffers: PackBuffers,
     pub(crate) after_upload: OnceLock<Box<dyn Fn() + Send + Sync>>,
     refreshed: Mutex<Option<Instant>>,
@@ -125,7 +126,7 @@ impl BackupWriter {
             names,
             signer,
             known: RwLock::default(),
-            rate: RateLimit::default(),
+            rate: new_pacer(),
             buffers: PackBuffers::default(),
             after_upload: OnceLock::new(),
             refreshed: Mutex::new(None),
@@ -158,7 +159,7 @@ impl BackupWriter {
 
     /// Limits the average rate of backup reads and writes; `None` means unlimited.
     pub fn set_rate_limit(&self, bytes_per_second: Option<u64>) {
-        self.shared.rate.set(bytes_per_second);
+        self.shared.rate.set_rate(bytes_per_second);
     }
 
     /// Sets a function that each upload thread calls after each pack, for example to account for
@@ -202,7 +203,7 @@ impl BackupWriter {
         };
         let name = format!("{}/{}", archive::folder(group), file.name());
         let sealed = age::encrypt(&self.shared.recipients, &archive::encode(entries));
-        self.shared.rate.take(sealed.len());
+        self.shared.rate.admit_blocking(sealed.len() as u64);
         self.shared.write_signed(&name, sealed)?;
         self.shared.note_archived(group, [file]);
         Ok(())

@@ -53,7 +53,7 @@ impl BucketStorage {
             max_retries: usize::MAX,
             retry_timeout: target.retry_for,
         };
-        let connector = BucketConnector::new(target.ca_file.as_deref()).map_err(&wrong)?;
+        let connector = BucketConnector::new(&name, target.ca_file.as_deref())?;
         let mut store = AmazonS3Builder::new()
             .with_bucket_name(&target.bucket)
             .with_virtual_hosted_style_request(target.virtual_hosted)

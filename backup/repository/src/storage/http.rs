@@ -1,6 +1,6 @@
 //! HTTP client for `object_store`, built on the libraries that the rest of the program uses.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Limited};
@@ -19,6 +19,8 @@ use object_store::{
 };
 use tokio::time::timeout;
 
+use crate::BackupError;
+
 /// TCP connect timeout, excluding the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Base timeout of a request; transfer time is added to it.
@@ -33,9 +35,18 @@ const RESPONSE_BYTES_MAX: usize = 2 << 30;
 pub(super) struct BucketConnector(Client<HttpsConnector<TcpConnector>, HttpRequestBody>);
 
 impl BucketConnector {
-    /// Creates a connector that trusts the CAs in `ca_file`, or else the system CAs.
-    pub(super) fn new(ca_file: Option<&Path>) -> Result<BucketConnector, String> {
-        let tls = new_tls_connector(trusted_roots(ca_file)?).map_err(|error| error.to_string())?;
+    /// Creates a connector that trusts the CAs in `ca_file`, or else the system CAs. `target` names
+    /// the repository in errors.
+    pub(super) fn new(
+        target: &str,
+        ca_file: Option<&Path>,
+    ) -> Result<BucketConnector, BackupError> {
+        let refused = |reason: &dyn Display| BackupError::Refused {
+            target: target.to_owned(),
+            reason: reason.to_string(),
+        };
+        let roots = trusted_roots(ca_file).map_err(|error| refused(&error))?;
+        let tls = new_tls_connector(roots).map_err(|error| refused(&error))?;
         let mut tcp = TcpConnector::new();
         tcp.enforce_http(false);
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
