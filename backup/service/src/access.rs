@@ -6,8 +6,9 @@ use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 
 use super::{
+    error::{ServiceError, TaskError},
     job::BackupJob,
-    peers::{BackupRequest, BackupResponse, call},
+    peers,
     worker::{ArchivedLog, BackupWorker, GroupProgress},
 };
 
@@ -30,21 +31,17 @@ impl BackupWorkers {
         job: &BackupJob,
         run: &str,
         shard: ShardId,
-    ) -> Result<GroupProgress, String> {
+    ) -> Result<GroupProgress, ServiceError> {
         if node == self.own_id {
             return Ok(self.own.back_up(job, run, shard));
         }
-        let request = BackupRequest::group(job, run, shard);
-        match call(&self.network, node, &request).await? {
-            BackupResponse::Group(progress) => Ok(progress),
-            other => Err(unexpected(&other)),
-        }
+        peers::send(&self.network, node, peers::back_up_group(job, run, shard)).await
     }
 
     /// Requests that a node archive its log of a group. See [`BackupWorker::archive_log`].
     ///
     /// # Errors
-    /// Returns a description of the failure.
+    /// Fails if the node is unreachable, or cannot archive the log.
     pub async fn archive_log(
         &self,
         node: NodeId,
@@ -52,23 +49,15 @@ impl BackupWorkers {
         shard: ShardId,
         after: Option<u64>,
         until: u64,
-    ) -> Result<ArchivedLog, String> {
+    ) -> Result<ArchivedLog, TaskError> {
         if node == self.own_id {
             let (worker, job) = (Arc::clone(&self.own), job.clone());
             let archived =
                 tokio::task::spawn_blocking(move || worker.archive_log(&job, shard, after, until));
-            return archived.await.map_err(|error| error.to_string())?;
+            return archived.await?;
         }
-        let request = BackupRequest::Log {
-            job: Box::new(job.clone()),
-            shard: shard.0,
-            after,
-            until,
-        };
-        match call(&self.network, node, &request).await? {
-            BackupResponse::Log(archived) => Ok(archived),
-            other => Err(unexpected(&other)),
-        }
+        let call = peers::archive_log(job, shard, after, until);
+        Ok(peers::send(&self.network, node, call).await?)
     }
 
     /// Notifies nodes that a snapshot run has ended. An unreachable node discards the run on its
@@ -78,16 +67,8 @@ impl BackupWorkers {
             if node == self.own_id {
                 self.own.end_run(run);
             } else {
-                let request = BackupRequest::End {
-                    run: run.to_owned(),
-                };
-                let _ = call(&self.network, node, &request).await;
+                let _ = peers::send(&self.network, node, peers::end_run(run)).await;
             }
         }
     }
-}
-
-/// Error for a response of the wrong kind.
-pub fn unexpected(response: &BackupResponse) -> String {
-    format!("unexpected response from the node: {response:?}")
 }

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use super::{
     access::BackupWorkers,
+    error::TaskError,
     job::BackupJob,
     replicas::{BackedUpGroup, Replicas},
     snapshot::own_first,
@@ -73,7 +74,7 @@ impl ArchiveState {
                 self.until = Some(begun);
                 None
             }
-            Err(problem) => Some(problem),
+            Err(problem) => Some(problem.to_string()),
         };
     }
 
@@ -83,10 +84,10 @@ impl ArchiveState {
         &mut self,
         workers: &BackupWorkers,
         job: &BackupJob,
-    ) -> Result<(), String> {
+    ) -> Result<(), TaskError> {
         let (worker, job) = (Arc::clone(&workers.own), job.clone());
         let found = spawn_blocking(move || worker.repository(&job));
-        let repository = Some(found.await.map_err(|error| error.to_string())??);
+        let repository = Some(found.await??);
         if self.repository != repository {
             *self = ArchiveState {
                 repository,
@@ -108,13 +109,13 @@ impl ArchiveState {
         workers: &BackupWorkers,
         job: &BackupJob,
         until: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), TaskError> {
         if !self.is_record_due() {
             return Ok(());
         }
         let (worker, job, entries) = (Arc::clone(&workers.own), job.clone(), self.archived.clone());
         let recorded = spawn_blocking(move || worker.record_all_archived(&job, until, &entries));
-        recorded.await.map_err(|error| error.to_string())??;
+        recorded.await??;
         self.recorded = Some((self.archived.clone(), Instant::now()));
         Ok(())
     }
@@ -124,7 +125,7 @@ impl ArchiveState {
         workers: &BackupWorkers,
         replicas: &Replicas,
         job: &BackupJob,
-    ) -> Result<(), String> {
+    ) -> Result<(), TaskError> {
         // A leaderless group must not block archiving of the others.
         let mut failure = Ok(());
         let mut groups = Vec::new();
@@ -179,8 +180,8 @@ async fn archive_group(
     job: &BackupJob,
     group: &BackedUpGroup,
     after: Option<u64>,
-) -> Result<ArchivedLog, String> {
-    let mut cause = format!("no node has a running replica of shard {}", group.shard);
+) -> Result<ArchivedLog, TaskError> {
+    let mut cause = TaskError::NoReplica(group.shard);
     for node in own_first(&group.nodes, job.only_seen_by(workers.own_id)) {
         let until = group.committed_index;
         match workers

@@ -2,13 +2,14 @@
 
 use std::ops::ControlFlow;
 
-use mailrook_backup::{BackupError, BackupWriter, GroupManifest, GroupPosition, GroupWriter};
+use mailrook_backup::{BackupWriter, GroupManifest, GroupPosition, GroupWriter};
 use mailrook_cluster::{ExportPosition, Node};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection};
 use mailrook_mailbox::{message_chunk_key, visit_chunk_keys};
 use mailrook_types::ShardId;
 
 use super::{
+    error::TaskError,
     pacer::Pacer,
     progress::{Cancelled, ReadProgress},
 };
@@ -23,36 +24,11 @@ const TEXTS_AT_A_TIME: usize = 20_000;
 /// Callback that counts the bytes read. It may sleep, and fails if the read was cancelled.
 type ByteCounter<'a> = &'a dyn Fn(usize) -> Result<(), Cancelled>;
 
-/// Reason why a group could not be backed up.
-#[derive(Debug)]
-enum ReadFailure {
-    Cancelled,
-    Backup(BackupError),
-}
-
-impl From<BackupError> for ReadFailure {
-    fn from(error: BackupError) -> ReadFailure {
-        ReadFailure::Backup(error)
-    }
-}
-
-impl From<KvError> for ReadFailure {
-    fn from(error: KvError) -> ReadFailure {
-        ReadFailure::Backup(error.into())
-    }
-}
-
-impl From<Cancelled> for ReadFailure {
-    fn from(_: Cancelled) -> ReadFailure {
-        ReadFailure::Cancelled
-    }
-}
-
 /// Backs up this node's replica of a group, blocking until it is read. `begins` receives the log
 /// index after which this backup needs the log.
 ///
 /// # Errors
-/// Returns a description of the failure.
+/// Fails if the replica or the repository fails, or the read is cancelled.
 pub fn back_up_group(
     node: &Node,
     writer: &BackupWriter,
@@ -60,7 +36,7 @@ pub fn back_up_group(
     shard: ShardId,
     progress: &ReadProgress,
     begins: &dyn Fn(u64),
-) -> Result<GroupManifest, String> {
+) -> Result<GroupManifest, TaskError> {
     let pace = pacer.for_reader(node);
     let count = |bytes: usize| {
         pace();
@@ -71,15 +47,9 @@ pub fn back_up_group(
         begins(position.index);
         let group = writer.begin_group(shard.0, group_position(position));
         let write = |group| write_group(state, group, shard, &count);
-        written = Some(group.map_err(ReadFailure::from).and_then(write));
-    })
-    .map_err(|error| error.to_string())?;
-    match written {
-        Some(Ok(manifest)) => Ok(manifest),
-        Some(Err(ReadFailure::Backup(error))) => Err(error.to_string()),
-        Some(Err(ReadFailure::Cancelled)) => Err("the read was cancelled".to_owned()),
-        None => Err("the replica's state was not available for reading".to_owned()),
-    }
+        written = Some(group.map_err(TaskError::from).and_then(write));
+    })?;
+    written.unwrap_or(Err(TaskError::StateUnavailable))
 }
 
 fn group_position(position: ExportPosition) -> GroupPosition {
@@ -95,14 +65,14 @@ fn write_group(
     mut group: GroupWriter,
     shard: ShardId,
     count: ByteCounter<'_>,
-) -> Result<GroupManifest, ReadFailure> {
+) -> Result<GroupManifest, TaskError> {
     if shard == ShardId::META {
         // Without the directory no mail can be matched to an address.
         group.store_records_twice();
     }
     for space in [KeySpace::Index, KeySpace::Detail] {
         let mut new_texts = Vec::new();
-        let mut write = |key: &[u8], value: &[u8]| -> Result<(), ReadFailure> {
+        let mut write = |key: &[u8], value: &[u8]| -> Result<(), TaskError> {
             group.record(space, key, value)?;
             count(key.len() + value.len())?;
             if space == KeySpace::Detail
@@ -139,7 +109,7 @@ fn write_texts(
     group: &mut GroupWriter,
     keys: &mut Vec<Vec<u8>>,
     count: ByteCounter<'_>,
-) -> Result<(), ReadFailure> {
+) -> Result<(), TaskError> {
     for key in keys.drain(..) {
         // An uploaded body has a different key, and is written with the remaining chunks.
         if let Some(text) = state.get(KeySpace::Body, &key)? {
@@ -155,9 +125,9 @@ fn write_chunks(
     state: &dyn ReadView,
     group: &mut GroupWriter,
     count: ByteCounter<'_>,
-) -> Result<(), ReadFailure> {
+) -> Result<(), TaskError> {
     let mut result = Ok(());
-    let mut write = |key: &[u8]| -> Result<(), ReadFailure> {
+    let mut write = |key: &[u8]| -> Result<(), TaskError> {
         let mut bytes = 0;
         group.large_value(key, &mut || {
             let missing = || KvError::Damaged("a body chunk is missing".to_owned());

@@ -9,6 +9,8 @@ use mailrook_types::NodeId;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::error::{SettingsError, TaskError};
+
 /// Maximum length of an S3 secret key.
 const SECRET_BYTES_MAX: usize = 1024;
 
@@ -33,11 +35,11 @@ impl BackupJob {
     /// Builds the job for the configured repository; `None` if none is configured.
     ///
     /// # Errors
-    /// Returns a description of the failure, with a remedy.
+    /// Fails if a recipient or the S3 secret key file is invalid.
     pub fn configured(
         config: &BackupConfig,
         secrets: &RepositorySecrets,
-    ) -> Result<Option<BackupJob>, String> {
+    ) -> Result<Option<BackupJob>, SettingsError> {
         let Some(to) = &config.to else {
             return Ok(None);
         };
@@ -54,12 +56,12 @@ impl BackupJob {
     /// from the configuration.
     ///
     /// # Errors
-    /// Returns a description of the failure, with a remedy.
+    /// Fails if a recipient or the S3 secret key file is invalid.
     pub fn to_destination(
         destination: BackupDestination,
         config: &BackupConfig,
         secrets: &RepositorySecrets,
-    ) -> Result<BackupJob, String> {
+    ) -> Result<BackupJob, SettingsError> {
         let BackupDestination {
             to,
             recipients: given,
@@ -103,7 +105,7 @@ impl BackupJob {
     ///
     /// # Errors
     /// Fails if the location is neither a directory nor a bucket.
-    pub fn target(&self) -> Result<BackupTarget, String> {
+    pub fn target(&self) -> Result<BackupTarget, SettingsError> {
         target(&self.to, &self.s3)
     }
 
@@ -116,22 +118,21 @@ impl BackupJob {
     /// Opens the existing repository. Blocks.
     ///
     /// # Errors
-    /// Returns a description of the failure, with a remedy.
-    pub fn open(&self) -> Result<BackupWriter, String> {
+    /// Fails if the location is invalid or unreachable, or cannot be used by this cluster.
+    pub fn open(&self) -> Result<BackupWriter, TaskError> {
         self.opened(BackupWriter::open)
     }
 
     /// Opens or creates the repository. Blocks.
     ///
     /// # Errors
-    /// Returns a description of the failure, with a remedy.
-    pub fn create(&self) -> Result<BackupWriter, String> {
+    /// Fails if the location is invalid or unreachable, or cannot be used by this cluster.
+    pub fn create(&self) -> Result<BackupWriter, TaskError> {
         self.opened(BackupWriter::create)
     }
 
-    fn opened(&self, open: OpenRepository) -> Result<BackupWriter, String> {
-        let writer = open(&self.target()?, &self.recipients, &self.secrets);
-        let writer = writer.map_err(|error| error.to_string())?;
+    fn opened(&self, open: OpenRepository) -> Result<BackupWriter, TaskError> {
+        let writer = open(&self.target()?, &self.recipients, &self.secrets)?;
         writer.set_rate_limit(Some(self.rate_max).filter(|rate| *rate > 0));
         Ok(writer)
     }
@@ -141,9 +142,9 @@ type OpenRepository =
     fn(&BackupTarget, &[Recipient], &RepositorySecrets) -> Result<BackupWriter, BackupError>;
 
 /// Builds a repository location, including its S3 settings.
-pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, String> {
+pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, SettingsError> {
     let parsed = to.parse::<BackupTarget>();
-    let mut target = parsed.map_err(|error| error.to_string())?;
+    let mut target = parsed.map_err(SettingsError::Location)?;
     if let BackupTarget::Bucket(bucket) = &mut target {
         bucket.endpoint.clone_from(&s3.endpoint);
         bucket.region.clone_from(&s3.region);
@@ -161,14 +162,14 @@ pub fn target(to: &str, s3: &S3Access) -> Result<BackupTarget, String> {
 }
 
 /// Parses public keys.
-pub fn recipients(texts: &[String]) -> Result<Vec<Recipient>, String> {
+pub fn recipients(texts: &[String]) -> Result<Vec<Recipient>, SettingsError> {
     let parse = |text: &String| text.parse::<Recipient>();
     let parsed: Result<Vec<Recipient>, _> = texts.iter().map(parse).collect();
-    parsed.map_err(|error| error.to_string())
+    parsed.map_err(SettingsError::Recipient)
 }
 
 /// S3 settings from the configuration, with the secret key read from its file.
-pub fn configured_access(config: &BackupConfig) -> Result<S3Access, String> {
+pub fn configured_access(config: &BackupConfig) -> Result<S3Access, SettingsError> {
     let secret = config.s3_secret_key_file.as_deref().map(read_secret);
     Ok(S3Access {
         endpoint: config.s3_endpoint.clone(),
@@ -181,15 +182,15 @@ pub fn configured_access(config: &BackupConfig) -> Result<S3Access, String> {
     })
 }
 
-fn read_secret(path: &Path) -> Result<Secret, String> {
+fn read_secret(path: &Path) -> Result<Secret, SettingsError> {
     let text = fs::read_to_string(path).map(Zeroizing::new);
-    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = text.map_err(|cause| SettingsError::UnreadableSecret {
+        path: path.to_owned(),
+        cause,
+    })?;
     let secret = text.trim_end_matches(['\r', '\n']);
     if secret.is_empty() || secret.len() > SECRET_BYTES_MAX || secret.contains('\n') {
-        return Err(format!(
-            "{}: expected one line that contains only the secret key",
-            path.display()
-        ));
+        return Err(SettingsError::InvalidSecret(path.to_owned()));
     }
     Ok(Secret::new(secret.to_owned()))
 }

@@ -25,6 +25,7 @@ mod service;
 mod snapshot;
 mod worker;
 
+pub use error::SettingsError;
 pub use job::{configured_access, target};
 pub use replicas::Replicas;
 pub use service::{BackupService, cache_dir};

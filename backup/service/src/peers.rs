@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use mailrook_admin_api::{BackupRun, BackupStatus};
 use mailrook_control::{PeerService, call_peer};
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::{NodeId, ShardId};
+use mailrook_types::{Call, NodeId, ShardId, calls};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -75,16 +75,52 @@ pub enum BackupResponse {
     Status(Option<Box<BackupStatus>>),
 }
 
-impl BackupRequest {
-    /// Builds the request to back up a Raft group.
-    pub fn group(job: &BackupJob, run: &str, shard: ShardId) -> BackupRequest {
-        BackupRequest::Group {
-            job: Box::new(job.clone()),
-            run: run.to_owned(),
-            shard: shard.0,
-        }
+calls! {
+    BackupRequest => BackupResponse;
+
+    /// Starts the backup of a Raft group, or polls its progress.
+    pub fn back_up_group(job: &BackupJob, run: &str, shard: ShardId) -> GroupProgress {
+        BackupRequest::Group { job: Box::new(job.clone()), run: run.to_owned(), shard: shard.0 };
+        BackupResponse::Group(progress) => progress,
     }
 
+    /// Archives the log of a group.
+    pub fn archive_log(
+        job: &BackupJob,
+        shard: ShardId,
+        after: Option<u64>,
+        until: u64,
+    ) -> ArchivedLog {
+        BackupRequest::Log { job: Box::new(job.clone()), shard: shard.0, after, until };
+        BackupResponse::Log(archived) => archived,
+    }
+
+    /// Discards the state of a snapshot run.
+    pub fn end_run(run: &str) -> () {
+        BackupRequest::End { run: run.to_owned() };
+        BackupResponse::Done => (),
+    }
+
+    /// Starts a snapshot in the configured repository.
+    pub fn start_snapshot(init: bool) -> BackupRun {
+        BackupRequest::Start { init };
+        BackupResponse::Run(Some(run)) => *run,
+    }
+
+    /// Returns the state of a snapshot run; `None` if the node does not know it.
+    pub fn look_up_run(id: &str) -> Option<Box<BackupRun>> {
+        BackupRequest::Run { id: id.to_owned() };
+        BackupResponse::Run(run) => run,
+    }
+
+    /// Returns the backup status; `None` if the node has no repository configured.
+    pub fn backup_status(cached: bool) -> Option<Box<BackupStatus>> {
+        BackupRequest::Status { cached };
+        BackupResponse::Status(status) => status,
+    }
+}
+
+impl BackupRequest {
     fn timeout(&self) -> Duration {
         match self {
             BackupRequest::Log { .. } => ARCHIVE_TIMEOUT,
@@ -93,23 +129,18 @@ impl BackupRequest {
     }
 }
 
-/// Sends a request to another node.
+/// Sends a call to another node.
 ///
 /// # Errors
 /// Fails if the node is unreachable or refuses the request.
-pub async fn call(
+pub async fn send<T>(
     network: &Arc<dyn ClusterNetwork>,
     node: NodeId,
-    request: &BackupRequest,
-) -> Result<BackupResponse, ServiceError> {
-    let response = call_peer(
-        network,
-        node,
-        PeerService::Backup,
-        request,
-        request.timeout(),
-    );
-    Ok(response.await?)
+    call: Call<BackupRequest, BackupResponse, T>,
+) -> Result<T, ServiceError> {
+    let timeout = call.request.timeout();
+    let response = call_peer(network, node, PeerService::Backup, &call.request, timeout);
+    Ok(call.decoder.decode(response.await?)?)
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use std::{
 
 use parking_lot::Mutex;
 
+use crate::error::TaskError;
+
 /// A read is cancelled if it is not polled for this long, because the coordinator is presumed gone.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -30,6 +32,12 @@ pub struct ReadProgress {
 /// The read was cancelled, or is no longer polled.
 #[derive(Debug)]
 pub struct Cancelled;
+
+impl From<Cancelled> for TaskError {
+    fn from(_: Cancelled) -> TaskError {
+        TaskError::Cancelled
+    }
+}
 
 impl ReadProgress {
     /// Creates the progress of a new read.

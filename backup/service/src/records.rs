@@ -7,17 +7,15 @@ use std::collections::BTreeMap;
 
 use mailrook_backup::{Recipient, RepositorySecrets};
 use mailrook_store_api::{
-    AccountDirectory,
-    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
+    AccountDirectory, StoreError,
+    shared_state::{Codec, Setting},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use crate::error::ServiceError;
 
-/// Name of the directory setting that stores the [`RepositorySecrets`].
-const SECRETS: &str = "backup-secrets";
-/// Name of the directory setting that stores the [`BackupRecords`].
-const RECORDS: &str = "backup-records";
+const SECRETS: Setting<SecretsRecord> = Setting::new("backup-secrets", Codec::JSON);
+const RECORDS: Setting<BackupRecords> = Setting::new("backup-records", Codec::JSON);
 
 /// Secrets used to write backups, with the id of the cluster that owns them.
 #[derive(Serialize, Deserialize)]
@@ -133,21 +131,27 @@ impl SharedRecords<'_> {
         if let Some(secrets) = self.stored_secrets().await? {
             return Ok(secrets);
         }
-        // The scheduler and a status request may both get here. A second write would replace the
-        // secrets with which the repository was created.
+        // A second write would replace the secrets with which the repository was created. The
+        // conditional write prevents it; at feature levels without one, only the lock does.
         let _updating = self.updating.lock().await;
-        if self.stored_secrets().await?.is_none() {
-            let secrets = RepositorySecrets::generate().map_err(|error| error.to_string())?;
-            let cluster = self.cluster_name();
-            self.write(SECRETS, &SecretsRecord { cluster, secrets })
-                .await?;
-        }
-        let stored = self.stored_secrets().await?;
-        stored.ok_or_else(|| format!("the setting {SECRETS} was not persisted").into())
+        let generated = RepositorySecrets::generate();
+        let generated = generated.map_err(|error| ServiceError::Refused(error.to_string()))?;
+        let keep_or_create = |stored: Option<SecretsRecord>| {
+            let own = stored.filter(|stored| stored.cluster == self.cluster_name());
+            Ok::<_, StoreError>(Some(own.unwrap_or_else(|| SecretsRecord {
+                cluster: self.cluster_name(),
+                secrets: generated.clone(),
+            })))
+        };
+        SECRETS.update(self.directory, keep_or_create).await?;
+        // At those levels, another node may have overwritten them.
+        self.stored_secrets().await?.ok_or_else(|| {
+            ServiceError::Refused("the setting backup-secrets was not persisted".to_owned())
+        })
     }
 
     async fn stored_secrets(&self) -> Result<Option<RepositorySecrets>, ServiceError> {
-        let known: Option<SecretsRecord> = self.read(SECRETS).await?;
+        let known = SECRETS.get(self.directory).await?;
         let own = known.filter(|known| known.cluster == self.cluster_name());
         Ok(own.map(|known| known.secrets))
     }
@@ -157,70 +161,52 @@ impl SharedRecords<'_> {
     /// # Errors
     /// Fails if the account directory is unreachable.
     pub async fn records(&self) -> Result<BackupRecords, ServiceError> {
-        let known: Option<BackupRecords> = self.read(RECORDS).await?;
-        let known = known.filter(|known| known.cluster == self.cluster_name());
-        Ok(known.unwrap_or_else(|| BackupRecords {
-            cluster: self.cluster_name(),
-            ..BackupRecords::default()
-        }))
+        Ok(self.own_records(RECORDS.get(self.directory).await?))
     }
 
-    /// Updates the records. There is only one coordinator, and an update lost during a failover is
-    /// written again.
+    /// Updates the records. `change` runs again if another node wrote them in the meantime.
     ///
     /// # Errors
     /// Fails if the account directory is unreachable.
     pub async fn update(
         &self,
-        change: impl FnOnce(&mut BackupRecords),
+        mut change: impl FnMut(&mut BackupRecords),
     ) -> Result<(), ServiceError> {
         let _updating = self.updating.lock().await;
-        let before = self.records().await?;
-        let mut records = before.clone();
-        change(&mut records);
-        match records == before {
-            true => Ok(()),
-            false => self.write(RECORDS, &records).await,
-        }
+        let edit = |stored: Option<BackupRecords>| {
+            let before = self.own_records(stored.clone());
+            let mut records = before.clone();
+            change(&mut records);
+            Ok::<_, StoreError>(if records == before {
+                stored
+            } else {
+                Some(records)
+            })
+        };
+        RECORDS.update(self.directory, edit).await?;
+        Ok(())
+    }
+
+    /// Returns `stored` if it belongs to this cluster, and empty records otherwise.
+    fn own_records(&self, stored: Option<BackupRecords>) -> BackupRecords {
+        let own = stored.filter(|stored| stored.cluster == self.cluster_name());
+        own.unwrap_or_else(|| BackupRecords {
+            cluster: self.cluster_name(),
+            ..BackupRecords::default()
+        })
     }
 
     fn cluster_name(&self) -> String {
         format!("{:032x}", self.cluster)
     }
-
-    async fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ServiceError> {
-        let query = MetaQuery::Setting(name.to_owned());
-        match self.directory.query(query).await {
-            Ok(MetaAnswer::Setting(None)) => Ok(None),
-            Ok(MetaAnswer::Setting(Some(value))) => {
-                let read = serde_json::from_slice(&value);
-                read.map(Some)
-                    .map_err(|error| format!("the setting {name} is damaged: {error}").into())
-            }
-            Ok(other) => {
-                Err(format!("unexpected response from the account directory: {other:?}").into())
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    async fn write(&self, name: &str, value: &impl Serialize) -> Result<(), ServiceError> {
-        let value = serde_json::to_vec(value).map_err(|error| error.to_string())?;
-        let command = MetaCommand::PutSetting {
-            name: name.to_owned(),
-            value: Some(value),
-        };
-        match self.directory.command(command).await {
-            Ok(MetaReply::Refused(refusal)) => Err(refusal.to_string().into()),
-            Ok(_) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use mailrook_store_api::StoreFuture;
+    use mailrook_store_api::{
+        StoreFuture,
+        meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
+    };
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
@@ -285,6 +271,42 @@ mod tests {
         };
         let (first, second) = tokio::join!(shared.secrets(), shared.secrets());
         assert!(first.unwrap() == second.unwrap());
+    }
+
+    #[tokio::test]
+    async fn racing_coordinators_get_the_stored_secrets() {
+        let directory = SlowDirectory(MemoryCluster::new());
+        let locks: [tokio::sync::Mutex<()>; 2] = Default::default();
+        // The second cluster finds the secrets of the first, as after a restore.
+        for cluster in [1, 2] {
+            let [one, other] = locks.each_ref().map(|updating| SharedRecords {
+                updating,
+                directory: &directory,
+                cluster,
+            });
+            let (first, second) = tokio::join!(one.secrets(), other.secrets());
+            let stored = one.stored_secrets().await.unwrap().unwrap();
+            assert!(first.unwrap() == stored && second.unwrap() == stored);
+        }
+    }
+
+    #[tokio::test]
+    async fn racing_coordinators_keep_both_updates() {
+        let directory = SlowDirectory(MemoryCluster::new());
+        let locks: [tokio::sync::Mutex<()>; 2] = Default::default();
+        let [one, other] = locks.each_ref().map(|updating| SharedRecords {
+            updating,
+            directory: &directory,
+            cluster: 1,
+        });
+        let (first, second) = tokio::join!(
+            one.update(|records| records.verified_ms = Some(1)),
+            other.update(|records| records.manually_verified_ms = Some(2)),
+        );
+        first.and(second).unwrap();
+        let records = one.records().await.unwrap();
+        assert_eq!(records.verified_ms, Some(1));
+        assert_eq!(records.manually_verified_ms, Some(2));
     }
 
     #[tokio::test]

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use mailrook_admin_api::list_shards;
 use mailrook_cluster::{GroupStatus, Node, RaftRole};
 use mailrook_control::{ClusterState, fetch_cluster_state};
 use mailrook_store_client::StoreClient;
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, ShardId};
 
-use crate::error::ServiceError;
+use crate::error::{ServiceError, TaskError};
 
 /// A Raft group to back up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ impl Replicas {
     ///
     /// # Errors
     /// Fails if a group has no leader.
-    pub(crate) async fn groups(&self) -> Result<Vec<BackedUpGroup>, String> {
+    pub(crate) async fn groups(&self) -> Result<Vec<BackedUpGroup>, TaskError> {
         self.each_group().await?.into_iter().collect()
     }
 
@@ -46,7 +45,9 @@ impl Replicas {
     ///
     /// # Errors
     /// Fails if the cluster state is unavailable.
-    pub(crate) async fn each_group(&self) -> Result<Vec<Result<BackedUpGroup, String>>, String> {
+    pub(crate) async fn each_group(
+        &self,
+    ) -> Result<Vec<Result<BackedUpGroup, TaskError>>, TaskError> {
         if self.is_alone {
             let status = self.node.status();
             let own =
@@ -54,7 +55,7 @@ impl Replicas {
             return Ok(status.groups.iter().map(own).collect());
         }
         let seen = fetch_cluster_state(&self.directory, &self.node, &self.network).await;
-        Ok(of_cluster(&seen.map_err(|error| error.to_string())?))
+        Ok(of_cluster(&seen.map_err(ServiceError::from)?))
     }
 
     /// Finds the leader of a group, even if this node has no replica of it.
@@ -66,13 +67,11 @@ impl Replicas {
         let groups = seen?.groups;
         let group = groups.into_iter().find(|group| group.shard == shard);
         let leader = group.and_then(|group| group.leader);
-        leader.ok_or_else(|| {
-            ServiceError::Unavailable(format!("{} has no leader", list_shards(&[shard])))
-        })
+        Ok(leader.ok_or(TaskError::NoLeader(shard))?)
     }
 }
 
-fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, String>> {
+fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
     let groups = cluster.groups.iter().filter(|group| {
         // A group that has not been created yet holds no data.
         group.status.is_some() || group.record.as_ref().is_some_and(|record| record.epoch > 0)
@@ -103,14 +102,17 @@ fn seen(
     shard: ShardId,
     leader: Option<&GroupStatus>,
     nodes: Vec<NodeId>,
-) -> Result<BackedUpGroup, String> {
+) -> Result<BackedUpGroup, TaskError> {
     let stopped = leader.and_then(|leader| match &leader.role {
         RaftRole::Stopped { cause } => Some(cause),
         _ => None,
     });
     match (leader, stopped) {
-        (_, Some(cause)) => Err(format!("{} is stopped: {cause}", list_shards(&[shard]))),
-        (None, None) => Err(format!("{} has no leader", list_shards(&[shard]))),
+        (_, Some(cause)) => Err(TaskError::GroupStopped {
+            shard,
+            cause: cause.clone(),
+        }),
+        (None, None) => Err(TaskError::NoLeader(shard)),
         (Some(leader), None) => Ok(BackedUpGroup {
             shard,
             committed_index: leader.committed_index,

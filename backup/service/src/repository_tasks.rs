@@ -6,7 +6,7 @@ use mailrook_config::BackupConfig;
 use mailrook_types::{Timestamp, millis};
 use tracing::{info, warn};
 
-use super::{job::BackupJob, records::SnapshotRecord, worker::lower_priority};
+use super::{error::TaskError, job::BackupJob, records::SnapshotRecord, worker::lower_priority};
 
 /// Maximum number of problems listed individually.
 const PROBLEMS_MAX: usize = 5;
@@ -14,8 +14,12 @@ const PROBLEMS_MAX: usize = 5;
 /// Prunes according to the configured retention, or only reports what that would free. Blocks.
 ///
 /// # Errors
-/// Returns a description of the failure.
-pub fn prune(job: &BackupJob, config: &BackupConfig, is_dry: bool) -> Result<BackupPruned, String> {
+/// Fails if the repository cannot be read or changed.
+pub fn prune(
+    job: &BackupJob,
+    config: &BackupConfig,
+    is_dry: bool,
+) -> Result<BackupPruned, TaskError> {
     const DAY_SECONDS: u64 = 86_400;
     let number = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     let retention = Retention {
@@ -30,8 +34,7 @@ pub fn prune(job: &BackupJob, config: &BackupConfig, is_dry: bool) -> Result<Bac
     let pruned = match is_dry {
         true => writer.plan_prune(&retention, now_ms),
         false => writer.prune(&retention, now_ms),
-    };
-    let pruned = pruned.map_err(|error| error.to_string())?;
+    }?;
     if !is_dry && (pruned.snapshots > 0 || pruned.bytes > 0) {
         let (snapshots, bytes) = (pruned.snapshots, pruned.bytes);
         info!(to = job.to, snapshots, bytes, "pruned old backups");
@@ -50,10 +53,9 @@ pub fn prune(job: &BackupJob, config: &BackupConfig, is_dry: bool) -> Result<Bac
 ///
 /// # Errors
 /// Returns the problems found, or the reason why the repository could not be read.
-pub fn verify(job: &BackupJob) -> Result<(), String> {
+pub fn verify(job: &BackupJob) -> Result<(), TaskError> {
     lower_priority();
-    let verified = job.open()?.verify(VerifyDepth::Contents, &|_, _| {});
-    let verified = verified.map_err(|error| error.to_string())?;
+    let verified = job.open()?.verify(VerifyDepth::Contents, &|_, _| {})?;
     if let Some(losses) = summary(job, &verified.losses) {
         warn!(losses, "older backups are incomplete");
     }
@@ -64,7 +66,7 @@ pub fn verify(job: &BackupJob) -> Result<(), String> {
             format!("the damage cannot be recorded for repair: {cause}"),
         );
     }
-    summary(job, &problems).map_or(Ok(()), Err)
+    summary(job, &problems).map_or(Ok(()), |found| Err(TaskError::Damaged(found)))
 }
 
 /// Result of a periodic health check of the backup repository.
@@ -79,17 +81,17 @@ pub struct RepositoryCheck {
 ///
 /// # Errors
 /// Fails if the repository cannot be read.
-pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<RepositoryCheck, String> {
+pub fn check(job: &BackupJob, last: &SnapshotRecord) -> Result<RepositoryCheck, TaskError> {
     let writer = job.open()?;
-    let mut health = writer.health().map_err(|error| error.to_string())?;
+    let mut health = writer.health()?;
     if !health.snapshots.iter().any(|id| id.to_string() == last.id) {
         let lost = format!("the last backup, {}, is missing or damaged", last.id);
         health.problems.insert(0, lost);
     }
-    let verified_ms = writer.last_verification(Timestamp::now().0);
+    let verified_ms = writer.last_verification(Timestamp::now().0)?;
     Ok(RepositoryCheck {
         damage: summary(job, &health.problems),
-        verified_ms: verified_ms.map_err(|error| error.to_string())?,
+        verified_ms,
     })
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mailrook_config::BackupConfig;
+use mailrook_pacing::Backoff;
 
 /// Initial backoff after a failed snapshot. Doubles with each failure, up to the snapshot interval.
 const RETRY_MIN: Duration = Duration::from_secs(60);
@@ -21,8 +22,7 @@ pub fn is_due(config: &BackupConfig, last_ms: Option<i64>, now_ms: i64) -> bool 
 
 /// Backoff before the next attempt, after `failures` consecutive failures.
 pub fn retry_pause(config: &BackupConfig, failures: u32) -> Duration {
-    let doubled = RETRY_MIN.saturating_mul(1 << failures.saturating_sub(1).min(16));
-    doubled.min(config.every.0)
+    Backoff::new(RETRY_MIN, config.every.0).delay(failures.saturating_sub(1))
 }
 
 fn ms(time: Duration) -> i64 {

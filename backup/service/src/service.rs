@@ -21,21 +21,22 @@ use mailrook_cluster::RaftRole;
 use mailrook_config::{BackupConfig, Config};
 use mailrook_control::{PeerCallError, PeerService, PeerServices};
 use mailrook_net::ShutdownSignal;
+use mailrook_supervisor::catch_panic;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::{Mutex, RwLock};
 use tracing::{info, warn};
 
 use self::maintenance::MaintenanceState;
 use crate::{
-    access::{BackupWorkers, unexpected},
+    access::BackupWorkers,
     archive::ArchiveState,
-    error::ServiceError,
+    error::{ServiceError, SettingsError, TaskError},
     job::BackupJob,
-    peers::{BackupRequest, BackupResponse, call},
+    peers::{self, BackupRequest, BackupResponse},
     records::{BackupRecords, RepositoryRecord, SharedRecords, SnapshotRecord},
     replicas::Replicas,
     repository_tasks, schedule,
-    snapshot::{RunState, SnapshotMaker},
+    snapshot::{RunState, SNAPSHOT_JOB, SnapshotMaker},
     worker::BackupWorker,
 };
 
@@ -165,15 +166,16 @@ impl BackupService {
             return;
         }
         let flush = async {
-            self.archive_logs(&self.prepare(&config).await?).await;
-            let problem =
-                (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone());
-            problem.map_or(Ok(()), Err)
+            match self.prepare(&config).await {
+                Ok(job) => self.archive_logs(&job).await,
+                Err(error) => return Some(error.to_string()),
+            }
+            (self.archive.lock().as_ref()).and_then(|archive| archive.problem.clone())
         };
-        let flushed: Result<(), String> = tokio::time::timeout(FLUSH_TIMEOUT, flush)
+        let problem = tokio::time::timeout(FLUSH_TIMEOUT, flush)
             .await
-            .unwrap_or_else(|_| Err(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
-        if let Err(cause) = flushed {
+            .unwrap_or_else(|_| Some(format!("timeout after {}s", FLUSH_TIMEOUT.as_secs())));
+        if let Some(cause) = problem {
             warn!(
                 cause,
                 "the latest changes are not in the backup; they will be archived after the next start"
@@ -196,7 +198,7 @@ impl BackupService {
                 match self.shared().records().await {
                     Ok(records) => *self.records.lock() = records,
                     Err(cause) if is_coordinator => {
-                        self.note_problem(cause.to_string());
+                        self.note_problem(&cause);
                         continue;
                     }
                     Err(_) => continue,
@@ -215,7 +217,7 @@ impl BackupService {
             let job = match self.prepare(&config).await {
                 Ok(job) => job,
                 Err(cause) => {
-                    self.note_problem(cause);
+                    self.note_problem(&cause);
                     continue;
                 }
             };
@@ -237,10 +239,10 @@ impl BackupService {
     }
 
     /// Builds the job for the configured repository, and ensures that the repository exists.
-    async fn prepare(&self, config: &BackupConfig) -> Result<BackupJob, String> {
+    async fn prepare(&self, config: &BackupConfig) -> Result<BackupJob, ServiceError> {
         let secrets = self.shared().secrets().await?;
         let job = BackupJob::configured(config, &secrets)?;
-        let job = job.ok_or("backup.to is not set")?;
+        let job = job.ok_or(SettingsError::NoRepository)?;
         if !self.records.lock().repositories.contains_key(&job.to) {
             self.make_repository(&job, false).await?;
         }
@@ -263,20 +265,21 @@ impl BackupService {
                 true => made.open()?,
                 false => made.create()?,
             };
-            Ok::<_, String>(writer.repository().to_string())
+            Ok::<_, TaskError>(writer.repository().to_string())
         });
-        let repository = repository.await.map_err(|error| error.to_string())??;
+        let repository = repository.await.map_err(TaskError::from)??;
         let record = RepositoryRecord {
             repository,
             recipients: job.recipients.clone(),
         };
         let update = |records: &mut BackupRecords| {
-            records.repositories.insert(job.to.clone(), record);
+            records.repositories.insert(job.to.clone(), record.clone());
         };
         self.shared().update(update).await
     }
 
-    fn note_problem(&self, cause: String) {
+    fn note_problem(&self, error: &ServiceError) {
+        let cause = error.to_string();
         let mut archive = self.archive.lock();
         let archive = archive.get_or_insert_default();
         if archive.problem.as_ref() != Some(&cause) {
@@ -340,12 +343,24 @@ impl BackupService {
         drop(runs);
         if let Some(service) = self.own.upgrade() {
             let run = Arc::clone(&run);
-            tokio::spawn(async move { service.make_snapshot(&job, &run, is_configured).await });
+            tokio::spawn(async move {
+                let made = catch_panic(
+                    SNAPSHOT_JOB,
+                    service.make_snapshot(&job, &run, is_configured),
+                );
+                let made = made.await.unwrap_or(Err(TaskError::Panicked));
+                service.end_snapshot(&job, &run, is_configured, made);
+            });
         }
         run
     }
 
-    async fn make_snapshot(&self, job: &BackupJob, run: &RunState, is_configured: bool) {
+    async fn make_snapshot(
+        &self,
+        job: &BackupJob,
+        run: &RunState,
+        is_configured: bool,
+    ) -> Result<SnapshotRecord, TaskError> {
         info!(to = job.to, "backup started");
         let maker = SnapshotMaker {
             workers: &self.workers,
@@ -362,7 +377,19 @@ impl BackupService {
             // Prune after a failure too, because the disk may be full. A prune failure is stored in
             // the shared records.
             let _ = self.prune(None, false).await;
-        } else {
+        }
+        made
+    }
+
+    /// Publishes the outcome of a snapshot run.
+    fn end_snapshot(
+        &self,
+        job: &BackupJob,
+        run: &RunState,
+        is_configured: bool,
+        made: Result<SnapshotRecord, TaskError>,
+    ) {
+        if !is_configured {
             self.workers.own.release_logs(&job.to);
         }
         let mut failure = self.failure.lock();
@@ -380,7 +407,8 @@ impl BackupService {
                 }
                 run.end(BackupOutcome::Done(snapshot_info(&made)));
             }
-            Err(cause) => {
+            Err(error) => {
+                let cause = error.to_string();
                 warn!(
                     to = job.to,
                     cause, "backup failed; the next attempt reuses the data already stored"
@@ -397,13 +425,12 @@ impl BackupService {
         }
     }
 
-    async fn record_snapshot(&self, made: SnapshotRecord) -> Result<SnapshotRecord, String> {
+    async fn record_snapshot(&self, made: SnapshotRecord) -> Result<SnapshotRecord, TaskError> {
         if let Some(archive) = &mut *self.archive.lock() {
             archive.gaps.clear();
         }
-        let last = made.clone();
         self.shared()
-            .update(|records| records.set_last(last))
+            .update(|records| records.set_last(made.clone()))
             .await?;
         self.records.lock().set_last(made.clone());
         self.maintenance.lock().note_snapshot_made();
@@ -438,10 +465,11 @@ impl BackupService {
         if job.recipients.is_empty() {
             let records = shared.records().await?;
             let known = records.repositories.get(&job.to);
-            job.recipients = known.map(|known| known.recipients.clone()).ok_or(
-                "no encryption key for the backup: create one with `mailrook backup key \
-                 backup.key`, and pass --recipient backup.key",
-            )?;
+            job.recipients = known.map(|known| known.recipients.clone()).ok_or_else(|| {
+                let text = "no encryption key for the backup: create one with `mailrook backup key \
+                            backup.key`, and pass --recipient backup.key";
+                ServiceError::Refused(text.to_owned())
+            })?;
         }
         Ok(job)
     }
@@ -459,20 +487,19 @@ impl BackupService {
                 // This node's retention settings would be the defaults, or those for another
                 // repository.
                 if records.last.is_some_and(|last| last.to == destination.to) {
-                    return Err(format!(
+                    return Err(ServiceError::Refused(format!(
                         "{} is configured in [backup] on other nodes, together with its \
                          retention: run this command on one of those nodes",
                         destination.to
-                    )
-                    .into());
+                    )));
                 }
                 let known = records.repositories.remove(&destination.to).ok_or_else(|| {
-                    format!(
+                    ServiceError::Refused(format!(
                         "this cluster keeps no backups in {}: specify the repository exactly as \
                          when the backups were created",
                         destination.to
-                    )
-                })?;
+))
+})?;
                 let mut job = self.job_for(destination, &config).await?;
                 // Keep the known recipients: other keys would gain access to the repository's
                 // contents.
@@ -481,17 +508,16 @@ impl BackupService {
             }
             _ => {
                 let secrets = self.shared().secrets().await?;
-                BackupJob::configured(&config, &secrets)?.ok_or(
-                    "backup.to is not set: specify a repository, for example --from /mnt/backup",
-                )?
+                BackupJob::configured(&config, &secrets)?.ok_or_else(|| no_repository("--from"))?
             }
         };
         let is_recorded = !is_dry && config.to.as_ref() == Some(&job.to);
         let pruned =
             tokio::task::spawn_blocking(move || repository_tasks::prune(&job, &config, is_dry));
-        let pruned = pruned.await.map_err(|error| error.to_string()).flatten();
+        let pruned = pruned.await.map_err(TaskError::from).flatten();
         if is_recorded {
-            self.record_prune(pruned.as_ref().err().cloned()).await;
+            self.record_prune(pruned.as_ref().err().map(ToString::to_string))
+                .await;
         }
         Ok(pruned?)
     }
@@ -504,9 +530,8 @@ impl BackupService {
     ) -> Result<BackupRun, ServiceError> {
         if self.leads_meta_group() {
             let secrets = self.shared().secrets().await?;
-            let job = BackupJob::configured(config, &secrets)?.ok_or(
-                "backup.to is not set: specify a repository, for example --to /mnt/backup",
-            )?;
+            let job =
+                BackupJob::configured(config, &secrets)?.ok_or_else(|| no_repository("--to"))?;
             if let Err(cause) = self.make_repository(&job, init).await {
                 let mut failure = self.failure.lock();
                 *failure = Some(SnapshotFailure {
@@ -519,16 +544,7 @@ impl BackupService {
             return Ok(self.begin(job, true).to_info());
         }
         let leader = self.meta_leader().await?;
-        match call(
-            &self.workers.network,
-            leader,
-            &BackupRequest::Start { init },
-        )
-        .await?
-        {
-            BackupResponse::Run(Some(run)) => Ok(*run),
-            other => Err(unexpected(&other).into()),
-        }
+        peers::send(&self.workers.network, leader, peers::start_snapshot(init)).await
     }
 
     async fn meta_leader(&self) -> Result<NodeId, ServiceError> {
@@ -553,17 +569,15 @@ impl BackupService {
         if node == self.workers.own_id {
             return self.own_run(id).ok_or_else(unknown);
         }
-        let request = BackupRequest::Run { id: id.to_owned() };
         // An unreachable node may be back shortly.
-        let response = call(&self.workers.network, node, &request).await;
+        let response = peers::send(&self.workers.network, node, peers::look_up_run(id)).await;
         match response.map_err(|error| AdminError::Unavailable(error.to_string()))? {
-            BackupResponse::Run(Some(run)) => Ok(*run),
-            BackupResponse::Run(None) => Err(AdminError::Refused(
+            Some(run) => Ok(*run),
+            None => Err(AdminError::Refused(
                 "the node that ran the backup was restarted. Run the command again: data already \
                  stored is reused"
                     .to_owned(),
             )),
-            other => Err(AdminError::Internal(unexpected(&other))),
         }
     }
 
@@ -580,7 +594,8 @@ impl BackupService {
         services.register(PeerService::Backup, move |request| {
             let service = own.upgrade();
             async move {
-                let stopping = || PeerCallError::Unreachable("this node is stopping".to_owned());
+                let stopping =
+                    || PeerCallError::Unreachable(mailrook_transport::NODE_STOPPING.to_owned());
                 let service = service.ok_or_else(stopping)?;
                 service
                     .handle_request(request)
@@ -634,6 +649,13 @@ impl BackupService {
 /// Directory of the pack index cache.
 pub fn cache_dir(config: &Config) -> PathBuf {
     config.data_dir.join("backup-cache")
+}
+
+/// Refusal of a request that names no repository with `flag`, while none is configured.
+fn no_repository(flag: &str) -> ServiceError {
+    ServiceError::Refused(format!(
+        "backup.to is not set: specify a repository, for example {flag} /mnt/backup"
+    ))
 }
 
 fn snapshot_info(made: &SnapshotRecord) -> BackupSnapshot {

@@ -18,17 +18,22 @@ use futures::{
 };
 use mailrook_admin_api::{BackupOutcome, BackupRun};
 use mailrook_backup::{GroupManifest, GroupSummary, SnapshotFacts};
+use mailrook_supervisor::catch_panic;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use parking_lot::Mutex;
 use tracing::warn;
 
 use super::{
     access::BackupWorkers,
+    error::TaskError,
     job::BackupJob,
     records::SnapshotRecord,
     replicas::{BackedUpGroup, Replicas},
     worker::GroupProgress,
 };
+
+/// Name under which a panic of a snapshot run is reported.
+pub const SNAPSHOT_JOB: &str = "backup-snapshot";
 
 /// Minimum interval between polls of a node. The interval is a twentieth of the elapsed time,
 /// because most groups of a small server are read almost instantly. The local node needs no network
@@ -153,8 +158,8 @@ impl SnapshotMaker<'_> {
     /// Creates the snapshot.
     ///
     /// # Errors
-    /// Returns a description of the failure. The next snapshot reuses the data written so far.
-    pub async fn make(&self) -> Result<SnapshotRecord, String> {
+    /// Fails if a group cannot be read or stored. The next snapshot reuses the data written so far.
+    pub async fn make(&self) -> Result<SnapshotRecord, TaskError> {
         let groups = self.replicas.groups().await?;
         self.run.groups.store(
             u32::try_from(groups.len()).unwrap_or(u32::MAX),
@@ -164,12 +169,16 @@ impl SnapshotMaker<'_> {
             .iter()
             .flat_map(|group| group.nodes.clone())
             .collect();
-        let made = self.read_and_commit(groups).await;
+        // The nodes retain their logs until the run is ended, so end it after a panic too.
+        let made = catch_panic(SNAPSHOT_JOB, self.read_and_commit(groups)).await;
         self.workers.end_run(nodes.into_iter(), &self.run.id).await;
-        made
+        made.unwrap_or(Err(TaskError::Panicked))
     }
 
-    async fn read_and_commit(&self, groups: Vec<BackedUpGroup>) -> Result<SnapshotRecord, String> {
+    async fn read_and_commit(
+        &self,
+        groups: Vec<BackedUpGroup>,
+    ) -> Result<SnapshotRecord, TaskError> {
         let read = tokio::select! {
             read = self.read_all(groups) => read?,
             never = self.follow_logs(), if !self.has_archive => match never {},
@@ -203,12 +212,10 @@ impl SnapshotMaker<'_> {
                 program: env!("CARGO_PKG_VERSION").to_owned(),
                 private: Vec::new(),
             };
-            let id = writer
-                .commit(manifests, facts)
-                .map_err(|error| error.to_string())?;
-            Ok::<_, String>((id, writer.repository()))
+            let id = writer.commit(manifests, facts)?;
+            Ok::<_, TaskError>((id, writer.repository()))
         });
-        let (id, repository) = committed.await.map_err(|error| error.to_string())??;
+        let (id, repository) = committed.await??;
         Ok(SnapshotRecord {
             id: id.to_string(),
             to: self.job.to.clone(),
@@ -242,7 +249,7 @@ impl SnapshotMaker<'_> {
     async fn read_all(
         &self,
         mut groups: Vec<BackedUpGroup>,
-    ) -> Result<BTreeMap<ShardId, GroupManifest>, String> {
+    ) -> Result<BTreeMap<ShardId, GroupManifest>, TaskError> {
         let mut read = BTreeMap::new();
         let mut failed: BTreeSet<(ShardId, NodeId)> = BTreeSet::new();
         for round in 1..=ROUNDS_MAX {
@@ -261,7 +268,11 @@ impl SnapshotMaker<'_> {
                 match result {
                     Ok(group) => drop(read.insert(shard, group)),
                     Err(cause) => {
-                        warn!(%shard, cause, "a shard could not be backed up; trying again");
+                        warn!(
+                            %shard,
+                            cause = cause.to_string(),
+                            "a shard could not be backed up; trying again"
+                        );
                         failed.insert((shard, node));
                         causes.push(cause);
                     }
@@ -277,11 +288,13 @@ impl SnapshotMaker<'_> {
             groups = self.replicas.groups().await?;
             groups.retain(|group| !read.contains_key(&group.shard));
         }
-        Err("no Raft group could be backed up".to_owned())
+        Err(TaskError::Internal(
+            "no Raft group could be backed up".to_owned(),
+        ))
     }
 
     /// Reads a group on `node`, and waits for the result.
-    async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<GroupManifest, String> {
+    async fn read_on(&self, node: NodeId, shard: ShardId) -> Result<GroupManifest, TaskError> {
         let (mut unanswered, begun) = (0, Instant::now());
         loop {
             let response = self
@@ -303,18 +316,18 @@ impl SnapshotMaker<'_> {
                     note(bytes, true);
                     let manifest = STANDARD
                         .decode(manifest)
-                        .map_err(|error| error.to_string())?;
-                    let manifest =
-                        GroupManifest::decode(&manifest).map_err(|error| error.to_string())?;
+                        .map_err(|error| TaskError::Internal(error.to_string()))?;
+                    let manifest = GroupManifest::decode(&manifest)
+                        .map_err(|error| TaskError::Internal(error.to_string()))?;
                     self.run
                         .note_position(shard, manifest.summary().position.index);
                     return Ok(manifest);
                 }
-                Ok(GroupProgress::Failed { cause }) => return Err(cause),
+                Ok(GroupProgress::Failed { cause }) => return Err(TaskError::Worker(cause)),
                 Err(cause) => {
                     unanswered += 1;
                     if unanswered >= UNANSWERED_MAX {
-                        return Err(cause);
+                        return Err(cause.into());
                     }
                 }
             }
@@ -327,8 +340,8 @@ impl SnapshotMaker<'_> {
     }
 
     /// Archives a group's log up to its commit index, and returns the last archived index.
-    async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, String> {
-        let mut cause = format!("no node has a running replica of shard {}", group.shard);
+    async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, TaskError> {
+        let mut cause = TaskError::NoReplica(group.shard);
         for node in own_first(&group.nodes, self.job.only_seen_by(self.workers.own_id)) {
             let archive = |after, until| {
                 self.workers
@@ -344,14 +357,7 @@ impl SnapshotMaker<'_> {
             };
             match archived.await {
                 Ok(archived) if archived.gap.is_none() => return Ok(archived.index),
-                Ok(_) => {
-                    cause = format!(
-                        "the Raft log of shard {} was purged before it was archived: the backup \
-                         cannot keep up with incoming changes. Raise store.log_max or \
-                         backup.rate_max",
-                        group.shard
-                    );
-                }
+                Ok(_) => cause = TaskError::LogPurged(group.shard),
                 Err(error) => cause = error,
             }
         }
@@ -372,7 +378,7 @@ fn assign(
     groups: &[BackedUpGroup],
     failed: &BTreeSet<(ShardId, NodeId)>,
     own: Option<NodeId>,
-) -> Result<BTreeMap<NodeId, Vec<ShardId>>, String> {
+) -> Result<BTreeMap<NodeId, Vec<ShardId>>, TaskError> {
     let mut assigned: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
     for group in groups {
         let nodes = own_first(&group.nodes, own);
@@ -394,9 +400,8 @@ fn assign(
             .min_by_key(|node| load(node))
             .map(|node| **node),
         };
-        let missing = || format!("no node has a running replica of shard {}", group.shard);
         assigned
-            .entry(chosen.ok_or_else(missing)?)
+            .entry(chosen.ok_or(TaskError::NoReplica(group.shard))?)
             .or_default()
             .push(group.shard);
     }

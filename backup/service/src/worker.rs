@@ -12,12 +12,16 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
+use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::{group_reader::back_up_group, job::BackupJob, pacer::Pacer, progress::ReadProgress};
+use super::{
+    error::TaskError, group_reader::back_up_group, job::BackupJob, pacer::Pacer,
+    progress::ReadProgress,
+};
 
 /// Nice value of the threads that read, encrypt and upload. Under CPU contention, each gets a tenth
 /// of a session thread's share. At a lower priority, even a small backup takes minutes on a busy
@@ -68,7 +72,7 @@ struct GroupTask {
     progress: Arc<ReadProgress>,
     /// Raft log index at which the group's state is being read.
     position: OnceLock<u64>,
-    result: OnceLock<Result<GroupManifest, String>>,
+    result: OnceLock<Result<GroupManifest, TaskError>>,
 }
 
 impl GroupTask {
@@ -84,7 +88,7 @@ impl GroupTask {
                 manifest: STANDARD.encode(manifest.encode()),
             },
             Some(Err(cause)) => GroupProgress::Failed {
-                cause: cause.clone(),
+                cause: cause.to_string(),
             },
         }
     }
@@ -155,12 +159,17 @@ impl BackupWorker {
         let spawned = std::thread::Builder::new()
             .name("backup".to_owned())
             .spawn(move || {
-                let result = worker.read_group(&job, &run, shard, &reading);
-                if let Err(cause) = &result {
-                    warn!(%shard, cause, "the backup of a shard failed on this node");
-                }
-                // Cannot fail: the result is only set here.
-                let _ = reading.result.set(result);
+                let read = || {
+                    let result = worker.read_group(&job, &run, shard, &reading);
+                    if let Err(cause) = &result {
+                        let cause = cause.to_string();
+                        warn!(%shard, cause, "the backup of a shard failed on this node");
+                    }
+                    reading.result.get_or_init(|| result);
+                };
+                // No restart after a panic: the coordinator retries, on another node if possible.
+                supervise_blocking("backup-read", read, |_| false);
+                reading.result.get_or_init(|| Err(TaskError::Panicked));
             });
         if let Err(error) = spawned {
             return GroupProgress::Failed {
@@ -180,7 +189,7 @@ impl BackupWorker {
         run: &str,
         shard: ShardId,
         task: &GroupTask,
-    ) -> Result<GroupManifest, String> {
+    ) -> Result<GroupManifest, TaskError> {
         lower_priority();
         let open = self.open_run(job, run)?;
         let (writer, pacer) = (&open.writer, &open.pacer);
@@ -224,27 +233,27 @@ impl BackupWorker {
     /// at the next entry if the first ones are purged. Blocks.
     ///
     /// # Errors
-    /// Returns a description of the failure.
+    /// Fails if the replica is unreadable or lagging, or the repository cannot be written.
     pub fn archive_log(
         &self,
         job: &BackupJob,
         shard: ShardId,
         after: Option<u64>,
         until: u64,
-    ) -> Result<ArchivedLog, String> {
+    ) -> Result<ArchivedLog, TaskError> {
         let writer = self.archive(job)?;
-        let text = |error: &dyn std::fmt::Display| error.to_string();
         let mut archived = match after {
             Some(index) => ArchivedLog { index, gap: None },
             None => self.archive_end(&writer, shard, until)?,
         };
         let (first, begun) = (archived.index, Instant::now());
         loop {
-            let read = self.node.export_log(shard, archived.index, LOG_PART_BYTES);
-            match read.map_err(|error| text(&error))? {
+            match self
+                .node
+                .export_log(shard, archived.index, LOG_PART_BYTES)?
+            {
                 CommittedEntries::Purged { last_index } => {
-                    let stored = writer.archived_after(shard.0, archived.index);
-                    let stored = stored.map_err(|error| text(&error))?;
+                    let stored = writer.archived_after(shard.0, archived.index)?;
                     if stored > archived.index {
                         archived.index = stored;
                         continue;
@@ -258,9 +267,7 @@ impl BackupWorker {
                         let last_index = last.index;
                         let entries: Vec<ArchivedEntry> =
                             entries.into_iter().map(archived_entry).collect();
-                        writer
-                            .archive(shard.0, &entries)
-                            .map_err(|error| text(&error))?;
+                        writer.archive(shard.0, &entries)?;
                         archived.index = last_index;
                         // Under load there are always more entries; leave them to the next round.
                         if last_index >= until {
@@ -271,7 +278,7 @@ impl BackupWorker {
                     None if begun.elapsed() < APPLIED_WITHIN => {
                         std::thread::sleep(Duration::from_millis(50));
                     }
-                    None => return Err("the local replica is lagging".to_owned()),
+                    None => return Err(TaskError::ReplicaLagging),
                 },
             }
         }
@@ -302,25 +309,25 @@ impl BackupWorker {
     /// Blocks.
     ///
     /// # Errors
-    /// Returns a description of the failure.
+    /// Fails if the repository cannot be written.
     pub fn record_all_archived(
         &self,
         job: &BackupJob,
         until: Timestamp,
         last_entries: &BTreeMap<ShardId, u64>,
-    ) -> Result<(), String> {
+    ) -> Result<(), TaskError> {
         let last_entries = last_entries.iter().map(|(shard, index)| (shard.0, *index));
         let recorded = self
             .archive(job)?
             .record_all_archived(until.0, last_entries.collect());
-        recorded.map_err(|error| error.to_string())
+        Ok(recorded?)
     }
 
     /// Id of the repository that is currently at the job's location. Blocks.
     ///
     /// # Errors
     /// Fails if the location is unreachable or has no repository.
-    pub fn repository(&self, job: &BackupJob) -> Result<RepositoryId, String> {
+    pub fn repository(&self, job: &BackupJob) -> Result<RepositoryId, TaskError> {
         Ok(self.archive(job)?.repository())
     }
 
@@ -328,9 +335,12 @@ impl BackupWorker {
     ///
     /// # Errors
     /// Fails if the location is unreachable or has no repository.
-    pub fn damage_since(&self, job: &BackupJob, snapshot_ms: i64) -> Result<Vec<String>, String> {
-        let damage = self.archive(job)?.damage_since(snapshot_ms);
-        damage.map_err(|error| error.to_string())
+    pub fn damage_since(
+        &self,
+        job: &BackupJob,
+        snapshot_ms: i64,
+    ) -> Result<Vec<String>, TaskError> {
+        Ok(self.archive(job)?.damage_since(snapshot_ms)?)
     }
 
     /// Returns the log index after which archiving resumes for a group.
@@ -339,9 +349,8 @@ impl BackupWorker {
         writer: &BackupWriter,
         shard: ShardId,
         until: u64,
-    ) -> Result<ArchivedLog, String> {
-        let last = writer.resume_position(shard.0);
-        let Some(last) = last.map_err(|error| error.to_string())? else {
+    ) -> Result<ArchivedLog, TaskError> {
+        let Some(last) = writer.resume_position(shard.0)? else {
             let index = match self.log_begin(shard)? {
                 // A new group is in no snapshot, so its entire log is needed.
                 0 => 0,
@@ -373,11 +382,10 @@ impl BackupWorker {
     }
 
     /// Returns the index just before the first entry in this node's Raft log of a group.
-    fn log_begin(&self, shard: ShardId) -> Result<u64, String> {
-        match self.node.export_log(shard, 0, 1) {
-            Ok(CommittedEntries::Read(_)) => Ok(0),
-            Ok(CommittedEntries::Purged { last_index }) => Ok(last_index),
-            Err(error) => Err(error.to_string()),
+    fn log_begin(&self, shard: ShardId) -> Result<u64, TaskError> {
+        match self.node.export_log(shard, 0, 1)? {
+            CommittedEntries::Read(_) => Ok(0),
+            CommittedEntries::Purged { last_index } => Ok(last_index),
         }
     }
 
@@ -418,7 +426,7 @@ impl BackupWorker {
             .keep_log_after(shard, all.map(|(_, index)| *index).min());
     }
 
-    fn open_run(&self, job: &BackupJob, run: &str) -> Result<Arc<OpenRun>, String> {
+    fn open_run(&self, job: &BackupJob, run: &str) -> Result<Arc<OpenRun>, TaskError> {
         let mut open = self.run.lock();
         match &*open {
             Some(last) if last.id == run => Ok(Arc::clone(last)),
@@ -438,11 +446,11 @@ impl BackupWorker {
 
     /// Returns the writer for archiving. It is reused only while the same repository is at the
     /// location, because files signed for another repository would be unreadable.
-    fn archive(&self, job: &BackupJob) -> Result<Arc<BackupWriter>, String> {
+    fn archive(&self, job: &BackupJob) -> Result<Arc<BackupWriter>, TaskError> {
         let open = self.archive.lock().clone();
         if let Some((of, writer)) = open
             && of == *job
-            && writer.is_current().map_err(|error| error.to_string())?
+            && writer.is_current()?
         {
             return Ok(writer);
         }

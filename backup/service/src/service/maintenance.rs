@@ -8,12 +8,15 @@ use std::{
 };
 
 use mailrook_config::BackupConfig;
+use mailrook_supervisor::catch_panic;
 use mailrook_types::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::{ARCHIVE_EVERY, BackupService};
 use crate::{
+    error::TaskError,
     job::BackupJob,
     records::{BackupRecords, SnapshotRecord},
     repository_tasks,
@@ -37,6 +40,9 @@ const PRUNE_RETRY: Duration = Duration::from_secs(10 * 60);
 
 /// Retry delay after a failed verification, unless a snapshot is taken first.
 const VERIFY_RETRY: Duration = Duration::from_secs(24 * 3_600);
+
+/// Retry delay after a task has panicked.
+const PANIC_RETRY: Duration = Duration::from_secs(10 * 60);
 
 /// State of background maintenance on the coordinator.
 #[derive(Debug, Default)]
@@ -132,7 +138,17 @@ impl BackupService {
         };
         let mut state = self.maintenance.lock();
         if state.check.try_begin() {
-            tokio::spawn(Arc::clone(&service).check(job.clone(), last));
+            let (service, job) = (Arc::clone(&service), job.clone());
+            tokio::spawn(async move {
+                let work = service.check(job, last);
+                run_task(
+                    "backup-check",
+                    &service.maintenance,
+                    |state| &mut state.check,
+                    work,
+                )
+                .await;
+            });
         }
         let every = config.verify_every.0;
         // A time far in the future comes from a wrong clock.
@@ -140,12 +156,22 @@ impl BackupService {
         if every.is_zero() {
             state.verify.problem = None;
         } else if records.verified_ms.is_none_or(is_old) && state.verify.try_begin() {
-            tokio::spawn(Arc::clone(&service).verify(job.clone()));
+            let (service, job) = (Arc::clone(&service), job.clone());
+            tokio::spawn(async move {
+                let work = service.verify(job);
+                run_task(
+                    "backup-verify",
+                    &service.maintenance,
+                    |state| &mut state.verify,
+                    work,
+                )
+                .await;
+            });
         }
         if records.prune_failure.is_some() && state.prune.try_begin() {
             tokio::spawn(async move {
                 // The result is stored in the shared records.
-                let _ = service.prune(None, false).await;
+                let _ = catch_panic("backup-prune", service.prune(None, false)).await;
                 service.maintenance.lock().prune.end(None, PRUNE_RETRY);
             });
         }
@@ -185,14 +211,14 @@ impl BackupService {
         }
     }
 
-    async fn check(self: Arc<Self>, job: BackupJob, last: SnapshotRecord) {
+    async fn check(&self, job: BackupJob, last: SnapshotRecord) {
         let (begun, id) = (Instant::now(), last.id.clone());
         let least = match job.to.starts_with("s3://") {
             true => BUCKET_CHECK_EVERY,
             false => ARCHIVE_EVERY,
         };
         let checked = tokio::task::spawn_blocking(move || repository_tasks::check(&job, &last));
-        let checked = checked.await.map_err(|error| error.to_string()).flatten();
+        let checked = checked.await.map_err(TaskError::from).flatten();
         if let Some(time_ms) = checked.as_ref().ok().and_then(|check| check.verified_ms) {
             self.record_manual_verification(&id, time_ms).await;
         }
@@ -220,11 +246,11 @@ impl BackupService {
                 let pause = (took * CHECK_PAUSE_FACTOR).clamp(least, CHECK_PAUSE_MAX);
                 state.check.end(damage, pause);
             }
-            Err(cause) => state.check.end(Some(cause), ARCHIVE_EVERY),
+            Err(cause) => state.check.end(Some(cause.to_string()), ARCHIVE_EVERY),
         }
     }
 
-    async fn verify(self: Arc<Self>, job: BackupJob) {
+    async fn verify(&self, job: BackupJob) {
         let last_id = || {
             self.records
                 .lock()
@@ -239,23 +265,22 @@ impl BackupService {
         // A closed channel means that the server has stopped.
         let spawned = thread.spawn(move || drop(ended.send(repository_tasks::verify(&job))));
         let mut verified = match spawned {
-            Ok(_) => end
-                .await
-                .unwrap_or_else(|_| Err("the task ended without a result".to_owned())),
-            Err(error) => Err(error.to_string()),
+            Ok(_) => end.await.unwrap_or(Err(TaskError::Panicked)),
+            Err(error) => Err(TaskError::Internal(error.to_string())),
         };
         if verified.is_ok() {
             info!("all backups were verified");
             let now = Some(Timestamp::now().0);
             let update = |records: &mut BackupRecords| records.verified_ms = now;
-            verified = self.shared().update(update).await.map_err(String::from);
+            verified = self.shared().update(update).await.map_err(TaskError::from);
         }
         let has_new_snapshot = last_id() != before;
         let mut state = self.maintenance.lock();
         match verified {
             // The pause lets the schedule read the records again.
             Ok(()) => state.verify.end(None, ARCHIVE_EVERY),
-            Err(problems) => {
+            Err(error) => {
+                let problems = error.to_string();
                 warn!(problems, "the backups are damaged or could not be read");
                 let pause = if has_new_snapshot {
                     ARCHIVE_EVERY
@@ -270,9 +295,38 @@ impl BackupService {
     }
 }
 
+/// Runs `work`, which ends its `task` itself unless it panics.
+async fn run_task(
+    name: &'static str,
+    state: &Mutex<MaintenanceState>,
+    task: fn(&mut MaintenanceState) -> &mut Task,
+    work: impl Future<Output = ()> + Send,
+) {
+    if catch_panic(name, work).await.is_none() {
+        let problem = format!("{name}: {}", TaskError::Panicked);
+        task(&mut state.lock()).end(Some(problem), PANIC_RETRY);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn panicked_task_is_reported_and_can_run_again() {
+        let state = Mutex::new(MaintenanceState::default());
+        assert!(state.lock().check.try_begin());
+        let work = async { panic!("bug") };
+        run_task("backup-check", &state, |state| &mut state.check, work).await;
+        let mut state = state.into_inner();
+        assert_eq!(
+            state.problems(),
+            ["backup-check: the task ended without a result"]
+        );
+        assert!(!state.check.try_begin());
+        state.note_snapshot_made();
+        assert!(state.check.try_begin());
+    }
 
     #[test]
     fn a_repair_is_verified_at_once_and_not_repeated_at_once() {

@@ -48,7 +48,7 @@ impl BackupService {
             Ok(job) => job,
             Err(cause) => {
                 if is_current() {
-                    self.note_problem(cause);
+                    self.note_problem(&cause);
                 }
                 return None;
             }
@@ -57,7 +57,7 @@ impl BackupService {
         let (worker, time_ms) = (Arc::clone(&self.workers.own), last.time_ms);
         let found = spawn_blocking(move || match worker.damage_since(&job, time_ms) {
             Ok(damage) => repository_tasks::summary(&job, &damage),
-            Err(cause) => Some(cause),
+            Err(cause) => Some(cause.to_string()),
         });
         let found = found.await.ok()?;
         let is_last = self.records.lock().last.as_ref() == Some(&last);

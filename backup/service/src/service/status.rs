@@ -7,11 +7,7 @@ use mailrook_metrics::MetricsPage;
 use mailrook_types::{ShardId, Timestamp};
 
 use super::{BackupService, snapshot_info};
-use crate::{
-    access::unexpected,
-    archive, job, metrics,
-    peers::{BackupRequest, BackupResponse, call},
-};
+use crate::{archive, job, metrics, peers};
 
 impl BackupService {
     /// Status of backups; `None` if none are configured. The repository is probed first, unless
@@ -22,20 +18,14 @@ impl BackupService {
             && let Ok(leader) = self.meta_leader().await
             && leader != self.workers.own_id
         {
-            let response = call(
-                &self.workers.network,
-                leader,
-                &BackupRequest::Status { cached },
-            )
-            .await;
-            let problem = match response {
-                Ok(BackupResponse::Status(Some(status))) => return Some(*status),
-                Ok(BackupResponse::Status(None)) => {
+            let call = peers::backup_status(cached);
+            let problem = match peers::send(&self.workers.network, leader, call).await {
+                Ok(Some(status)) => return Some(*status),
+                Ok(None) => {
                     "the leader of the meta group has no [backup] section in its configuration: \
                      use the same section on all nodes"
                         .to_owned()
                 }
-                Ok(other) => unexpected(&other),
                 Err(cause) => format!("the backup coordinator is not responding: {cause}"),
             };
             let mut status = self.own_status(to);
