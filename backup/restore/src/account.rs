@@ -23,7 +23,7 @@ use super::{
     policies::restore_policies,
     progress::Progress,
     repository::RepositorySource,
-    routes::{Route, by_account, removed_aliases},
+    routes::{Route, RouteOutcome, by_account, removed_aliases},
     selection::{Selection, SelectionArguments},
     sieve::SieveTransfer,
 };
@@ -42,7 +42,7 @@ pub struct AccountArguments {
     #[arg(long, value_name = "ADDRESS", value_parser = Address::parse)]
     into: Option<Address>,
     /// Restore a copy of the mailboxes under this folder, separate from existing mail
-    #[arg(long, value_name = "MAILBOX", value_parser = MailboxName::parse)]
+    #[arg(long = "into-mailbox", alias = "into-folder", value_name = "MAILBOX", value_parser = MailboxName::parse)]
     into_folder: Option<MailboxName>,
     /// Show what is missing without restoring it
     #[arg(long)]
@@ -102,10 +102,6 @@ pub(super) fn run_account(arguments: &AccountArguments, context: &Context) -> Re
     });
     source.warn_of_damage(context);
     result
-}
-
-pub(super) fn unexpected() -> CliError {
-    CliError::Refused("unexpected response from the server".to_owned())
 }
 
 /// Settings for restoring one or more accounts.
@@ -275,8 +271,8 @@ impl AccountRestore<'_> {
                 report.notes.push(format!("Missing: {route}."));
             } else {
                 match route.add(self.context)? {
-                    Ok(()) => report.notes.push(format!("Restored: {route}.")),
-                    Err(refusal) => report.losses.push(refusal),
+                    RouteOutcome::Added => report.notes.push(format!("Restored: {route}.")),
+                    RouteOutcome::Refused(refusal) => report.losses.push(refusal),
                 }
             }
         }

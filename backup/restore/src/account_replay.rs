@@ -178,7 +178,7 @@ impl Replay<'_> {
             quota: QuotaLimit::default(),
         });
         let create = OfflineOperations::new(time_ms).command(self.account, create);
-        offline_commands::apply(view, time_ms, &create)?;
+        offline_commands::apply(view, time_ms, &create.request)?;
         // Skip ahead, because clients may have seen the next UIDs on other messages.
         offline_commands::apply(view, time_ms, &ShardCommand::SkipNumbers)?;
         Ok(())

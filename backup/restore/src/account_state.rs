@@ -14,13 +14,15 @@ use mailrook_mime::decode_header;
 use mailrook_store_api::{
     ParsedMessageDetail, StoreError, copy_body_range,
     meta::{
-        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
-        decode_log_command,
+        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaQueryCall, MetaStateMachine,
+        answer_query, decode_log_command,
+        meta_list::{self, Listing},
+        meta_query,
     },
     shard::{
-        AdoptionAnswer, AdoptionQuery, BodyChunk, BodySource, ContactsPage, ContactsQuery,
-        MailboxInfo, MailboxList, MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody,
-        ScriptSelection, ShardAnswer, ShardQuery, SieveSnapshot, StoredUidl,
+        BodyChunk, BodySource, ContactsPage, ContactsQuery, MailboxInfo, MailboxList,
+        MessageDetail, MessageIndexEntry, NewMessage, NewMessageBody, ScriptSelection, ShardAnswer,
+        ShardQuery, ShardQueryCall, SieveSnapshot, StoredUidl, adoption_query, shard_query,
     },
 };
 use mailrook_types::{
@@ -29,6 +31,7 @@ use mailrook_types::{
 
 use super::{
     account_replay::{ReplayOutcome, replay_account},
+    backup_command::refused,
     batch::BATCH_MESSAGES,
     comparison::MessageMark,
     log_replay::{LogGap, visit_until_gap},
@@ -176,24 +179,7 @@ impl<'a> DirectoryState<'a> {
 
     /// Returns all accounts in the backed-up directory.
     pub(super) fn accounts(&self) -> Result<Vec<AccountRecord>, CliError> {
-        let mut accounts: Vec<AccountRecord> = Vec::new();
-        loop {
-            let query = MetaQuery::Accounts {
-                domain: None,
-                after: accounts.last().map(|record| record.address.clone()),
-                limit: PAGE,
-            };
-            match self.ask(&query)? {
-                MetaAnswer::Accounts(page) if !page.is_empty() => accounts.extend(page),
-                _ => return Ok(accounts),
-            }
-        }
-    }
-
-    /// Runs a query against the directory.
-    pub(super) fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, CliError> {
-        let answer = answer_query(self.view, i64::MAX, query);
-        answer.map_err(|error| CliError::Refused(error.to_string()))
+        self.list(meta_list::accounts(None))
     }
 
     /// Account with this address.
@@ -201,17 +187,22 @@ impl<'a> DirectoryState<'a> {
         &self,
         address: &Address,
     ) -> Result<Option<Box<AccountRecord>>, CliError> {
-        match self.ask(&MetaQuery::Account(address.clone()))? {
-            MetaAnswer::Account(record) => Ok(record),
-            other => Err(unexpected(&other)),
-        }
+        self.read(meta_query::account(address.clone()))
     }
-}
 
-fn unexpected(answer: &dyn std::fmt::Debug) -> CliError {
-    CliError::Refused(format!(
-        "unexpected query result from the backup: {answer:?}"
-    ))
+    /// Runs a query against the directory.
+    pub(super) fn read<T>(&self, call: MetaQueryCall<T>) -> Result<T, CliError> {
+        Ok(call.decoder.decode(self.ask(&call.request)?)?)
+    }
+
+    /// Reads all records of a list.
+    pub(super) fn list<T>(&self, listing: Listing<T>) -> Result<Vec<T>, CliError> {
+        listing.read_all(|query| self.ask(query))
+    }
+
+    fn ask(&self, query: &MetaQuery) -> Result<MetaAnswer, CliError> {
+        answer_query(self.view, i64::MAX, query).map_err(refused)
+    }
 }
 
 /// A mailbox as of the restore's point in time, with all or selected messages.
@@ -376,6 +367,16 @@ impl<'a> AccountState<'a> {
         }
     }
 
+    fn read<T>(&self, call: ShardQueryCall<T>) -> Result<T, CliError> {
+        Ok(call.decoder.decode(self.ask(&call.request)?)?)
+    }
+
+    /// Runs a query about a mailbox that must exist.
+    fn read_mailbox<T>(&self, call: ShardQueryCall<Option<T>>) -> Result<T, CliError> {
+        self.read(call)?
+            .ok_or_else(|| refused("a mailbox is missing from the backup"))
+    }
+
     fn ask(&self, query: &ShardQuery) -> Result<ShardAnswer, CliError> {
         let answer: Result<ShardAnswer, KvError> = execute_query(self.view, 0, query);
         match answer.map_err(|error| self.explain(error))? {
@@ -397,33 +398,23 @@ impl<'a> AccountState<'a> {
 
     /// All mailboxes. An account that was never used has none.
     pub(super) fn mailboxes(&self) -> Result<MailboxList, CliError> {
-        let account = self.account;
-        match self.ask(&ShardQuery::Mailboxes { account })? {
-            ShardAnswer::Mailboxes(list) => Ok(list),
-            ShardAnswer::NoSuchAccount => Ok(MailboxList::default()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self
+            .read(shard_query::mailboxes(self.account))?
+            .unwrap_or_default())
     }
 
     /// Returns the account's Sieve scripts with their texts, and its vacation and forwarding
     /// settings.
     pub(super) fn sieve(&self) -> Result<SieveSnapshot, CliError> {
-        let (account, texts) = (self.account, ScriptSelection::All);
-        match self.ask(&ShardQuery::Sieve { account, texts })? {
-            ShardAnswer::Sieve(snapshot) => Ok(*snapshot),
-            ShardAnswer::NoSuchAccount => Ok(SieveSnapshot::default()),
-            other => Err(unexpected(&other)),
-        }
+        let sieve = self.read(shard_query::sieve(self.account, ScriptSelection::All))?;
+        Ok(*sieve.unwrap_or_default())
     }
 
     /// One page of the account's contact cards.
     pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, CliError> {
-        let account = self.account;
-        match self.ask(&ShardQuery::Contacts { account, query })? {
-            ShardAnswer::Contacts(page) => Ok(page),
-            ShardAnswer::NoSuchAccount => Ok(ContactsPage::default()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self
+            .read(shard_query::contacts(self.account, query))?
+            .unwrap_or_default())
     }
 
     /// Calls `visit` with the POP3 UIDLs that a mailbox's messages had on another server, a
@@ -435,11 +426,7 @@ impl<'a> AccountState<'a> {
     ) -> Result<(), CliError> {
         let (account, mut after) = (self.account, None);
         loop {
-            let query = AdoptionQuery::Uidls(mailbox, after);
-            let page = match self.ask(&ShardQuery::Adoption { account, query })? {
-                ShardAnswer::Adoption(AdoptionAnswer::Uidls(page)) => page,
-                other => return Err(unexpected(&other)),
-            };
+            let page = self.read_mailbox(adoption_query::uidls(account, mailbox, after))?;
             page.chunks(PAGE as usize).try_for_each(&mut *visit)?;
             match page.last() {
                 Some(last) => after = Some(last.uid),
@@ -463,11 +450,7 @@ impl<'a> AccountState<'a> {
 
     /// UIDs in a mailbox.
     pub(super) fn uids(&self, mailbox: MailboxId) -> Result<UidSet, CliError> {
-        let account = self.account;
-        match self.ask(&ShardQuery::Uids { account, mailbox })? {
-            ShardAnswer::Uids(uids) => Ok(uids),
-            other => Err(unexpected(&other)),
-        }
+        self.read_mailbox(shard_query::uids(self.account, mailbox))
     }
 
     /// Messages of a mailbox, ascending by UID.
@@ -505,29 +488,11 @@ impl<'a> AccountState<'a> {
     }
 
     fn index(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageIndexEntry>, CliError> {
-        let query = ShardQuery::Index {
-            account: self.account,
-            mailbox,
-            uids,
-            limit: PAGE,
-        };
-        match self.ask(&query)? {
-            ShardAnswer::Index(entries) => Ok(entries),
-            other => Err(unexpected(&other)),
-        }
+        self.read_mailbox(shard_query::index(self.account, mailbox, uids, PAGE))
     }
 
     fn details(&self, mailbox: MailboxId, uids: UidSet) -> Result<Vec<MessageDetail>, CliError> {
-        let query = ShardQuery::Details {
-            account: self.account,
-            mailbox,
-            uids,
-            limit: PAGE,
-        };
-        match self.ask(&query)? {
-            ShardAnswer::Details(details) => Ok(details),
-            other => Err(unexpected(&other)),
-        }
+        self.read_mailbox(shard_query::details(self.account, mailbox, uids, PAGE))
     }
 
     /// Prefetches the bodies of the first `messages`, a few megabytes at a time, and returns how
@@ -616,18 +581,9 @@ impl<'a> AccountState<'a> {
         let mut uids: UidSet = messages.iter().map(|message| message.entry.uid).collect();
         let mut signatures = BTreeMap::new();
         while !uids.is_empty() {
-            let query = ShardQuery::Signatures {
-                account: self.account,
-                mailbox,
-                uids: uids.clone(),
-                limit: PAGE,
-            };
-            let found = match self.ask(&query)? {
-                ShardAnswer::Signatures(found) => found,
-                // The messages were deleted with their mailbox.
-                ShardAnswer::NoSuchMailbox | ShardAnswer::NoSuchAccount => break,
-                other => return Err(unexpected(&other)),
-            };
+            let call = shard_query::signatures(self.account, mailbox, uids.clone(), PAGE);
+            // There are none if the messages were deleted with their mailbox.
+            let found = self.read(call)?.unwrap_or_default();
             let Some((last, _)) = found.last() else {
                 break;
             };
@@ -652,14 +608,11 @@ impl<'a> AccountState<'a> {
 
     /// Chunks of a body; `None` if one of them is missing or damaged.
     fn body_chunks(&self, message: &PastMessage) -> Result<Option<Vec<BodyChunk>>, CliError> {
-        let query = ShardQuery::Chunks {
-            hash: message.detail.hash,
-            first: 0,
-            count: message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32),
-        };
-        match execute_query(self.view, 0, &query) {
-            Ok(ShardAnswer::Chunks(chunks)) => Ok(Some(chunks)),
-            Ok(_) | Err(KvError::Damaged(_)) => Ok(None),
+        let count = message.detail.body_size.div_ceil(BodyChunk::RAW_LEN as u32);
+        let call = shard_query::chunks(message.detail.hash, 0, count);
+        match execute_query(self.view, 0, &call.request) {
+            Ok(answer) => Ok(call.decoder.decode(answer)?),
+            Err(KvError::Damaged(_)) => Ok(None),
             Err(error) => Err(self.explain(error)),
         }
     }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use mailrook_admin_api::S3Access;
 use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
-use mailrook_backup_service::configured_access;
+use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
 use mailrook_types::Timestamp;
 use serde_json::json;
@@ -137,7 +137,7 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
             // environment variables.
             let access = context.config().ok();
             let access = access.map(|config| access_to(from, &config.backup));
-            let access = access.transpose().map_err(CliError::Refused)?;
+            let access = access.transpose().map_err(refused)?;
             let from = match from.contains("://") {
                 true => from.to_owned(),
                 false => std::path::absolute(from)
@@ -154,7 +154,7 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
         }
         None => {
             let config = context.config()?;
-            let access = configured_access(&config.backup).map_err(CliError::Refused)?;
+            let access = configured_access(&config.backup).map_err(refused)?;
             let missing = || {
                 let text =
                     "backup.to is not set: specify a repository, for example --from /mnt/backup";
@@ -163,12 +163,12 @@ pub(super) fn target(from: Option<&str>, context: &Context) -> Result<BackupTarg
             (config.backup.to.ok_or_else(missing)?, access)
         }
     };
-    mailrook_backup_service::target(&to, &s3).map_err(CliError::Usage)
+    mailrook_backup_service::target(&to, &s3).map_err(|error| CliError::Usage(error.to_string()))
 }
 
 /// S3 settings for a repository given on the command line. Unless it is the configured repository,
 /// `AWS_REGION` overrides the default region, as in `backup create --to`.
-fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, String> {
+fn access_to(place: &str, config: &BackupConfig) -> Result<S3Access, SettingsError> {
     let mut access = configured_access(config)?;
     if !is_configured(place, config) && config.s3_region == BackupConfig::DEFAULT_S3_REGION {
         access.region = None;

@@ -2,12 +2,10 @@
 
 use std::sync::mpsc;
 
-use mailrook_admin_api::{AdminReply, RestoreBatch, RestoreReply};
+use mailrook_admin_api::{RestoreBatch, restore_calls};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::shard::{AppendBatch, BodySource, MailboxRef, NewMessage};
 use mailrook_types::{Address, MailboxName, SystemFlags, Uid, UidSet};
-
-use super::account::unexpected;
 
 /// Maximum stored size of the messages in one request, unless a single message is larger. The
 /// buffers of both sides must stay below 8 MiB, the size from which jemalloc stops reusing
@@ -105,12 +103,7 @@ impl EncodedBatch {
             uids: original,
         } = self;
         let sent = context.ask_all(|client| async move { Ok(client.restore(body).await?) })?;
-        let AdminReply::Restored {
-            restored: RestoreReply::Added { uids },
-        } = sent
-        else {
-            return Err(unexpected());
-        };
+        let uids = restore_calls::ADDED.decode(sent)?;
         let kept = uids == sequence_set(&original);
         Ok(if kept { 0 } else { original.len() })
     }

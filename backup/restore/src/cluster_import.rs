@@ -25,16 +25,16 @@ use mailrook_cluster::{DataDirImport, GroupImport, ImportPosition, ImportStage, 
 use mailrook_kv::{
     ApplyError, KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, StateMachine, StateView,
 };
-use mailrook_mailbox::{ShardStateMachine, execute_query, visit_chunk_keys};
+use mailrook_mailbox::{ShardStateMachine, visit_chunk_keys};
 use mailrook_store_api::{
     meta::{
-        AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaStateMachine, answer_query,
-        decode_log_command, forget_machines,
+        AccountRecord, MetaCommand, MetaQueryCall, MetaStateMachine, answer_query,
+        decode_log_command, forget_machines, meta_query,
     },
     shard::{
-        AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueueAnswer,
-        QueueCommand, QueueQuery, ShardAnswer, ShardCommand, ShardQuery, SharedTableId,
-        limits::JOBS_LISTED_MAX,
+        AccountMoveStage, DeliveryJobAction, DeliveryJobId, DeliveryJobInfo, QueueCommand,
+        ShardCommand, ShardQueryCall, SharedTableId, limits::JOBS_LISTED_MAX, queue_query,
+        shard_query,
     },
 };
 use mailrook_types::{ShardId, Timestamp};
@@ -44,6 +44,7 @@ use super::{
     log_replay::{LogGap, visit_additions, visit_until_gap},
     losses::Losses,
     lost_bodies::{LostChunks, PLACEHOLDER},
+    offline_commands::{damaged, read_queue, read_shard},
     shard_rebuild::rebuild_shard,
     source::{GroupSource, ReadError, newest_readable},
 };
@@ -464,33 +465,21 @@ impl ShardsReached<'_> {
     fn have_followed(&self, meta: &GroupImport, command: &MetaCommand) -> Result<bool, KvError> {
         match command {
             MetaCommand::FinishSlotMove { id } => {
-                let answer = ask_directory(meta, &MetaQuery::SlotMove)?;
-                let MetaAnswer::SlotMove(Some(pending)) = answer else {
+                let Some(pending) = read_directory(meta, meta_query::slot_move())? else {
                     return Ok(true);
                 };
                 if self.rebuilt.contains(&pending.to) {
                     return Ok(true);
                 }
-                let query = ShardQuery::TableScanSlots {
-                    table: SharedTableId(0),
-                    prefix: Vec::new(),
-                    slots: pending.slots.clone(),
-                    after: None,
-                    limit: 1,
-                };
-                let answer = self.ask(pending.to, &query)?;
-                Ok(pending.id != *id
-                    || matches!(answer, Some(ShardAnswer::SlotsScanned { elsewhere, .. }) if elsewhere.is_empty()))
+                let slots = pending.slots.clone();
+                let call =
+                    shard_query::table_scan_slots(SharedTableId(0), Vec::new(), slots, None, 1);
+                let scanned = self.read(pending.to, call)?;
+                Ok(pending.id != *id || scanned.is_some_and(|(_, elsewhere)| elsewhere.is_empty()))
             }
             MetaCommand::CommitMove { id, .. } | MetaCommand::EndMove { id, .. } => {
-                let moves = MetaQuery::AccountMoves {
-                    pending: true,
-                    after: id.saturating_sub(1),
-                    limit: 1,
-                };
-                let MetaAnswer::AccountMoves(moves) = ask_directory(meta, &moves)? else {
-                    return Ok(true);
-                };
+                let next_pending = meta_query::account_moves(true, id.saturating_sub(1), 1);
+                let moves = read_directory(meta, next_pending)?;
                 // Without a pending move, the command has no effect.
                 let Some(pending) = moves.into_iter().find(|of| of.id == *id) else {
                     return Ok(true);
@@ -500,9 +489,8 @@ impl ShardsReached<'_> {
                 if self.rebuilt.contains(&shard) {
                     return Ok(true);
                 }
-                let account = pending.account;
-                let answer = self.ask(shard, &ShardQuery::AccountMoveProgress { account })?;
-                let Some(ShardAnswer::AccountMoveProgress(Some(progress))) = answer else {
+                let call = shard_query::account_move_progress(pending.account);
+                let Some(progress) = self.read(shard, call)?.flatten() else {
                     return Ok(false);
                 };
                 let is_whole = match progress.stage {
@@ -519,16 +507,17 @@ impl ShardsReached<'_> {
     }
 
     /// Queries a shard. Returns `None` if the shard is not in the backup.
-    fn ask(&self, shard: ShardId, query: &ShardQuery) -> Result<Option<ShardAnswer>, KvError> {
+    fn read<T>(&self, shard: ShardId, call: ShardQueryCall<T>) -> Result<Option<T>, KvError> {
         let Some(group) = self.import.group(shard) else {
             return Ok(None);
         };
-        group.read(|view| execute_query(view, 0, query))?.map(Some)
+        group.read(|view| read_shard(view, 0, call))?.map(Some)
     }
 }
 
-fn ask_directory(meta: &GroupImport, query: &MetaQuery) -> Result<MetaAnswer, KvError> {
-    meta.read(|view| answer_query(view, 0, query))?
+fn read_directory<T>(meta: &GroupImport, call: MetaQueryCall<T>) -> Result<T, KvError> {
+    let answer = meta.read(|view| answer_query(view, 0, &call.request))??;
+    call.decoder.decode(answer).map_err(damaged)
 }
 
 /// Prepares a restored shard for startup, so that UIDs and other IDs assigned after the restore's
@@ -569,17 +558,11 @@ pub(super) fn list_jobs(
     time_ms: i64,
     after: Option<DeliveryJobId>,
 ) -> Result<(Vec<DeliveryJobInfo>, Option<DeliveryJobId>), KvError> {
-    let query = ShardQuery::Queue(QueueQuery::List {
-        after,
-        destination: None,
-        limit: JOBS_LISTED_MAX,
-    });
-    match execute_query(view, time_ms, &query)? {
-        ShardAnswer::Queue(QueueAnswer::List(jobs, next)) => Ok((jobs, next)),
-        other => Err(KvError::Damaged(format!(
-            "expected a list of jobs, got {other:?}"
-        ))),
-    }
+    read_queue(
+        view,
+        time_ms,
+        queue_query::list(after, None, JOBS_LISTED_MAX),
+    )
 }
 
 /// Returns up to `limit` held jobs, and their total number.

@@ -1,7 +1,7 @@
 //! Restore of contact cards into a running cluster. Missing cards are added; those that have changed
 //! since the backup are counted and left alone.
 
-use mailrook_admin_api::{AdminReply, AdminRequest, RestoreReply, RestoreStep, RestoredCard};
+use mailrook_admin_api::{RestoredCard, restore_calls};
 use mailrook_admin_cli::{CliError, counted};
 use mailrook_store_api::{
     batch_card_writes,
@@ -9,11 +9,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::Address;
 
-use super::{
-    account::{AccountRestore, unexpected},
-    account_report::AccountReport,
-    account_state::AccountState,
-};
+use super::{account::AccountRestore, account_report::AccountReport, account_state::AccountState};
 
 /// Reads an account's contact cards from a backup, as batches of create operations. If the backup
 /// is damaged, returns the cards before the damage, and a description of the loss.
@@ -61,21 +57,15 @@ pub(super) fn restore_contacts(
             continue;
         }
         let cards = batch.into_iter().filter_map(to_restored).collect();
-        let (user, step) = (user.clone(), RestoreStep::Cards { cards, add });
-        match restore.context.ask(&AdminRequest::Restore { user, step }) {
-            Ok(AdminReply::Restored {
-                restored:
-                    RestoreReply::Cards {
-                        missing,
-                        changed,
-                        without_space,
-                    },
-            }) => {
+        match restore
+            .context
+            .send(restore_calls::cards(user.clone(), cards, add))
+        {
+            Ok((missing, changed, without_space)) => {
                 all_missing += missing.saturating_sub(without_space);
                 all_changed += changed;
                 all_refused += without_space;
             }
-            Ok(_) => return Err(unexpected()),
             Err(CliError::Refused(why)) => {
                 report.losses.push(format!("{}: {why}", contacts(count)));
             }

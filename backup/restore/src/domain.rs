@@ -19,7 +19,7 @@ use super::{
     live_directory::{LiveDirectory, is_staging_address},
     losses::Losses,
     policies::restore_domain_policies,
-    routes::{Route, RouteSource, by_account, past_domains, removed_aliases},
+    routes::{Route, RouteOutcome, RouteSource, by_account, past_domains, removed_aliases},
     selection::Selection,
     sieve::restore_domain_scripts,
 };
@@ -180,11 +180,10 @@ fn restore_names(
         )));
     }
     if !restore.dry_run && !restore.live.has_domain(domain) {
-        let add = AdminRequest::DomainAdd {
-            domain: domain.clone(),
-            without_keys: false,
-        };
-        restore.context.ask(&add)?;
+        let without_keys = false;
+        restore
+            .context
+            .send(AdminRequest::domain_add(domain.clone(), without_keys))?;
         warn_of_new_keys(domain, restore.context);
         // The accounts may take hours. They receive mail meanwhile, and a repeated restore would
         // take the missing settings of an existing domain for intended.
@@ -212,16 +211,13 @@ fn restore_alias_domain(
         return Ok(());
     }
     let what = format!("alias domain {alias} of {domain}");
-    let add = AdminRequest::Lifecycle(LifecycleRequest::DomainAliasAdd {
-        alias: alias.clone(),
-        domain: domain.clone(),
-    });
+    let add = LifecycleRequest::domain_alias_add(alias.clone(), domain.clone());
     let verb = if live.has_domain(alias) {
         "Changed since the backup, and left unchanged"
     } else if restore.dry_run {
         "Missing"
     } else {
-        match context.ask(&add) {
+        match context.send(add) {
             Ok(_) => warn_of_new_keys(alias, context),
             Err(CliError::Refused(why)) => {
                 losses.add(domain, format!("{what}: {why}"));
@@ -285,8 +281,8 @@ fn restore_routes(
         let (count, mut refusals) = (routes.len(), Vec::new());
         for route in std::mem::take(&mut routes) {
             match route.add(restore.context)? {
-                Ok(()) => print("Restored", &route),
-                Err(refusal) => {
+                RouteOutcome::Added => print("Restored", &route),
+                RouteOutcome::Refused(refusal) => {
                     refusals.push(refusal);
                     routes.push(route);
                 }

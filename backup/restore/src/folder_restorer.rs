@@ -1,6 +1,6 @@
 //! Restore of a folder inside a server, on behalf of the admin API.
 //!
-//! This is `mailrook restore account --folder` without its output. Like that command, it writes
+//! This is `mailrook restore account --mailbox` without its output. Like that command, it writes
 //! through the server's admin socket, and creates no files.
 
 use std::cmp::Reverse;
@@ -9,9 +9,9 @@ use mailrook_admin_api::{FolderRestoreReport, RecoveryPoint, RestoredFolder};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_admin_server::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
-use mailrook_backup_service::{cache_dir, configured_access};
+use mailrook_backup_service::{SettingsError, cache_dir, configured_access};
 use mailrook_config::Config;
-use mailrook_store_api::meta::{AccountRecord, MetaAnswer, MetaQuery};
+use mailrook_store_api::meta::{AccountRecord, meta_query};
 use mailrook_types::Timestamp;
 
 use super::{
@@ -40,7 +40,7 @@ impl FolderRestorer {
         })
     }
 
-    fn target(&self) -> Result<BackupTarget, String> {
+    fn target(&self) -> Result<BackupTarget, SettingsError> {
         mailrook_backup_service::target(&self.repository, &configured_access(&self.config.backup)?)
     }
 
@@ -94,7 +94,8 @@ impl FolderRestoreHost for FolderRestorer {
     }
 
     fn snapshots(&self) -> Result<Vec<RecoveryPoint>, String> {
-        let listed = BackupCatalog::open(&self.target()?).and_then(|catalog| catalog.snapshots());
+        let target = self.target().map_err(|error| error.to_string())?;
+        let listed = BackupCatalog::open(&target).and_then(|catalog| catalog.snapshots());
         let snapshots = listed.map_err(|error| error.to_string())?;
         let mut points = Vec::from_iter(snapshots.iter().map(|snapshot| RecoveryPoint {
             id: snapshot.id.to_string(),
@@ -119,8 +120,7 @@ fn find_record(
     task: &FolderRestoreTask,
 ) -> Result<Box<AccountRecord>, CliError> {
     let (directory, address) = (restore.directory, &task.account.user);
-    let by_id = directory.ask(&MetaQuery::AccountById(task.account_id))?;
-    if let MetaAnswer::Account(Some(record)) = by_id
+    if let Some(record) = directory.read(meta_query::account_by_id(task.account_id))?
         && is_same_account(&task.account, &record)
     {
         return Ok(record);

@@ -4,18 +4,15 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, MailboxInfo, PasswordScope, QUOTA_UNLIMITED, RestoreReply,
-    RestoreStep, RestoredPassword, RestoredSecondFactor, Secret,
+    AdminCall, AdminRequest, MailboxInfo, Pages, PasswordScope, QUOTA_UNLIMITED, RestoreStep,
+    RestoredPassword, RestoredSecondFactor, Secret, restore_calls,
 };
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_admin_server::RestoreMonitor;
-use mailrook_store_api::meta::{
-    AccountRecord, CredentialScope, MetaAnswer, MetaQuery, SecondFactor,
-};
+use mailrook_store_api::meta::{AccountRecord, CredentialScope, SecondFactor, meta_query};
 use mailrook_types::Address;
 
 use super::{
-    account::unexpected,
     account_state::DirectoryState,
     comparison::{MessageMark, PresentMessages},
     live_directory::{LiveDirectory, origin, staging_address},
@@ -88,22 +85,23 @@ impl<'c> LiveAccount<'c> {
     /// Activates a staging account: sets its quota and any external back end, enables login, and
     /// renames it to its real address.
     pub(super) fn publish(&self, record: &AccountRecord) -> Result<(), CliError> {
-        self.context.ask(&AdminRequest::AccountQuota {
-            address: self.address.clone(),
-            quota_bytes: record.quota_storage_bytes,
-            quota_messages: record.quota_messages,
-        })?;
+        let address = || self.address.clone();
+        // Both limits are sent, because an older server resets an omitted one.
+        let (bytes, messages) = (
+            Some(record.quota_storage_bytes),
+            Some(record.quota_messages),
+        );
+        self.context
+            .send(AdminRequest::account_quota(address(), bytes, messages))?;
         self.step(RestoreStep::MarkRestored {
             origin: origin(record),
         })?;
         if let Some(home) = record.home.external() {
-            let request = AdminRequest::AccountHome {
-                address: self.address.clone(),
-                backend: Some(home.backend.clone()),
-                login: home.login.clone(),
-                force: true,
-            };
-            match self.context.ask(&request) {
+            let (backend, login, force) = (Some(home.backend.clone()), home.login.clone(), true);
+            match self
+                .context
+                .send(AdminRequest::account_home(address(), backend, login, force))
+            {
                 Err(CliError::Refused(why)) => self.context.output.warn(&format!(
                     "{} was hosted on an external back end, but is now hosted on this cluster, \
                      with only the mail from the backup: {why}",
@@ -114,14 +112,12 @@ impl<'c> LiveAccount<'c> {
         }
         // Rename last: a restore that is retried after the rename does not touch the account's
         // settings.
-        self.context.ask(&AdminRequest::AccountEnable {
-            address: self.address.clone(),
-            enabled: record.enabled,
-        })?;
-        self.context.ask(&AdminRequest::AccountRename {
-            from: self.address.clone(),
-            to: record.address.clone(),
-        })?;
+        self.context
+            .send(AdminRequest::account_enable(address(), record.enabled))?;
+        self.context.send(AdminRequest::account_rename(
+            address(),
+            record.address.clone(),
+        ))?;
         Ok(())
     }
 
@@ -129,7 +125,7 @@ impl<'c> LiveAccount<'c> {
     pub(super) fn remove(&self) -> Result<(), CliError> {
         let address = self.address.clone();
         self.context
-            .ask(&AdminRequest::AccountRemove { address })
+            .send(AdminRequest::account_remove(address))
             .map(drop)
     }
 
@@ -144,24 +140,24 @@ impl<'c> LiveAccount<'c> {
         Err(CliError::Unreachable(text.to_owned()))
     }
 
-    pub(super) fn step(&self, step: RestoreStep) -> Result<RestoreReply, CliError> {
+    /// Sends a call, unless this restore has lost its lease.
+    pub(super) fn call<T>(&self, call: AdminCall<T>) -> Result<T, CliError> {
         self.check_lease()?;
-        let user = self.address.clone();
-        match self.context.ask(&AdminRequest::Restore { user, step })? {
-            AdminReply::Restored { restored } => Ok(restored),
-            _ => Err(unexpected()),
-        }
+        self.context.send(call)
+    }
+
+    /// Sends a step that has no result.
+    pub(super) fn step(&self, step: RestoreStep) -> Result<(), CliError> {
+        self.call(AdminRequest::restore(self.address.clone(), step))
+            .map(drop)
     }
 
     fn list_mailboxes(&mut self) -> Result<Vec<MailboxInfo>, CliError> {
-        let address = self.address.clone();
-        match self.context.ask(&AdminRequest::MailboxList { address })? {
-            AdminReply::Mailboxes { mailboxes, .. } => {
-                self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
-                Ok(mailboxes)
-            }
-            _ => Err(unexpected()),
-        }
+        let (_, mailboxes) = self
+            .context
+            .send(AdminRequest::mailbox_list(self.address.clone()))?;
+        self.mailboxes = mailboxes.iter().map(|info| info.name.clone()).collect();
+        Ok(mailboxes)
     }
 
     /// Lists the mailboxes and their messages, optionally limited to one folder.
@@ -175,19 +171,11 @@ impl<'c> LiveAccount<'c> {
             if is_outside || mailbox.name.ends_with(UNFINISHED) {
                 continue;
             }
-            let (mut marks, mut after) = (Vec::new(), None);
-            loop {
-                let list = RestoreStep::List {
-                    mailbox: mailbox.name.clone(),
-                    after,
-                };
-                let RestoreReply::Messages(page) = self.step(list)? else {
-                    return Err(unexpected());
-                };
-                let Some(last) = page.last() else {
-                    break;
-                };
-                after = Some(last.uid);
+            let first = restore_calls::list(self.address.clone(), mailbox.name.clone(), None);
+            let (mut marks, mut pages) = (Vec::new(), Pages::new(first));
+            self.check_lease()?;
+            while let Some(page) = self.context.next_page(&mut pages)? {
+                self.check_lease()?;
                 marks.extend(page.into_iter().map(|message| MessageMark {
                     id: message.id,
                     digest: message.digest,
@@ -209,10 +197,7 @@ fn past_second_factor(
     if !passwords.any(|password| password.scopes == [CredentialScope::Browser]) {
         return Ok(None);
     }
-    let MetaAnswer::SecondFactor(factor) = directory.ask(&MetaQuery::SecondFactor(record.id))?
-    else {
-        return Err(unexpected());
-    };
+    let factor = directory.read(meta_query::second_factor(record.id))?;
     let restored = |factor: Box<SecondFactor>| RestoredSecondFactor {
         totp_key: Secret::new(STANDARD.encode(factor.totp_key.reveal())),
         recovery_codes: factor

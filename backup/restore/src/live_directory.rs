@@ -2,14 +2,10 @@
 
 use std::collections::HashMap;
 
-use mailrook_admin_api::{
-    AccountInfo, AdminReply, AdminRequest, RESTORE_STAGING_PREFIX, RestoreReply, RestoreStep,
-};
+use mailrook_admin_api::{AccountInfo, AdminRequest, RESTORE_STAGING_PREFIX, restore_calls};
 use mailrook_admin_cli::{CliError, Context};
 use mailrook_store_api::meta::AccountRecord;
 use mailrook_types::{Address, Domain};
-
-use super::account::unexpected;
 
 /// Snapshot of the running cluster's account directory. Addresses in keys are lowercase.
 #[derive(Default)]
@@ -29,26 +25,16 @@ pub(super) struct LiveDirectory {
 impl LiveDirectory {
     pub(super) fn load(context: &Context) -> Result<LiveDirectory, CliError> {
         let mut live = LiveDirectory::default();
-        let mut request = Some(AdminRequest::DomainList {
-            after: None,
-            limit: None,
-        });
-        let mut rest = vec![
-            AdminRequest::AccountList {
-                domain: None,
-                after: None,
-                prefix: None,
-                limit: None,
-            },
-            AdminRequest::AliasList {
-                domain: None,
-                after: None,
-                prefix: None,
-                limit: None,
-            },
-        ];
-        while let Some(page) = request {
-            request = live.add_page(context.ask(&page)?)?.or_else(|| rest.pop());
+        for info in context.collect(AdminRequest::domain_list(None, None))? {
+            let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
+            live.primaries.extend(primary);
+            live.domains.insert(info.domain, info.catch_all);
+        }
+        for info in context.collect(AdminRequest::alias_list(None, None, None, None))? {
+            live.aliases.insert(info.alias.to_lowercase(), info.targets);
+        }
+        for info in context.collect(AdminRequest::account_list(None, None, None, None))? {
+            live.add_account(info);
         }
         let targets = live.aliases.values_mut().flatten();
         for target in targets.chain(live.domains.values_mut().flatten()) {
@@ -79,48 +65,6 @@ impl LiveDirectory {
     /// Replaces an alias domain with its primary domain.
     pub(super) fn primary_domain<'a>(&'a self, domain: &'a Domain) -> &'a Domain {
         self.primaries.get(domain).unwrap_or(domain)
-    }
-
-    /// Adds one page of a listing from the server, and returns the request for the next page.
-    fn add_page(&mut self, page: AdminReply) -> Result<Option<AdminRequest>, CliError> {
-        let mut next = None;
-        match page {
-            AdminReply::Domains { domains } => {
-                for info in domains {
-                    let after = Some(info.domain.clone());
-                    next = Some(AdminRequest::DomainList { after, limit: None });
-                    let primary = info.alias_of.map(|primary| (info.domain.clone(), primary));
-                    self.primaries.extend(primary);
-                    self.domains.insert(info.domain, info.catch_all);
-                }
-            }
-            AdminReply::Accounts { accounts } => {
-                for info in accounts {
-                    let after = Some(info.user.clone());
-                    next = Some(AdminRequest::AccountList {
-                        domain: None,
-                        after,
-                        prefix: None,
-                        limit: None,
-                    });
-                    self.add_account(info);
-                }
-            }
-            AdminReply::Aliases { aliases } => {
-                for info in aliases {
-                    self.aliases.insert(info.alias.to_lowercase(), info.targets);
-                    let after = Some(info.alias);
-                    next = Some(AdminRequest::AliasList {
-                        domain: None,
-                        after,
-                        prefix: None,
-                        limit: None,
-                    });
-                }
-            }
-            _ => return Err(unexpected()),
-        }
-        Ok(next)
     }
 
     pub(super) fn account(&self, address: &Address) -> Option<&AccountInfo> {
@@ -164,18 +108,10 @@ impl LiveDirectory {
             return Ok(Some(account.user.clone()));
         }
         let address = &record.address;
-        let find = AdminRequest::Restore {
-            user: address.clone(),
-            step: RestoreStep::FindRestored {
-                origin: origin(record),
-            },
-        };
-        let AdminReply::Restored {
-            restored: RestoreReply::RestoredAs { id },
-        } = context.ask(&find)?
-        else {
-            return Err(unexpected());
-        };
+        let id = context.send(restore_calls::find_restored(
+            address.clone(),
+            origin(record),
+        ))?;
         if let Some(account) = id.and_then(|id| self.account_by_id(&id))
             && account.user != staging_address(record)?
         {

@@ -8,13 +8,13 @@ use std::collections::HashSet;
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{KeySpace, ReadView, StateView};
-use mailrook_mailbox::{body_chunk_keys, execute_query};
+use mailrook_mailbox::body_chunk_keys;
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
-        AccountOperation, DeliveryJobAction, QueueAnswer, QueueCommand, QueueQuery, ShardAnswer,
-        ShardCommand, ShardQuery, ShardReply,
+        AccountOperation, DeliveryJobAction, QueueCommand, ShardCommand,
         limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
+        queue_query, shard_command,
     },
 };
 use mailrook_types::{BlobHash, Timestamp};
@@ -23,7 +23,7 @@ use super::{
     account_state::{AccountState, PastMessage},
     cluster_import::{list_jobs, refused},
     losses::Losses,
-    offline_commands::{OfflineOperations, apply},
+    offline_commands::{OfflineOperations, apply, read_queue},
 };
 
 /// Stored form of an empty chunk, which no real body contains.
@@ -58,7 +58,7 @@ impl LostChunks {
                     commands.extend(
                         removals
                             .into_iter()
-                            .map(|remove| operations.command(record.id, remove)),
+                            .map(|remove| operations.command(record.id, remove).request),
                     );
                 }
                 Err(error) => losses.add(
@@ -72,12 +72,14 @@ impl LostChunks {
         }
         finish_cleanup(view, earlier_ms)?;
         let mut from: Option<Timestamp> = None;
-        while let (ShardReply::BodiesFreed(next @ Some(_)), _) =
-            apply(view, time_ms, &ShardCommand::FreeBodies(from))?
-        {
-            from = next;
+        loop {
+            let call = shard_command::free_bodies(from);
+            let (reply, _) = apply(view, time_ms, &call.request)?;
+            from = call.decoder.decode(reply)?;
+            if from.is_none() {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
     fn is_lost(&self, view: &dyn ReadView, hash: &BlobHash) -> Result<bool, CliError> {
@@ -131,9 +133,8 @@ impl LostChunks {
         loop {
             let (jobs, next) = list_jobs(view, time_ms, after).map_err(refused)?;
             for job in jobs {
-                let query = ShardQuery::Queue(QueueQuery::Message(job.id.message));
-                if let ShardAnswer::Queue(QueueAnswer::Message(Some(message))) =
-                    execute_query(view, time_ms, &query).map_err(refused)?
+                let call = queue_query::message(job.id.message);
+                if let Some(message) = read_queue(view, time_ms, call).map_err(refused)?
                     && self.is_lost(view, &message.hash)?
                 {
                     let loss = format!(

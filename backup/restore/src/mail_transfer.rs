@@ -2,7 +2,7 @@
 
 use std::{ops::ControlFlow, sync::mpsc, thread};
 
-use mailrook_admin_api::{RestoreReply, RestoreStep, RestoredUidl};
+use mailrook_admin_api::{RestoreStep, RestoredUidl, restore_calls};
 use mailrook_admin_cli::CliError;
 use mailrook_store_api::{
     default_mailboxes,
@@ -11,7 +11,7 @@ use mailrook_store_api::{
 use mailrook_types::MailboxName;
 
 use super::{
-    account::{AccountRestore, unexpected},
+    account::AccountRestore,
     account_report::{AccountReport, MailboxResult},
     account_state::{AccountState, PastMailbox, PastMessage},
     batch::{BATCHES_AHEAD, BatchQueue, EncodedBatch, MessageBatch, enqueue},
@@ -155,16 +155,14 @@ impl MailTransfer<'_, '_> {
             let special_use = info
                 .special_use
                 .filter(|_| self.restore.into_folder.is_none());
-            let begin = RestoreStep::Begin {
-                mailbox: unfinished.clone(),
-                special_use: special_use.map(|of| of.attribute().to_owned()),
-                uid_validity: info.status.uid_validity.get(),
-                highest_modseq: info.status.highest_modseq.0,
-            };
-            match self.target.step(begin)? {
-                RestoreReply::Mailbox { keeps_uids, .. } => keeps_uids,
-                _ => return Err(unexpected()),
-            }
+            let (_, keeps_uids) = self.target.call(restore_calls::begin(
+                self.target.address.clone(),
+                unfinished.clone(),
+                special_use.map(|of| of.attribute().to_owned()),
+                info.status.uid_validity.get(),
+                info.status.highest_modseq.0,
+            ))?;
+            keeps_uids
         } else {
             false
         };
@@ -198,7 +196,7 @@ impl MailTransfer<'_, '_> {
         };
         self.state.visit_uidls(inbox.status.id, &mut |page| {
             let uidls = page.iter().map(restored).collect();
-            self.target.step(RestoreStep::Uidls { uidls }).map(drop)
+            self.target.step(RestoreStep::Uidls { uidls })
         })
     }
 

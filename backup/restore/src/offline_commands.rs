@@ -1,12 +1,15 @@
-//! Commands that a restore applies directly to a shard's state, bypassing the Raft log.
+//! Commands and queries that a restore runs directly on a shard's state, bypassing the Raft log.
 
 use mailrook_admin_cli::CliError;
 use mailrook_kv::{
-    ApplyError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOp, WriteOverlay,
+    ApplyError, KvError, KvWriteBatch, ReadView, StateMachine, StateView, WriteOp, WriteOverlay,
 };
-use mailrook_mailbox::ShardStateMachine;
-use mailrook_store_api::shard::{AccountCommand, AccountOperation, ShardCommand, ShardReply};
-use mailrook_types::{AccountId, OperationId, StoreClientId};
+use mailrook_mailbox::{ShardStateMachine, execute_query};
+use mailrook_store_api::shard::{
+    AccountCommand, AccountOperation, AccountOperationReply, CommandRefusal, QueueQueryCall,
+    ShardCommand, ShardCommandCall, ShardQueryCall, ShardReply, shard_command, shard_query,
+};
+use mailrook_types::{AccountId, OperationId, StoreClientId, UnexpectedReply};
 
 /// Store client ID reserved for restores. The directory allocates IDs from 1 upward, and never
 /// reaches it.
@@ -32,7 +35,7 @@ impl OfflineOperations {
         &mut self,
         account: AccountId,
         operation: AccountOperation,
-    ) -> ShardCommand {
+    ) -> ShardCommandCall<Result<AccountOperationReply, CommandRefusal>> {
         self.count += 1;
         let op = OperationId {
             client: CLIENT,
@@ -40,7 +43,7 @@ impl OfflineOperations {
             number: self.count,
             lowest_unanswered: self.count,
         };
-        ShardCommand::Account(AccountCommand {
+        shard_command::account(AccountCommand {
             account,
             op,
             operation,
@@ -80,4 +83,29 @@ pub(super) fn apply(
     let has_written = !writes.is_empty();
     commit(view, writes);
     Ok((reply, has_written))
+}
+
+/// Runs a query on a shard's state.
+pub(super) fn read_shard<T>(
+    view: &dyn ReadView,
+    time_ms: i64,
+    call: ShardQueryCall<T>,
+) -> Result<T, KvError> {
+    let answer = execute_query(view, time_ms, &call.request)?;
+    call.decoder.decode(answer).map_err(damaged)
+}
+
+/// Runs a query on a shard's queue.
+pub(super) fn read_queue<T>(
+    view: &dyn ReadView,
+    time_ms: i64,
+    call: QueueQueryCall<T>,
+) -> Result<T, KvError> {
+    let answer = read_shard(view, time_ms, shard_query::queue(call.request))?;
+    call.decoder.decode(answer).map_err(damaged)
+}
+
+/// Converts a mismatched answer for the callers of a state machine, which expect its errors.
+pub(super) fn damaged(error: UnexpectedReply) -> KvError {
+    KvError::Damaged(error.to_string())
 }

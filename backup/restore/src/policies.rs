@@ -5,21 +5,16 @@
 
 use std::collections::{HashMap, HashSet};
 
-use mailrook_admin_api::{
-    AdminReply, AdminRequest, PolicyState, RestoreReply, RestoreStep, RestoredPolicy,
-    RestoredSubject, Secret,
-};
+use mailrook_admin_api::{PolicyState, RestoredPolicy, RestoredSubject, Secret, restore_calls};
 use mailrook_admin_cli::CliError;
 use mailrook_store_api::meta::{
-    MetaAnswer, MetaQuery, PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject,
+    PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, meta_list, meta_query,
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart};
 
 use super::{
-    account::{AccountRestore, unexpected},
-    current_names::CurrentNames,
-    live_directory::LiveDirectory,
-    losses::Losses,
+    account::AccountRestore, backup_command::refused, current_names::CurrentNames,
+    live_directory::LiveDirectory, losses::Losses,
 };
 
 /// Report lines of a policy restore.
@@ -62,7 +57,8 @@ pub(super) fn restore_policies(
     let mut records = Vec::new();
     let names = CurrentNames::load(restore.directory, restore.live)?;
     for subject in subjects.iter().flat_map(|now| names.past_subjects(now)) {
-        records.extend(past_records(restore, &subject)?);
+        let referring = meta_list::policies(PolicySelection::Referring(subject));
+        records.extend(restore.directory.list(referring)?);
     }
     let mut seen = HashSet::new();
     // The state of a rotation names DKIM keys, which are not restored.
@@ -107,24 +103,6 @@ pub(super) fn restore_domain_policies(
     Ok(())
 }
 
-fn past_records(
-    restore: &AccountRestore<'_>,
-    subject: &PolicySubject,
-) -> Result<Vec<PolicyRecord>, CliError> {
-    let mut records: Vec<PolicyRecord> = Vec::new();
-    loop {
-        let query = MetaQuery::Policies {
-            selection: PolicySelection::Referring(subject.clone()),
-            after: records.last().map(|last| last.key.clone()),
-        };
-        match restore.directory.ask(&query)? {
-            MetaAnswer::Policies(page) if page.is_empty() => return Ok(records),
-            MetaAnswer::Policies(page) => records.extend(page),
-            _ => return Err(unexpected()),
-        }
-    }
-}
-
 impl PolicyTransfer<'_> {
     fn restore_record(&mut self, user: &Address, record: PolicyRecord) -> Result<(), CliError> {
         let (key, mut parties, mut is_recreated) = (record.key, Vec::new(), false);
@@ -161,28 +139,19 @@ impl PolicyTransfer<'_> {
         let mut subjects = parties.into_iter().filter_map(|party| party.now);
         let policy = RestoredPolicy {
             kind: key.kind.0,
-            owner: subjects.next().ok_or_else(unexpected)?,
+            owner: subjects
+                .next()
+                .ok_or_else(|| refused(format!("{what} has no owner")))?,
             target: subjects.next(),
             name: key.name,
             value: Secret::new(String::from_utf8_lossy(&record.value).into_owned()),
         };
-        let request = AdminRequest::Restore {
-            user: user.clone(),
-            step: RestoreStep::Policy {
-                policy: Box::new(policy),
-                add: is_recreated,
-            },
-        };
-        let verb = match self.restore.context.ask(&request) {
-            Ok(AdminReply::Restored {
-                restored: RestoreReply::Policy(state),
-            }) => match state {
-                PolicyState::Unchanged => return Ok(()),
-                PolicyState::Restored => "Restored",
-                PolicyState::Changed => "Changed since the backup, and left unchanged",
-                PolicyState::Missing => "Removed since the backup, and not restored",
-            },
-            Ok(_) => return Err(unexpected()),
+        let call = restore_calls::policy(user.clone(), Box::new(policy), is_recreated);
+        let verb = match self.restore.context.send(call) {
+            Ok(PolicyState::Unchanged) => return Ok(()),
+            Ok(PolicyState::Restored) => "Restored",
+            Ok(PolicyState::Changed) => "Changed since the backup, and left unchanged",
+            Ok(PolicyState::Missing) => "Removed since the backup, and not restored",
             Err(CliError::Refused(why)) => {
                 self.report.losses.push(format!("{what}: {why}"));
                 return Ok(());
@@ -221,8 +190,7 @@ impl PolicyTransfer<'_> {
     }
 
     fn locate_account(&self, id: AccountId) -> Result<Located, CliError> {
-        let past = self.restore.directory.ask(&MetaQuery::AccountById(id))?;
-        let MetaAnswer::Account(Some(record)) = past else {
+        let Some(record) = self.restore.directory.read(meta_query::account_by_id(id))? else {
             return Ok(Located {
                 name: format!("account {id}"),
                 now: None,

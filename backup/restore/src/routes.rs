@@ -4,13 +4,10 @@ use std::{collections::HashMap, fmt};
 
 use mailrook_admin_api::AdminRequest;
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_store_api::meta::{DomainRecord, MetaAnswer, MetaQuery, PolicySubject};
+use mailrook_store_api::meta::{DomainRecord, PolicySubject, meta_list};
 use mailrook_types::{Address, Domain};
 
 use super::{account_state::DirectoryState, live_directory::LiveDirectory};
-
-/// Records per query page.
-const PAGE: u32 = 1_000;
 
 /// One target of an alias, or a catch-all.
 #[derive(Clone)]
@@ -24,6 +21,14 @@ pub(super) struct Route {
 pub(super) enum RouteSource {
     Alias(Address),
     CatchAll(Domain),
+}
+
+/// The server's response to adding a [`Route`].
+#[must_use]
+pub(super) enum RouteOutcome {
+    Added,
+    /// The server refused; contains the line for the report.
+    Refused(String),
 }
 
 impl fmt::Display for Route {
@@ -53,23 +58,20 @@ impl Route {
         matches!(&self.from, RouteSource::CatchAll(domain) if live.catch_all(domain).is_some())
     }
 
-    /// Adds the route to the running cluster. The inner error is the server's refusal, as a report
-    /// line.
-    pub(super) fn add(&self, context: &Context) -> Result<Result<(), String>, CliError> {
+    /// Adds the route to the running cluster.
+    pub(super) fn add(&self, context: &Context) -> Result<RouteOutcome, CliError> {
         let target = self.target.clone();
-        let request = match self.from.clone() {
-            RouteSource::Alias(address) => AdminRequest::AliasAdd {
-                address,
-                targets: vec![target],
-            },
-            RouteSource::CatchAll(domain) => AdminRequest::DomainCatchAll {
-                domain,
-                target: Some(target),
-            },
+        let added = match self.from.clone() {
+            RouteSource::Alias(alias) => context
+                .send(AdminRequest::alias_add(alias, vec![target]))
+                .map(drop),
+            RouteSource::CatchAll(domain) => {
+                context.send(AdminRequest::domain_catch_all(domain, Some(target)))
+            }
         };
-        match context.ask(&request) {
-            Ok(_) => Ok(Ok(())),
-            Err(CliError::Refused(why)) => Ok(Err(format!("{self}: {why}"))),
+        match added {
+            Ok(()) => Ok(RouteOutcome::Added),
+            Err(CliError::Refused(why)) => Ok(RouteOutcome::Refused(format!("{self}: {why}"))),
             Err(error) => Err(error),
         }
     }
@@ -115,36 +117,17 @@ pub(super) fn removed_aliases<'a>(
 
 /// All domains in the backup.
 pub(super) fn past_domains(directory: &DirectoryState<'_>) -> Result<Vec<DomainRecord>, CliError> {
-    let mut domains: Vec<DomainRecord> = Vec::new();
-    loop {
-        let after = domains.last().map(|record| record.domain.clone());
-        match directory.ask(&MetaQuery::Domains { after, limit: PAGE })? {
-            MetaAnswer::Domains(page) if !page.is_empty() => domains.extend(page),
-            _ => return Ok(domains),
-        }
-    }
+    directory.list(meta_list::domains())
 }
 
 /// Returns all alias targets and catch-alls in the backup.
 pub(super) fn past_routes(directory: &DirectoryState<'_>) -> Result<Vec<Route>, CliError> {
-    let (mut routes, mut after) = (Vec::new(), None);
-    loop {
-        let query = MetaQuery::Aliases {
-            domain: None,
-            after: after.take(),
-            limit: PAGE,
-        };
-        let page = match directory.ask(&query)? {
-            MetaAnswer::Aliases(page) if !page.is_empty() => page,
-            _ => break,
-        };
-        for alias in page {
-            routes.extend(alias.targets.into_iter().map(|target| Route {
-                from: RouteSource::Alias(alias.address.clone()),
-                target,
-            }));
-            after = Some(alias.address);
-        }
+    let mut routes = Vec::new();
+    for alias in directory.list(meta_list::aliases(None))? {
+        routes.extend(alias.targets.into_iter().map(|target| Route {
+            from: RouteSource::Alias(alias.address.clone()),
+            target,
+        }));
     }
     for record in past_domains(directory)? {
         let from = RouteSource::CatchAll(record.domain);

@@ -15,7 +15,7 @@ use mailrook_store_api::{
         AccountAdminOperation, AccountOperation, AccountOperationReply, AccountSieve,
         AdoptionChange, AdoptionOperation, AppendBatch, ContactsOperation, MailboxInfo, MailboxRef,
         NewMailbox, NewMessage, QuotaLimit, ReplacementMessage, RestoredNumbers, ScriptRef,
-        ScriptText, ShardReply, SieveChange, SieveOperation, limits::SCRIPTS_MAX,
+        ScriptText, SieveChange, SieveOperation, limits::SCRIPTS_MAX,
     },
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
@@ -48,7 +48,10 @@ pub(super) fn rebuild_shard(
     let position = source.position(shard)?;
     losses.add(
         format!("shard {shard}"),
-        "its records are damaged, so it is rebuilt from its accounts, without its queued mail, shares, annotations, sessions and filter data",
+        "its records are damaged, so it is rebuilt from its accounts, without its queued mail, \
+         shares, annotations, sessions and filter data, and its part of the cluster-wide records, \
+         such as those of migrations; if a migration was running, check `mailrook migrate status` \
+         and keep the old server's mail",
     );
     let mut operations = OfflineOperations::new(position.time_ms);
     for record in accounts {
@@ -251,17 +254,16 @@ impl AccountWriter<'_> {
 
     /// Applies an operation. If it is refused, its `subject` is reported as lost.
     fn operate(&mut self, subject: &str, operation: AccountOperation) -> Result<(), CliError> {
-        let command = self.operations.command(self.record.id, operation).encode();
+        let call = self.operations.command(self.record.id, operation);
+        let command = call.request.encode();
         let executed = self
             .group
             .read(|view| execute(view, self.time_ms, &command));
         let (reply, writes) = executed.map_err(write_error)?.map_err(refused)?;
-        let refusal = match reply {
-            ShardReply::Account(Err(refusal)) => Some(refusal.to_string()),
-            ShardReply::Account(Ok(AccountOperationReply::Sieve(Err(refusal)))) => {
-                Some(format!("{refusal:?}"))
-            }
-            _ => None,
+        let refusal = match call.decoder.decode(reply)? {
+            Err(refusal) => Some(refusal.to_string()),
+            Ok(AccountOperationReply::Sieve(Err(refusal))) => Some(format!("{refusal:?}")),
+            Ok(_) => None,
         };
         if let Some(refusal) = refusal {
             self.losses

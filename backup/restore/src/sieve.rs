@@ -6,22 +6,19 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mailrook_admin_api::{
-    AccountSieveInfo, AdminReply, AdminRequest, ForwardingInfo, RestoreStep, ScriptOwner,
-    SieveScriptInfo, VacationInfo,
+    AccountSieveInfo, AdminCall, AdminRequest, ForwardingInfo, RestoreReply, RestoreStep,
+    ScriptOwner, SieveScriptInfo, VacationInfo,
 };
 use mailrook_admin_cli::{CliError, list_scripts};
 use mailrook_store_api::{
-    meta::{MetaAnswer, MetaQuery},
+    meta::meta_query,
     shard::{AccountSieve, SieveSnapshot},
 };
 use mailrook_types::{Domain, Timestamp};
 
 use super::{
-    account::{AccountRestore, unexpected},
-    account_report::AccountReport,
-    account_state::AccountState,
-    live_account::LiveAccount,
-    losses::Losses,
+    account::AccountRestore, account_report::AccountReport, account_state::AccountState,
+    backup_command::refused, live_account::LiveAccount, losses::Losses,
 };
 
 /// Number of characters of a script name kept before a suffix is appended, so that the name stays
@@ -58,11 +55,11 @@ impl SieveTransfer<'_> {
             return Ok(AccountSieveInfo::default());
         }
         let address = self.target.address.clone();
-        let request = AdminRequest::SieveShow { address };
-        match self.restore.context.ask(&request)? {
-            AdminReply::Sieve { sieve, .. } => Ok(*sieve),
-            _ => Err(unexpected()),
-        }
+        let (sieve, _) = self
+            .restore
+            .context
+            .send(AdminRequest::sieve_show(address))?;
+        Ok(*sieve)
     }
 
     fn add_scripts(
@@ -86,9 +83,10 @@ impl SieveTransfer<'_> {
             if name != info.name {
                 what += &format!(" as {name:?}, alongside the newer script");
             }
-            let script = STANDARD.encode(past.text(info.id).ok_or_else(unexpected)?);
+            let missing = || refused(format!("the backup has no text for {what}"));
+            let script = STANDARD.encode(past.text(info.id).ok_or_else(missing)?);
             self.report.creates = true;
-            self.send(&what, &self.step(RestoreStep::Script { name, script }))?;
+            self.send(&what, self.step(RestoreStep::Script { name, script }))?;
         }
         Ok(())
     }
@@ -99,7 +97,6 @@ impl SieveTransfer<'_> {
         live: &AccountSieveInfo,
     ) -> Result<(), CliError> {
         let address = &self.target.address;
-        let mut changes = Vec::new();
         if let Some(info) = past.active_script() {
             let digest = hex(info.digest);
             if !live
@@ -109,7 +106,7 @@ impl SieveTransfer<'_> {
             {
                 let (address, name) = (address.clone(), Some(info.name.clone()));
                 let what = format!("{:?} as the active Sieve script", info.name);
-                changes.push((what, AdminRequest::SieveActivate { address, name }));
+                self.change_setting(&what, AdminRequest::sieve_activate(address, name))?;
             }
         }
         let vacation = VacationInfo {
@@ -122,9 +119,8 @@ impl SieveTransfer<'_> {
         };
         if vacation != live.vacation && (vacation.enabled || self.is_new) {
             let state = if vacation.enabled { "on" } else { "off" };
-            let address = address.clone();
-            let request = AdminRequest::VacationSet { address, vacation };
-            changes.push((format!("vacation reply ({state})"), request));
+            let call = AdminRequest::vacation_set(address.clone(), vacation);
+            self.change_setting(&format!("vacation reply ({state})"), call)?;
         }
         let forwarding = ForwardingInfo {
             targets: past.forwarding.targets.clone(),
@@ -132,31 +128,32 @@ impl SieveTransfer<'_> {
         };
         if forwarding != live.forwarding && !forwarding.targets.is_empty() {
             let what = format!("forwarding {forwarding}");
-            changes.push((what, self.step(RestoreStep::Forwarding { forwarding })));
-        }
-        for (what, request) in changes {
-            if self.is_new {
-                self.send(&what, &request)?;
-            } else {
-                let note = format!("Changed since the backup, and left unchanged: {what}.");
-                self.report.notes.push(note);
-            }
+            self.change_setting(&what, self.step(RestoreStep::Forwarding { forwarding }))?;
         }
         Ok(())
     }
 
-    fn step(&self, step: RestoreStep) -> AdminRequest {
-        let user = self.target.address.clone();
-        AdminRequest::Restore { user, step }
+    /// Changes a setting of a recreated account. For an existing account, reports the difference.
+    fn change_setting<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), CliError> {
+        if self.is_new {
+            return self.send(what, call);
+        }
+        let note = format!("Changed since the backup, and left unchanged: {what}.");
+        self.report.notes.push(note);
+        Ok(())
     }
 
-    /// Sends a request unless this is a dry run, and reports the outcome.
-    fn send(&mut self, what: &str, request: &AdminRequest) -> Result<(), CliError> {
+    fn step(&self, step: RestoreStep) -> AdminCall<RestoreReply> {
+        AdminRequest::restore(self.target.address.clone(), step)
+    }
+
+    /// Sends a call unless this is a dry run, and reports the outcome.
+    fn send<T>(&mut self, what: &str, call: AdminCall<T>) -> Result<(), CliError> {
         if self.restore.dry_run {
             self.report.notes.push(format!("Missing: {what}."));
             return Ok(());
         }
-        match self.restore.context.ask(request) {
+        match self.restore.context.send(call) {
             Ok(_) => self.report.notes.push(format!("Restored: {what}.")),
             Err(CliError::Refused(why)) => self.report.losses.push(format!("{what}: {why}")),
             Err(error) => return Err(error),
@@ -171,10 +168,9 @@ pub(super) fn restore_domain_scripts(
     domain: &Domain,
     losses: &mut Losses,
 ) -> Result<(), CliError> {
-    let query = MetaQuery::SharedScripts(Some(domain.clone()));
-    let MetaAnswer::SharedScripts(past) = restore.directory.ask(&query)? else {
-        return Err(unexpected());
-    };
+    let past = restore
+        .directory
+        .read(meta_query::shared_scripts(Some(domain.clone())))?;
     let domain = restore.live.primary_domain(domain);
     let (context, owner) = (restore.context, ScriptOwner::Domain(domain.clone()));
     let live = match !past.is_empty() && restore.live.has_domain(domain) {
@@ -187,11 +183,11 @@ pub(super) fn restore_domain_scripts(
             Some(now) if now.digest == blake3::hash(&script.text).to_string() => continue,
             Some(_) => "Changed since the backup, and left unchanged",
             None if restore.dry_run => "Missing",
-            None => match context.ask(&AdminRequest::SievePut {
-                owner: owner.clone(),
-                name: script.name,
-                script: STANDARD.encode(script.text),
-            }) {
+            None => match context.send(AdminRequest::sieve_put(
+                owner.clone(),
+                script.name,
+                STANDARD.encode(script.text),
+            )) {
                 Ok(_) => "Restored",
                 Err(CliError::Refused(why)) => {
                     losses.add(domain, format!("{what}: {why}"));

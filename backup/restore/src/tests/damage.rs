@@ -277,6 +277,7 @@ fn damaged_records_cost_only_their_account() {
     let (listings, losses) = restore_cluster(&source, &accounts);
     assert_eq!(listings, ["a3 a4", "b1 b2 b3 b4"]);
     assert!(losses.contains("a@example.test"), "{losses}");
+    assert!(losses.contains("such as those of migrations"), "{losses}");
     assert!(
         !losses.contains(&accounts[1].address.to_string()),
         "{losses}"
