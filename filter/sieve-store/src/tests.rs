@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mailrook_sieve::{ActionKind, ChainEntry, Envelope, Facts, Input, Message, Run};
 use mailrook_store_api::{
-    AccountDirectory, Mailstore,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    AccountDirectory, DirectoryCalls, Mailstore,
+    meta::{MetaCommand, NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain, Timestamp};
@@ -36,16 +36,13 @@ async fn start(config: SieveConfig) -> (MemoryCluster, SieveStore, AccountId) {
     cluster.command(add).await.unwrap();
     let mut accounts = Vec::new();
     for user in ["ann@a.test", "bob@a.test"] {
-        let add = MetaCommand::AddAccount(NewAccount {
+        let add = meta_command::add_account(NewAccount {
             address: address(user),
             credential: None,
             quota_storage_bytes: None,
             quota_messages: None,
         });
-        match cluster.command(add).await {
-            Ok(MetaReply::Account(record)) => accounts.push(record.id),
-            other => panic!("{other:?}"),
-        }
+        accounts.push(cluster.write(add).await.unwrap().unwrap().id);
     }
     let shared = Arc::new(cluster.clone());
     let store = SieveStore::new(shared.clone(), shared, config);

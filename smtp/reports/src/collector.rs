@@ -7,11 +7,7 @@ use std::{
 };
 
 use mailrook_mailauth::AuthenticationResults;
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    shard::{SharedTableId, SharedTableOp},
-    table_ids::REPORTS,
-};
+use mailrook_store_api::{SharedTables, StoreError, shared_state::Change};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,15 +16,21 @@ use tracing::{debug, warn};
 use crate::{
     day::UtcDay,
     dmarc::{self, DmarcCounts, DmarcDisposition, PolicyOverride},
-    layout::{DueReport, ReportLease, ReportTopic},
+    layout::{DueReport, ROWS, ReportLease, ReportTopic},
     settings::{
         BATCH_BYTES_MAX, BATCH_MAX, COUNTED_BYTES_MAX, DOMAINS_MAX, FLUSH_INTERVAL, RETENTION,
         ROWS_PER_PAGE_MAX, UNWRITTEN_BYTES_MAX,
     },
 };
 
-/// Update to the cluster-wide table.
-type TableChange = (SharedTableId, Vec<u8>, SharedTableOp);
+/// Row to be written to the cluster-wide table.
+struct UnwrittenRow {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    expires: Option<Timestamp>,
+    /// True if an existing row is left unchanged.
+    only_if_absent: bool,
+}
 
 /// Collects DMARC results for the reports. Clones share their counts, which [`DmarcResultCollector::run`] writes to the
 /// table.
@@ -42,8 +44,8 @@ struct CollectorState {
     pending: Mutex<PendingCounts>,
     /// Notified when the counts are large enough for an early flush.
     flush_needed: Notify,
-    /// Table changes that have not been written yet, oldest first.
-    unwritten: tokio::sync::Mutex<VecDeque<TableChange>>,
+    /// Rows that have not been written yet, oldest first.
+    unwritten: tokio::sync::Mutex<VecDeque<UnwrittenRow>>,
 }
 
 #[derive(Default)]
@@ -128,12 +130,12 @@ impl DmarcResultCollector {
     pub async fn flush(&self, now: Timestamp) -> Result<(), StoreError> {
         let mut waiting = self.0.unwritten.lock().await;
         waiting.extend(self.take_pages(now));
-        let mut bytes: usize = waiting.iter().map(size).sum();
+        let mut bytes: usize = waiting.iter().map(UnwrittenRow::size).sum();
         let mut excess = 0;
         while bytes > UNWRITTEN_BYTES_MAX
             && let Some(oldest) = waiting.pop_front()
         {
-            bytes -= size(&oldest);
+            bytes -= oldest.size();
             excess += 1;
         }
         if excess > 0 {
@@ -144,15 +146,15 @@ impl DmarcResultCollector {
         }
         while !waiting.is_empty() {
             let batch = next_batch(&waiting);
-            self.0.shared.update(batch.clone()).await?;
-            waiting.drain(..batch.len());
+            let written = Change::apply_all(&*self.0.shared, batch).await?;
+            waiting.drain(..written.len());
         }
         Ok(())
     }
 
     /// Drains the DMARC counts into table updates: for each domain, a page (one batch of counts)
     /// and an entry that marks its report as due.
-    fn take_pages(&self, now: Timestamp) -> Vec<TableChange> {
+    fn take_pages(&self, now: Timestamp) -> Vec<UnwrittenRow> {
         let counted = {
             let mut counted = self.0.pending.lock();
             let next_number = counted.next_number.wrapping_add(1);
@@ -172,41 +174,49 @@ impl DmarcResultCollector {
         let expires = Some(now.saturating_add(RETENTION));
         let mut changes = Vec::with_capacity(2 * counted.pages.len());
         for (subject, counts) in counted.pages {
-            let page = subject.page_key(self.0.writer, counted.next_number);
-            let value = counts.encode();
-            changes.push((REPORTS, page, SharedTableOp::Put { value, expires }));
-            // Written after the page, so that a reader who sees the entry also sees the page. An
-            // existing entry is left unchanged.
-            let free = SharedTableOp::CompareAndPut {
-                expected: None,
+            changes.push(UnwrittenRow {
+                key: subject.page_key(self.0.writer, counted.next_number),
+                value: counts.encode(),
+                expires,
+                only_if_absent: false,
+            });
+            // Written after the page, so that a reader who sees the entry also sees the page.
+            changes.push(UnwrittenRow {
+                key: subject.key(),
                 value: ReportLease::Free.encode(),
                 expires,
-            };
-            changes.push((REPORTS, subject.key(), free));
+                only_if_absent: true,
+            });
         }
         changes
     }
 }
 
-/// Combined size of a table change's key and value, in bytes.
-fn size((_, key, op): &TableChange) -> usize {
-    let value = match op {
-        SharedTableOp::Put { value, .. } | SharedTableOp::CompareAndPut { value, .. } => {
-            value.len()
+impl UnwrittenRow {
+    /// Combined size of the key and the value, in bytes.
+    fn size(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
+    fn to_change(&self) -> Change<()> {
+        let (key, value, expires) = (&self.key, &self.value, self.expires);
+        match self.only_if_absent {
+            true => ROWS
+                .compare_and_put(key, None, value, expires)
+                .ignore_result(),
+            false => ROWS.put(key, value, expires),
         }
-        SharedTableOp::Add { .. } | SharedTableOp::Delete => 0,
-    };
-    key.len() + value
+    }
 }
 
 /// Returns the leading changes that fit in one command, and always at least one.
-fn next_batch(waiting: &VecDeque<TableChange>) -> Vec<TableChange> {
+fn next_batch(waiting: &VecDeque<UnwrittenRow>) -> Vec<Change<()>> {
     let mut bytes = 0;
-    let fits = |change: &&TableChange| {
+    let fits = |row: &&UnwrittenRow| {
         let first = bytes == 0;
-        bytes += size(change);
+        bytes += row.size();
         first || bytes <= BATCH_BYTES_MAX
     };
     let batch = waiting.iter().take(BATCH_MAX).take_while(fits);
-    batch.cloned().collect()
+    batch.map(UnwrittenRow::to_change).collect()
 }

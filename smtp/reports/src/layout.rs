@@ -1,5 +1,4 @@
-//! Layout of counts and due reports in [`table_ids::REPORTS`](mailrook_store_api::table_ids::REPORTS). Numbers are
-//! big-endian.
+//! Layout of counts and due reports in [`REPORTS`]. Numbers are big-endian.
 //!
 //! | key | value |
 //! |---|---|
@@ -18,6 +17,10 @@ use std::{cmp::Reverse, io::Read};
 use flate2::read::GzDecoder;
 use mailrook_dns::DnsName;
 use mailrook_routing::tlsrpt::storage::{self, TlsResultsKey};
+use mailrook_store_api::{
+    shared_state::{Codec, Table},
+    table_ids::REPORTS,
+};
 use mailrook_types::Timestamp;
 
 use crate::{
@@ -26,6 +29,10 @@ use crate::{
     gzip::compress,
     settings::{PAGE_BYTES_MAX, SLOT_COUNT},
 };
+
+/// Encoded rows of all kinds. Pages are decoded on a blocking thread, and leases are compared as
+/// they were read.
+pub(crate) const ROWS: Table<Vec<u8>> = Table::new(REPORTS, Codec::BYTES);
 
 /// Kind of report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

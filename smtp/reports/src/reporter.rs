@@ -10,11 +10,7 @@ use futures::{
 };
 use mailrook_dns::{DnsName, Resolve, resolve::LookupError};
 use mailrook_routing::tlsrpt::{DomainTlsResults, storage::TlsResultsKey};
-use mailrook_store_api::{
-    MailQueue, SharedTables, StoreError,
-    shared_state::{Change, Codec, Table},
-    table_ids::REPORTS,
-};
+use mailrook_store_api::{MailQueue, SharedTables, StoreError, shared_state::Change};
 use mailrook_types::{Address, Timestamp};
 use parking_lot::Mutex;
 use rustls::RootCertStore;
@@ -24,7 +20,7 @@ use tracing::{debug, info, warn};
 use crate::{
     day::UtcDay,
     dmarc::{self, DmarcCounts, DmarcDayTotal, DmarcReport},
-    layout::{DueReport, ReportLease, ReportTopic, bucket_prefix, slot_of_bucket},
+    layout::{DueReport, ROWS, ReportLease, ReportTopic, bucket_prefix, slot_of_bucket},
     mail::{ReportMail, ReportSigner},
     settings::{
         BATCH_MAX, CHECK_INTERVAL, COUNTS_GRACE_PERIOD, DNS_GIVE_UP_AFTER, DUE_REPORTS_MAX,
@@ -33,8 +29,6 @@ use crate::{
     },
     tls::{self, HttpsReportPoster, ReportPoster},
 };
-
-const ROWS: Table<Vec<u8>> = Table::new(REPORTS, Codec::BYTES);
 
 /// Sends aggregate reports.
 pub struct AggregateReportSender {
@@ -141,7 +135,10 @@ impl AggregateReportSender {
         };
         let mut sent = 0;
         for prefix in prefixes {
-            let found = self.shared.scan(REPORTS, prefix, DUE_REPORTS_MAX).await?;
+            let found = ROWS
+                .scan(&*self.shared, &prefix, DUE_REPORTS_MAX)
+                .await?
+                .rows;
             let subjects = found.into_iter().filter_map(|(key, claim)| {
                 let due_report = DueReport::from_key(ReportTopic::Dmarc, day, &key)?;
                 Some((due_report, Some(claim)))
@@ -164,7 +161,10 @@ impl AggregateReportSender {
                 continue;
             }
             let prefix = bucket_prefix(day, bucket);
-            let counts = self.shared.scan(REPORTS, prefix, DUE_REPORTS_MAX).await?;
+            let counts = ROWS
+                .scan(&*self.shared, &prefix, DUE_REPORTS_MAX)
+                .await?
+                .rows;
             if counts.is_empty() {
                 let mut emptied = self.empty_buckets.lock();
                 emptied.insert((day, bucket));
@@ -181,7 +181,7 @@ impl AggregateReportSender {
                     day,
                     domain,
                 };
-                let lease = self.shared.get(REPORTS, due_report.key()).await?;
+                let lease = ROWS.get(&*self.shared, &due_report.key()).await?;
                 subjects.push((due_report, lease));
             }
             sent += self.process_reports(subjects, now).await?;
@@ -260,10 +260,9 @@ impl AggregateReportSender {
         due_report: &DueReport,
         now: Timestamp,
     ) -> Result<usize, PostponeReason> {
-        let counts = self
-            .shared
-            .scan(REPORTS, due_report.counts_prefix(), PAGES_PER_REPORT_MAX);
-        let counts = counts.await?.into_iter().map(|(_, value)| value);
+        let prefix = due_report.counts_prefix();
+        let counts = ROWS.scan(&*self.shared, &prefix, PAGES_PER_REPORT_MAX);
+        let counts = counts.await?.rows.into_iter().map(|(_, value)| value);
         let (counts, domain) = (counts.collect(), due_report.domain.clone());
         let sent = match due_report.topic {
             ReportTopic::Dmarc => {
@@ -374,11 +373,10 @@ impl AggregateReportSender {
 
     /// Deletes a report's stored counts, and then the entry that marks the report as due.
     async fn delete_counts(&self, due_report: &DueReport) -> Result<(), StoreError> {
+        let prefix = due_report.counts_prefix();
         loop {
-            let pages = self
-                .shared
-                .scan(REPORTS, due_report.counts_prefix(), BATCH_MAX as u32)
-                .await?;
+            let pages = ROWS.scan(&*self.shared, &prefix, BATCH_MAX as u32);
+            let pages = pages.await?.rows;
             if pages.is_empty() {
                 break;
             }

@@ -165,7 +165,7 @@ impl Drop for ActiveJob {
             message_jobs.job_finished();
         }
         if let Some(finished) = self.finished.take() {
-            // The worker is gone only if the runner has stopped.
+            // The worker is gone only if the runner has stopped, or after a panic.
             let _ = finished.send(FinishedJob {
                 claim: self.claim,
                 report: self.report.take(),

@@ -4,12 +4,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_store_api::StoreError;
+use mailrook_supervisor::catch_panic;
 use mailrook_types::AccountId;
 
 use crate::{
     AttemptResults, DeliveryDiagnostic, DeliveryResult, SenderPolicies, active_job::ActiveJob,
     dispatcher::Dispatcher, runner::RunnerState, sender_policies::Disposition,
 };
+
+const JOB_NAME: &str = "queue-admission";
 
 /// Applies the sender policies to one shard's newly claimed jobs, and holds or dispatches each.
 pub(crate) fn admit_claimed(
@@ -23,20 +26,22 @@ pub(crate) fn admit_claimed(
         }
         return;
     };
-    tokio::spawn(async move {
+    tokio::spawn(catch_panic(JOB_NAME, async move {
         let claimed: Vec<_> = jobs.iter().map(|job| &job.attempt.job).collect();
         let counted = admission.policies.count_new_jobs(&claimed).await;
         match counted {
             Ok(()) => admission.admit(jobs).await,
             Err(error) => admission.defer(jobs, &error).await,
         }
-    });
+    }));
 }
 
 /// Reapplies the sender policies to a job if they changed while it waited for a connection.
 pub(crate) fn admit_again(shared: &Arc<RunnerState>, dispatcher: &Arc<Dispatcher>, job: ActiveJob) {
     if let Some(admission) = Admission::new(shared, dispatcher) {
-        tokio::spawn(async move { admission.admit(vec![job]).await });
+        tokio::spawn(catch_panic(JOB_NAME, async move {
+            admission.admit(vec![job]).await
+        }));
     }
 }
 

@@ -8,16 +8,21 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_pacing::Backoff;
 use mailrook_store_api::{
     Mailstore, SharedTables,
     shard::{
         DeduplicationKey, DeliveryAckConfirmation, transmissions::has_unconfirmed_transmissions,
     },
-    table_ids::TRANSMISSIONS,
+    shared_state::{Codec, Table},
+    table_ids,
 };
 use tokio::time::{sleep, timeout};
 
 use crate::JobLease;
+
+/// Records that the shards write and encode.
+const TRANSMISSIONS: Table<Vec<u8>> = Table::new(table_ids::TRANSMISSIONS, Codec::BYTES);
 
 /// Timeout for a job's result to be stored, which normally takes seconds or a leader election.
 /// After it, the runner is assumed to be gone.
@@ -26,6 +31,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of times to check whether the submitting client has received its `250`, as shown by its
 /// next command. The checks are 1, 2, 4 … seconds apart, two minutes in total.
 pub(crate) const ACKNOWLEDGEMENT_CHECKS: u32 = 7;
+const CHECK_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(64));
 
 /// Removes the deduplication key of these deliveries once the queue has stored the result and the
 /// client has received its `250`. Without `tables`, there is no way to check what the client
@@ -56,7 +62,7 @@ pub(crate) async fn confirm_deliveries(
 
 async fn is_acknowledged(tables: &dyn SharedTables, key: DeduplicationKey) -> bool {
     for look in 0..ACKNOWLEDGEMENT_CHECKS {
-        match tables.get(TRANSMISSIONS, key.0.to_vec()).await {
+        match TRANSMISSIONS.get(tables, &key.0).await {
             Ok(None) => return true,
             Ok(Some(value)) => match has_unconfirmed_transmissions(&value) {
                 Ok(false) => return true,
@@ -69,7 +75,7 @@ async fn is_acknowledged(tables: &dyn SharedTables, key: DeduplicationKey) -> bo
                 tracing::debug!(%error, "cannot check whether the client received the acknowledgement")
             }
         }
-        sleep(Duration::from_secs(1 << look)).await;
+        sleep(CHECK_BACKOFF.delay(look)).await;
     }
     false
 }

@@ -9,9 +9,10 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Change, Codec, NotACounter, Table},
     table_ids,
 };
+use mailrook_supervisor::supervise;
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,6 +28,8 @@ const TOTAL_AGE_MAX: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 const HOUR_MS: i64 = 3_600_000;
+
+const RATES: Table<i64> = Table::new(table_ids::RATES, Codec::COUNTER).discarding_undecodable();
 
 /// Quantity that is counted. The value is part of the counters' keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -131,7 +134,9 @@ impl HourlyCounters {
         let key = self.current_key(name);
         state.counts.entry(key).or_default().not_synced += more;
         if !std::mem::replace(&mut state.is_running, true) {
-            tokio::spawn(Arc::clone(self).sync());
+            let counters = Arc::clone(self);
+            let sync = move || Arc::clone(&counters).sync();
+            tokio::spawn(supervise("sending-counters", sync));
         }
     }
 
@@ -171,10 +176,8 @@ impl HourlyCounters {
         if pending.is_empty() {
             return;
         }
-        let changes: Vec<_> = (pending.iter())
-            .map(|(key, more)| (table_ids::RATES, key.encode(), key.add(*more)))
-            .collect();
-        match self.tables.update(changes).await {
+        let changes: Vec<_> = (pending.iter()).map(|(key, more)| key.add(*more)).collect();
+        match Change::apply_all(&*self.tables, changes).await {
             Ok(replies) => self.apply_totals(&pending, &replies),
             Err(error) => {
                 tracing::debug!(%error, "cannot exchange sending counters with other front ends: limits count this front end only")
@@ -206,12 +209,10 @@ impl HourlyCounters {
             .collect()
     }
 
-    fn apply_totals(&self, sent: &[(CounterKey, u64)], replies: &[SharedTableReply]) {
+    fn apply_totals(&self, sent: &[(CounterKey, u64)], replies: &[Result<i64, NotACounter>]) {
         let mut state = self.state.lock();
         for ((key, added), reply) in sent.iter().zip(replies) {
-            if let (Some(count), SharedTableReply::Done(Some(total))) =
-                (state.counts.get_mut(key), reply)
-            {
+            if let (Some(count), Ok(total)) = (state.counts.get_mut(key), reply) {
                 // The clock may have been set back, and the count restarted.
                 count.not_synced = count.not_synced.saturating_sub(*added);
                 count.in_cluster = u64::try_from(*total).unwrap_or_default();
@@ -232,9 +233,8 @@ impl HourlyCounters {
 
 impl CounterKey {
     async fn fetch(self, tables: &dyn SharedTables) -> Result<u64, StoreError> {
-        let value = tables.get(table_ids::RATES, self.encode()).await?;
-        let bytes = value.and_then(|value| <[u8; 8]>::try_from(value).ok());
-        Ok(bytes.map_or(0, u64::from_le_bytes))
+        let count = RATES.get(tables, &self.encode()).await?;
+        Ok(count.map_or(0, i64::cast_unsigned))
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -247,12 +247,11 @@ impl CounterKey {
         key
     }
 
-    fn add(&self, count: u64) -> SharedTableOp {
-        SharedTableOp::Add {
-            delta: i64::try_from(count).unwrap_or(i64::MAX),
-            // An hour longer than needed, as clocks differ.
-            expires: Some(Timestamp((self.hour + 2) * HOUR_MS)),
-        }
+    fn add(&self, count: u64) -> Change<Result<i64, NotACounter>> {
+        let delta = i64::try_from(count).unwrap_or(i64::MAX);
+        // An hour longer than needed, as clocks differ.
+        let expires = Timestamp((self.hour + 2) * HOUR_MS);
+        RATES.add(&self.encode(), delta, Some(expires))
     }
 }
 

@@ -13,6 +13,7 @@ use mailrook_store_api::{
     MailQueue, PreparedMessage,
     shard::{ClaimedJobBatch, JobClaimRequest, limits::JOBS_CLAIMED_MAX},
 };
+use mailrook_supervisor::supervise;
 use mailrook_types::{ShardId, StoreClientId};
 use parking_lot::Mutex;
 use tokio::{
@@ -170,10 +171,10 @@ impl QueueRunner {
             remote_poll_interval: Mutex::new(POLL_INTERVAL),
         });
         let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&shared)));
-        let task = tokio::spawn(run_shard_workers(
-            Arc::clone(&shared),
-            Arc::clone(&dispatcher),
-        ));
+        let task = tokio::spawn(supervise("queue-runner", {
+            let (shared, dispatcher) = (Arc::clone(&shared), Arc::clone(&dispatcher));
+            move || run_shard_workers(Arc::clone(&shared), Arc::clone(&dispatcher))
+        }));
         QueueRunner {
             shared,
             dispatcher,
@@ -282,8 +283,13 @@ impl QueueRunnerHandle {
 
 /// Runs a worker for each shard.
 async fn run_shard_workers(shared: Arc<RunnerState>, dispatcher: Arc<Dispatcher>) {
+    // The workers of a run that panicked have been aborted.
+    shared.shard_workers.lock().clear();
     let mut keepers = tokio::task::JoinSet::new();
-    keepers.spawn(recovery::run(Arc::clone(&shared)));
+    keepers.spawn(supervise("queue-recovery", {
+        let shared = Arc::clone(&shared);
+        move || recovery::run(Arc::clone(&shared))
+    }));
     loop {
         match shared.queue.shards().await {
             Ok(shards) => {

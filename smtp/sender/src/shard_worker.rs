@@ -4,10 +4,12 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use mailrook_pacing::Backoff;
 use mailrook_store_api::{
     JobReportWithDsn, PreparedMessage, StoreError,
     shard::{ClaimedJobBatch, JobClaimId, limits::CLAIMS_MAX},
 };
+use mailrook_supervisor::supervise;
 use mailrook_types::{ShardId, Timestamp};
 use parking_lot::Mutex;
 use tokio::{
@@ -27,9 +29,9 @@ use crate::{
     settings::{POLL_INTERVAL, RENEWAL_INTERVAL, REPORT_BATCH_MAX, STORE_RETRY_DELAY},
 };
 
-/// Maximum backoff after a claim that returned no jobs. If the Raft log's time lags behind the
+/// Backoff after a claim that returned no jobs. If the Raft log's time lags behind the
 /// local clock, the shard has no due job yet and is polled less and less often.
-const EMPTY_CLAIM_PAUSE_MAX: Duration = Duration::from_secs(5);
+const EMPTY_CLAIM_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(5));
 
 /// Jobs that the store granted to a claim request.
 pub(crate) struct GrantedJobs {
@@ -71,27 +73,43 @@ pub(crate) async fn run(
     dispatcher: Arc<Dispatcher>,
     granted: mpsc::UnboundedReceiver<GrantedJobs>,
 ) {
-    // The limit on active jobs bounds this channel.
-    let (finished, receiver) = mpsc::unbounded_channel();
-    let worker = ShardQueueWorker {
-        shard,
-        shared,
-        dispatcher,
-        claims: Mutex::default(),
-        claimed: Notify::new(),
-        finished,
-    };
-    tokio::join!(
-        worker.accept_granted(granted),
-        worker.run_claims(),
-        worker.run_renewals(),
-        worker.run_reports(receiver)
-    );
+    let granted = tokio::sync::Mutex::new(granted);
+    // A restart drops all claims. Otherwise, those whose results were lost in the panic would be
+    // renewed forever.
+    supervise("queue-shard-worker", || async {
+        let mut granted = granted.lock().await;
+        // The limit on active jobs bounds this channel.
+        let (finished, receiver) = mpsc::unbounded_channel();
+        let worker = ShardQueueWorker {
+            shard,
+            shared: Arc::clone(&shared),
+            dispatcher: Arc::clone(&dispatcher),
+            claims: Mutex::default(),
+            claimed: Notify::new(),
+            finished,
+        };
+        tokio::join!(
+            worker.accept_granted(&mut granted),
+            worker.run_claims(),
+            worker.run_renewals(),
+            worker.run_reports(receiver)
+        );
+    })
+    .await;
+}
+
+impl Drop for ShardQueueWorker {
+    /// Frees the runner's capacity for the jobs whose results this worker will not store.
+    fn drop(&mut self) {
+        let claims = self.claims.get_mut().values();
+        let jobs = claims.map(|claim| claim.jobs_left).sum();
+        self.shared.remove_active_jobs(jobs);
+    }
 }
 
 impl ShardQueueWorker {
     /// Accepts jobs that were claimed when their message was queued.
-    async fn accept_granted(&self, mut granted: mpsc::UnboundedReceiver<GrantedJobs>) {
+    async fn accept_granted(&self, granted: &mut mpsc::UnboundedReceiver<GrantedJobs>) {
         while let Some(granted) = granted.recv().await {
             self.start_jobs(
                 granted.claimed,
@@ -104,17 +122,22 @@ impl ShardQueueWorker {
     /// Claims due jobs while there is capacity.
     async fn run_claims(&self) {
         let mut pause = Duration::ZERO;
+        let mut backoff = EMPTY_CLAIM_BACKOFF;
         loop {
             tokio::select! {
                 () = sleep(pause) => {}
                 () = self.shared.wait_until_stopping() => return,
             }
-            pause = match self.claim_once().await {
+            let outcome = self.claim_once().await;
+            if !matches!(outcome, Ok(None)) {
+                backoff.reset();
+            }
+            pause = match outcome {
                 Ok(Some(next)) => match next.saturating_since(Timestamp::now()) {
                     Duration::ZERO => Duration::ZERO,
                     left => left.min(POLL_INTERVAL) + self.shared.poll_spread(self.shard),
                 },
-                Ok(None) => (pause * 2).clamp(POLL_INTERVAL, EMPTY_CLAIM_PAUSE_MAX),
+                Ok(None) => backoff.next_delay(),
                 Err(error) => {
                     tracing::debug!(shard = %self.shard, %error, "cannot claim jobs from the queue");
                     STORE_RETRY_DELAY

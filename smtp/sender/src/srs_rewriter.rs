@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    meta::{MetaCommand, MetaReply, RecipientResolution},
-    shard::{SharedTableOp, SharedTableReply},
-    table_ids, unexpected_reply,
+    meta::RecipientResolution,
+    shared_state::{Codec, Setting, Swap, Table, too_many_conflicts},
+    table_ids::FORWARDED_SENDERS,
 };
 use mailrook_types::{Address, Domain, ReversePath, Timestamp};
 use parking_lot::Mutex;
@@ -17,7 +17,13 @@ use crate::srs::{self, DecodedSender, EncodedSender, SrsKey};
 
 /// Directory setting that holds the SRS keys, 32 bytes each. The first key signs, and all keys
 /// verify. To rotate, prepend a new key.
-const KEYS_SETTING: &str = "srs-keys";
+const KEYS: Setting<'static, Vec<u8>> = Setting::new("srs-keys", Codec::BYTES);
+
+/// Senders that are too long for an SRS address.
+const SENDERS: Table<String> = Table::new(FORWARDED_SENDERS, Codec::TEXT).discarding_undecodable();
+
+/// Holds [`FIRST_KEY`].
+const ELECTION: Table<Vec<u8>> = Table::new(FORWARDED_SENDERS, Codec::BYTES);
 
 /// Time for which the SRS keys are cached.
 const KEYS_CACHE_LIFETIME: Duration = Duration::from_secs(600);
@@ -121,9 +127,7 @@ impl SrsRewriter {
             None => Ok(None),
             Some(DecodedSender::Inline(sender)) => Ok(Some(sender)),
             Some(DecodedSender::Stored(name)) => {
-                let table = table_ids::FORWARDED_SENDERS;
-                let kept = self.tables.get(table, name.into_bytes()).await?;
-                let text = kept.and_then(|kept| String::from_utf8(kept).ok());
+                let text = SENDERS.get(&*self.tables, name.as_bytes()).await?;
                 Ok(text.and_then(|text| Address::parse_lenient(&text).ok()))
             }
         }
@@ -135,12 +139,9 @@ impl SrsRewriter {
         sender: &Address,
         now: Timestamp,
     ) -> Result<(), StoreError> {
-        let put = SharedTableOp::Put {
-            value: sender.to_string().into_bytes(),
-            expires: Some(now.saturating_add(SENDER_LIFETIME)),
-        };
-        let change = (table_ids::FORWARDED_SENDERS, name.into_bytes(), put);
-        self.tables.update(vec![change]).await.map(|_done| ())
+        let expires = Some(now.saturating_add(SENDER_LIFETIME));
+        let put = SENDERS.put(name.as_bytes(), &sender.to_string(), expires);
+        put.apply(&*self.tables).await
     }
 
     /// Returns the current SRS keys, at least one.
@@ -160,7 +161,7 @@ impl SrsRewriter {
     }
 
     async fn read_keys(&self) -> Result<Option<Arc<[SrsKey]>>, StoreError> {
-        let value = self.directory.setting(KEYS_SETTING).await?;
+        let value = KEYS.get(&*self.directory).await?;
         let value = value.unwrap_or_default();
         let (keys, _) = value.as_chunks::<32>();
         let keys: Arc<[SrsKey]> = keys.iter().copied().map(SrsKey).collect();
@@ -168,35 +169,30 @@ impl SrsRewriter {
     }
 
     /// Creates the initial SRS key. Several nodes may do so concurrently: the first write to a
-    /// cluster-wide table wins, and each node copies that key to the directory setting.
+    /// cluster-wide table wins, and each node copies that key to the directory setting. The table
+    /// is needed because settings have no atomic conditional write below feature level 14.
     async fn create_key(&self) -> Result<Arc<[SrsKey]>, StoreError> {
         let mut own = [0; 32];
         getrandom::fill(&mut own).map_err(|error| {
             StoreError::Internal(format!("cannot generate random bytes: {error}"))
         })?;
-        let put = SharedTableOp::CompareAndPut {
-            expected: None,
-            value: own.to_vec(),
-            expires: Some(Timestamp::now().saturating_add(FIRST_KEY_LIFETIME)),
+        let own = own.to_vec();
+        let expires = Some(Timestamp::now().saturating_add(FIRST_KEY_LIFETIME));
+        let put = ELECTION.compare_and_put(FIRST_KEY, None, &own, expires);
+        let agreed = match put.apply(&*self.tables).await? {
+            Swap::Written => own,
+            Swap::Conflict(first) => first.ok_or_else(too_many_conflicts)?,
         };
-        let change = (table_ids::FORWARDED_SENDERS, FIRST_KEY.to_vec(), put);
-        let agreed = match self.tables.update(vec![change]).await?.pop() {
-            Some(SharedTableReply::Mismatch(Some(first))) => first,
-            Some(SharedTableReply::Done(_)) => own.to_vec(),
-            other => return Err(unexpected_reply(&other)),
+        // If this process stalled after finding no key, it must not overwrite a newer one.
+        let keep_or_insert = |keys: Option<Vec<u8>>| {
+            let keys = keys.filter(|keys| keys.len() >= agreed.len());
+            Ok(keys.or_else(|| Some(agreed.clone())))
         };
-        // Check again: if this process stalled after finding no setting, it must not overwrite a
-        // newer key with the initial one.
-        if let Some(keys) = self.read_keys().await? {
-            return Ok(keys);
-        }
-        let put = MetaCommand::PutSetting {
-            name: KEYS_SETTING.to_owned(),
-            value: Some(agreed),
-        };
-        match self.directory.command(put).await? {
-            MetaReply::Done => {}
-            other => return Err(unexpected_reply(&other)),
+        match KEYS.update(&*self.directory, keep_or_insert).await {
+            Ok(_) => {}
+            // The message that needs the key is not at fault.
+            Err(StoreError::Unacceptable(refusal)) => return Err(StoreError::Internal(refusal)),
+            Err(error) => return Err(error),
         }
         self.read_keys()
             .await?

@@ -6,8 +6,8 @@
 //! client would then show them as spam in INBOX.
 
 use mailrook_store_api::{
-    Mailstore, StoreError, default_mailboxes,
-    shard::{AccountOperation, CommandRefusal, NewMailbox},
+    Mailstore, MailstoreCalls, StoreError, default_mailboxes,
+    shard::{CommandRefusal, NewMailbox, account_operation},
 };
 use mailrook_types::{AccountId, MailboxName, SpecialUse};
 use tracing::warn;
@@ -39,9 +39,9 @@ async fn find_or_create(
     };
     let name = junk.name.clone();
     let mut sequence = mailstore.open_operation_sequence().await?;
-    let change = AccountOperation::CreateMailbox(junk);
+    let change = account_operation::create_mailbox(junk);
     match mailstore
-        .execute_operation(&mut sequence, account, change)
+        .write_account(&mut sequence, account, change)
         .await?
     {
         // Usually a mailbox of that name that the user created for the same purpose.

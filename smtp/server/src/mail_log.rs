@@ -6,7 +6,7 @@
 
 use std::{fmt::Display, net::IpAddr, time::Instant};
 
-use mailrook_net::LogLineLimiter;
+use mailrook_pacing::LogLimiter;
 use mailrook_smtp_proto::{ForwardPath, SmtpReply};
 use mailrook_store_api::meta::LoginAccount;
 use mailrook_types::ReversePath;
@@ -63,7 +63,7 @@ impl MessageLogEntry {
 
 /// Log for one client's mail.
 pub(crate) struct MailLog<'a> {
-    pub(crate) budget: &'a LogLineLimiter,
+    pub(crate) budget: &'a LogLimiter,
     pub(crate) client: Option<IpAddr>,
     pub(crate) user: Option<&'a LoginAccount>,
     pub(crate) session: &'a dyn TracedSession,

@@ -7,8 +7,9 @@ use mailrook_auth::LoginServices;
 use mailrook_filter_api::SmtpFilter;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionRefusal, IpNetwork, Listener,
-    ListenerSettings, LogLineLimiter, SessionRegistry, ShutdownSignal, TlsAcceptor,
+    ListenerSettings, SessionRegistry, ShutdownSignal, TlsAcceptor,
 };
+use mailrook_pacing::LogLimiter;
 use mailrook_sieve_delivery::SieveDelivery;
 use mailrook_smtp_proto::{BareNewlinePolicy, ForwardPath, SmtpServiceKind, SmtpSessionConfig};
 use mailrook_store_api::{self as store_api, AccountDirectory, Mailstore, meta::LoginAccount};
@@ -87,7 +88,7 @@ pub(crate) struct SmtpServerState {
     pub(crate) rules: Arc<AccessRules>,
     pub(crate) outgoing: Option<Arc<OutgoingQueue>>,
     pub(crate) closing_sessions: Arc<ClosingSessions>,
-    pub(crate) log_budget: Arc<LogLineLimiter>,
+    pub(crate) log_budget: Arc<LogLimiter>,
     pub(crate) journals: Arc<JournalCache>,
 }
 
@@ -129,7 +130,7 @@ impl SmtpServer {
             rate,
             outgoing: gate,
             closing_sessions: Arc::default(),
-            log_budget: Arc::default(),
+            log_budget: Arc::new(LogLimiter::for_clients()),
             journals: Arc::new(JournalCache::new(JournalIndex::new)),
         }))
     }

@@ -16,11 +16,11 @@ use std::{sync::Arc, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Edit, Table},
     table_ids::RECEIVED_REPORTS,
 };
 use mailrook_types::{Domain, Timestamp};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use super::report::{ReceivedReport, ReportKind, ReportRows};
 use crate::day::UtcDay;
@@ -45,8 +45,9 @@ const DAYS_AT_ONCE: usize = 32;
 const PAGE_ENTRIES_MAX: u32 = 2_000;
 /// Maximum label count of a local domain to which a subdomain's reports can be attributed.
 const LABELS_MAX: usize = 8;
-/// Maximum number of attempts to update an entry under contention.
-const ATTEMPTS_MAX: usize = 20;
+
+const DAYS: Table<StoredDay> = Table::new(RECEIVED_REPORTS, Codec::POSTCARD);
+const UNREADABLE: Table<StoredUnreadable> = Table::new(RECEIVED_REPORTS, Codec::POSTCARD);
 
 /// Store of received reports.
 #[derive(Clone)]
@@ -154,22 +155,26 @@ impl ReportArchive {
             rows: report.rows.clone(),
         };
         new.rows.keep_details(ROWS_PER_REPORT_MAX);
+        let expires = Some(day.end_plus(RETENTION));
         let change = |stored: Option<StoredDay>| {
             let mut reports = stored.map_or(Vec::new(), |StoredDay::V1(reports)| reports);
             if reports.iter().any(|old| old.fingerprint == new.fingerprint) {
-                return (None, ArchiveOutcome::Duplicate);
+                return (Edit::Keep, ArchiveOutcome::Duplicate);
             }
             if reports.len() >= REPORTS_PER_DAY_MAX {
                 let cause =
                     format!("{domain} already has {REPORTS_PER_DAY_MAX} reports for that day");
-                return (None, ArchiveOutcome::Refused(cause));
+                return (Edit::Keep, ArchiveOutcome::Refused(cause));
             }
             reports.push(new.clone());
             shrink_to_fit(&mut reports);
-            (Some(StoredDay::V1(reports)), ArchiveOutcome::Added)
+            (
+                Edit::Put(StoredDay::V1(reports), expires),
+                ArchiveOutcome::Added,
+            )
         };
         let key = day_key(report.kind, day, Some(&domain));
-        self.update(key, day, change).await
+        DAYS.update(&*self.tables, &key, change).await
     }
 
     /// Calls `visit` with each day's reports about the given domain, or about all domains, the
@@ -184,11 +189,14 @@ impl ReportArchive {
     ) -> Result<(), StoreError> {
         let key = |day: &Timestamp| day_key(kind, UtcDay::from_timestamp(*day), domain);
         if let Some(domain) = domain {
-            let read = |day| self.tables.get(RECEIVED_REPORTS, key(day));
+            let read = |day| {
+                let key = key(day);
+                async move { DAYS.get(&*self.tables, &key).await }
+            };
             let reads = Vec::from_iter(days.iter().rev().map(read));
             let mut reads = stream::iter(reads).buffered(DAYS_AT_ONCE);
             while let Some(value) = reads.try_next().await? {
-                if let Some(StoredDay::V1(reports)) = value.as_deref().map(decode).transpose()? {
+                if let Some(StoredDay::V1(reports)) = value {
                     visit(domain, reports);
                 }
             }
@@ -200,15 +208,16 @@ impl ReportArchive {
         // A domain is UTF-8, which has no such byte.
         let mut unread_end = Some([key(last), vec![0xff]].concat());
         while let Some(end) = unread_end {
-            let page =
-                (self.tables).scan_descending(RECEIVED_REPORTS, key(first)..end, PAGE_ENTRIES_MAX);
-            let page = page.await?;
-            unread_end = page.unread_end();
-            for (key, value) in page.entries {
+            let page = DAYS.scan_descending(&*self.tables, key(first)..end, PAGE_ENTRIES_MAX);
+            let (mut page, rest) = page.await?;
+            unread_end = rest;
+            if let Some((_, error)) = page.undecodable.pop() {
+                return Err(error.into());
+            }
+            for (key, StoredDay::V1(reports)) in page.rows {
                 let name = String::from_utf8_lossy(key.get(DAY_PREFIX_LEN..).unwrap_or_default());
                 let domain = Domain::parse_lenient(&name)
                     .map_err(|error| StoreError::Internal(error.to_string()))?;
-                let StoredDay::V1(reports) = decode(&value)?;
                 visit(&domain, reports);
             }
         }
@@ -218,27 +227,26 @@ impl ReportArchive {
     /// Reads the unreadable reports that arrived on a day.
     pub async fn unreadable(&self, day: Timestamp) -> Result<UnreadableMail, StoreError> {
         let key = day_prefix(b'u', UtcDay::from_timestamp(day));
-        let Some(value) = self.tables.get(RECEIVED_REPORTS, key).await? else {
-            return Ok(UnreadableMail::default());
-        };
-        let StoredUnreadable::V1(mail) = decode(&value)?;
-        Ok(mail)
+        let stored = UNREADABLE.get(&*self.tables, &key).await?;
+        Ok(stored.map_or_else(Default::default, |StoredUnreadable::V1(mail)| mail))
     }
 
     pub(super) async fn add_unreadable(&self, new: UnreadableReport) -> Result<(), StoreError> {
         let day = UtcDay::from_timestamp(new.received);
+        let expires = Some(day.end_plus(RETENTION));
         let change = |stored: Option<StoredUnreadable>| {
             let mut mail = stored.map_or_else(Default::default, |StoredUnreadable::V1(mail)| mail);
             if mail.named.iter().any(|old| old.hash == new.hash) {
-                return (None, ());
+                return (Edit::Keep, ());
             }
             match mail.named.len() < NAMED_PER_DAY_MAX {
                 true => mail.named.push(new.clone()),
                 false => mail.more += 1,
             }
-            (Some(StoredUnreadable::V1(mail)), ())
+            (Edit::Put(StoredUnreadable::V1(mail), expires), ())
         };
-        self.update(day_prefix(b'u', day), day, change).await
+        let key = day_prefix(b'u', day);
+        UNREADABLE.update(&*self.tables, &key, change).await
     }
 
     /// Returns `domain` or its closest parent that is local.
@@ -252,35 +260,6 @@ impl ReportArchive {
             }
         }
         Ok(None)
-    }
-
-    /// Changes an entry atomically. `change` returns the new value, if any, and the result.
-    async fn update<T: Serialize + DeserializeOwned, R>(
-        &self,
-        key: Vec<u8>,
-        day: UtcDay,
-        change: impl Fn(Option<T>) -> (Option<T>, R),
-    ) -> Result<R, StoreError> {
-        let mut expected = self.tables.get(RECEIVED_REPORTS, key.clone()).await?;
-        for _ in 0..ATTEMPTS_MAX {
-            let (new, result) = change(expected.as_deref().map(decode).transpose()?);
-            let Some(value) = new.map(|new| encode(&new)) else {
-                return Ok(result);
-            };
-            let put = SharedTableOp::CompareAndPut {
-                expected,
-                value,
-                expires: Some(day.end_plus(RETENTION)),
-            };
-            let changes = vec![(RECEIVED_REPORTS, key.clone(), put)];
-            match self.tables.update(changes).await?.pop() {
-                Some(SharedTableReply::Done(_)) => return Ok(result),
-                Some(SharedTableReply::Mismatch(found)) => expected = found,
-                other => return Err(mailrook_store_api::unexpected_reply(&other)),
-            }
-        }
-        let cause = "too many concurrent changes of the received reports";
-        Err(StoreError::Unavailable(cause.to_owned()))
     }
 }
 
@@ -315,11 +294,6 @@ fn day_key(kind: ReportKind, day: UtcDay, domain: Option<&Domain>) -> Vec<u8> {
     key
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(value).expect("reports are plain data")
-}
-
-fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
-    postcard::from_bytes(value)
-        .map_err(|error| StoreError::Internal(format!("cannot decode received reports: {error}")))
 }

@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mailrook_store_api::{
     BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
-    shard::{MailboxStatus, MessageDetail, SharedTableOp},
+    shard::{MailboxStatus, MessageDetail},
+    shared_state::{Codec, Table},
     table_ids::REPORT_CURSORS,
 };
 use mailrook_types::{AccountId, MailboxId, SpecialUse, Timestamp, Uid, UidSet, UidValidity};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    archive::{ArchiveOutcome, RETENTION, ReportArchive, UnreadableReport, encode},
+    archive::{ArchiveOutcome, RETENTION, ReportArchive, UnreadableReport},
     message::{Resemblance, author, resemblance, subject},
     read_reports,
     report::{ReportError, bounded_line},
@@ -41,6 +42,9 @@ pub struct ReportMailboxReader {
 
 /// Lowest UID in each mailbox that has not been scanned for reports yet.
 type Cursors = BTreeMap<(MailboxId, UidValidity), Uid>;
+
+const CURSORS: Table<StoredCursors> =
+    Table::new(REPORT_CURSORS, Codec::POSTCARD).discarding_undecodable();
 
 #[derive(Serialize, Deserialize)]
 enum StoredCursors {
@@ -150,7 +154,7 @@ impl ReportMailboxReader {
         let mut cause = None;
         if reports.iter().flatten().count() > REPORTS_PER_MESSAGE_MAX {
             cause = Some(format!(
-                "more than {REPORTS_PER_MESSAGE_MAX} reports in one message; use `mailrook report import`"
+                "more than {REPORTS_PER_MESSAGE_MAX} reports in one message; use `mailrook domain report import`"
             ));
             reports.clear();
         }
@@ -206,19 +210,16 @@ impl ReportMailboxReader {
     }
 
     async fn load_cursors(&self, account: AccountId) -> Result<Cursors, StoreError> {
-        let key = account.0.to_be_bytes().to_vec();
-        let stored = self.archive.tables.get(REPORT_CURSORS, key).await?;
-        let stored = stored.and_then(|value| postcard::from_bytes(&value).ok());
+        let key = account.0.to_be_bytes();
+        let stored = CURSORS.get(&*self.archive.tables, &key).await?;
         Ok(stored.map_or_else(Cursors::new, |StoredCursors::V1(cursors)| cursors))
     }
 
     async fn save_cursors(&self, account: AccountId, cursors: &Cursors) -> Result<(), StoreError> {
-        let put = SharedTableOp::Put {
-            value: encode(&StoredCursors::V1(cursors.clone())),
-            expires: Some(Timestamp::now().saturating_add(RETENTION)),
-        };
-        let changes = vec![(REPORT_CURSORS, account.0.to_be_bytes().to_vec(), put)];
-        self.archive.tables.update(changes).await.map(drop)
+        let stored = StoredCursors::V1(cursors.clone());
+        let expires = Some(Timestamp::now().saturating_add(RETENTION));
+        let put = CURSORS.put(&account.0.to_be_bytes(), &stored, expires);
+        put.apply(&*self.archive.tables).await
     }
 }
 

@@ -5,8 +5,8 @@ use std::{io::Write, sync::Arc, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::{Compression, write::DeflateEncoder};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, Mailstore, PreparedMessage, SharedTables,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    AccountDirectory, AppendRequest, DirectoryCalls, Mailstore, PreparedMessage, SharedTables,
+    meta::{MetaCommand, NewAccount, meta_command},
     shard::{MailboxRef, SharedTableOp},
     table_ids::{RECEIVED_REPORTS, REPORT_CURSORS},
 };
@@ -409,10 +409,11 @@ async fn add_postmaster(cluster: &MemoryCluster) -> AccountId {
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    let MetaReply::Account(record) = cluster.command(MetaCommand::AddAccount(new)).await.unwrap()
-    else {
-        panic!("no account");
-    };
+    let record = cluster
+        .write(meta_command::add_account(new))
+        .await
+        .unwrap()
+        .unwrap();
     cluster.create_account(&record).unwrap();
     record.id
 }

@@ -11,7 +11,7 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use mailrook_cache::Cache;
-use mailrook_net::LogLineLimiter;
+use mailrook_pacing::LogLimiter;
 use mailrook_routing::tls::MessageTlsPreference;
 use mailrook_smtp_proto::client::RemoteReply;
 use mailrook_store_api::meta::{ExternalRecipient, RecipientResolution};
@@ -44,7 +44,7 @@ const EXISTING_LIFETIME: Duration = Duration::from_secs(31 * 86_400);
 const ENTRIES_MAX: u64 = 100_000;
 
 /// Limit on the log lines about failed probes, which any client can trigger.
-static LOG_LIMITER: LogLineLimiter = LogLineLimiter::new();
+static LOG_LIMITER: LogLimiter = LogLimiter::for_clients();
 
 /// Result of resolving a recipient address and verifying it with its external back end.
 #[derive(Debug, PartialEq, Eq)]

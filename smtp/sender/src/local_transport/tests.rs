@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use mailrook_store_api::{
-    OutgoingMessage,
-    meta::{AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount},
-    shard::{
-        JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, ShardAnswer, ShardQuery,
-    },
+    MailstoreCalls, OutgoingMessage,
+    meta::{MetaCommand, MetaReply, NewAccount},
+    shard::{JobClaimRequest, MailboxRef, MessageProvenance, NewDeliveryJob, shard_query},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{ShardId, StoreClientId, Timestamp};
@@ -53,19 +51,11 @@ async fn twin() -> MemoryCluster {
 
 /// Number of messages in an account's INBOX.
 async fn messages(twin: &MemoryCluster, name: &str) -> u64 {
-    let account: AccountRecord =
-        match AccountDirectory::query(twin, MetaQuery::Account(address(name))).await {
-            Ok(MetaAnswer::Account(Some(record))) => *record,
-            other => panic!("not an account: {other:?}"),
-        };
-    let status = ShardQuery::Status {
-        account: account.id,
-        mailbox: MailboxRef::Name(MailboxName::inbox()),
-    };
-    match Mailstore::query(twin, account.id, status).await {
-        Ok(ShardAnswer::Status(status)) => status.messages,
-        other => panic!("not a status: {other:?}"),
-    }
+    let account = twin.account_by_address(&address(name)).await;
+    let account = account.unwrap().unwrap().id;
+    let status = shard_query::status(account, MailboxRef::Name(MailboxName::inbox()));
+    let status = twin.read_account(account, status).await;
+    status.unwrap().unwrap().messages
 }
 
 fn mail(to: &[&str]) -> OutgoingMessage {

@@ -10,11 +10,14 @@ use mailrook_store_api::{
     StoreError, policies,
     shard::{ClaimedDeliveryJob, QueuedEnvelope, QueuedMessageOrigin},
 };
+use mailrook_supervisor::catch_panic;
 use mailrook_types::{AccountId, Domain, Timestamp};
 use tokio::time::sleep;
 
 use super::{HoldCause, HoldRecord, LimitIndex, SenderPolicies, SendingHold, SendingLimit};
 use crate::{CountedUnit, CounterName, hourly_counters::SYNC_INTERVAL, is_program_account};
+
+const JOB_NAME: &str = "sender-monitor";
 
 /// Hold thresholds, each with its counter, its hold cause, and its name in the hold's reason text.
 const THRESHOLDS: [(SendingLimit, CountedUnit, HoldCause, &str); 2] = [
@@ -65,12 +68,12 @@ impl SenderPolicies {
             return;
         };
         let policies = Arc::clone(self);
-        tokio::spawn(async move {
+        tokio::spawn(catch_panic(JOB_NAME, async move {
             let counts = vec![(by, bounces)];
             if let Err(error) = policies.count(CountedUnit::Bounces, counts).await {
                 tracing::debug!(%error, "cannot count the bounces of an account");
             }
-        });
+        }));
     }
 
     async fn count(
@@ -113,7 +116,8 @@ impl SenderPolicies {
     fn check_later(self: &Arc<Self>, account: AccountId) {
         let mut unchecked = self.unchecked.lock();
         if unchecked.is_empty() {
-            tokio::spawn(Arc::clone(self).check_with_cluster_counts());
+            let check = Arc::clone(self).check_with_cluster_counts();
+            tokio::spawn(catch_panic(JOB_NAME, check));
         }
         unchecked.insert(account);
     }
@@ -156,7 +160,7 @@ impl SenderPolicies {
             Ok(_) => {
                 let (user, reason) = (&user.address, &hold.reason);
                 tracing::warn!(%user, reason, "outbound mail is on hold");
-                tokio::spawn(Arc::clone(self).hold_queued(account));
+                tokio::spawn(catch_panic(JOB_NAME, Arc::clone(self).hold_queued(account)));
             }
             Err(refusal) => {
                 tracing::debug!(%account, %refusal, "cannot put the account's outbound mail on hold")

@@ -13,10 +13,17 @@ use mailrook_routing::tlsrpt::{
     DomainTlsResults, TlsSessionResult, TlsrptRecord,
     storage::{self, TlsResultsKey, WRITE_INTERVAL},
 };
-use mailrook_store_api::{SharedTables, shard::SharedTableOp, table_ids};
+use mailrook_store_api::{
+    SharedTables,
+    shared_state::{Change, Codec, Table},
+    table_ids,
+};
 use mailrook_types::{StoreClientId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::sleep;
+
+/// Encoded [`DomainTlsResults`].
+const RESULTS: Table<Vec<u8>> = Table::new(table_ids::REPORTS, Codec::BYTES);
 
 /// Maximum number of domains counted per day, at a few kilobytes each. A site that sends to more
 /// domains still reports to most.
@@ -133,14 +140,11 @@ impl TlsReportCollector {
                     domain,
                     writer: self.writer.0,
                 };
-                let put = SharedTableOp::Put {
-                    value: one.results.to_stored(),
-                    expires: Some(Timestamp(0).saturating_add(end)),
-                };
-                changes.push((table_ids::REPORTS, stored.encode(), put));
+                let expires = Some(Timestamp(0).saturating_add(end));
+                changes.push(RESULTS.put(&stored.encode(), &one.results.to_stored(), expires));
             }
         }
-        if let Err(error) = table.update(changes).await {
+        if let Err(error) = Change::apply_all(table, changes).await {
             tracing::debug!(%error, "cannot store TLS report results, will retry");
             let mut counted = self.counted.lock();
             for key in keys {

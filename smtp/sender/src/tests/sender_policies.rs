@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, OutgoingMessage,
-    meta::{MetaCommand, MetaReply, NewAccount, PolicyKey, PolicyKind, PolicySubject},
+    AccountDirectory, DirectoryCalls, MailQueue, OutgoingMessage,
+    meta::{MetaCommand, NewAccount, PolicyKey, PolicyKind, PolicySubject, meta_command},
     policies,
     shard::{DeliveryJobAction, QueuedMessageOrigin},
 };
@@ -32,16 +32,13 @@ impl Site {
         added.await.unwrap();
         let mut ids = Vec::new();
         for name in ["ann@example.test", "bob@example.test"] {
-            let add = MetaCommand::AddAccount(NewAccount {
+            let add = meta_command::add_account(NewAccount {
                 address: address(name),
                 credential: None,
                 quota_storage_bytes: None,
                 quota_messages: None,
             });
-            match AccountDirectory::command(&rig.store, add).await.unwrap() {
-                MetaReply::Account(record) => ids.push(record.id),
-                other => panic!("{other:?}"),
-            }
+            ids.push(rig.store.write(add).await.unwrap().unwrap().id);
         }
         let (ann, bob) = (ids[0], ids[1]);
         Site { rig, ann, bob }

@@ -12,11 +12,14 @@ use mailrook_store_api::{
     MailQueue, StoreError, StoreFuture,
     shard::{DeduplicationKey, EnqueueAckConfirmation},
 };
+use mailrook_supervisor::supervise;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
+
+const JOB_NAME: &str = "queue-confirmations";
 
 /// Batching delay. It equals the time that delivery confirmations wait for a message to piggyback
 /// on.
@@ -99,7 +102,9 @@ impl QueueConfirmer {
         let excess = state.waiting.len().saturating_sub(PENDING_MAX);
         state.waiting.drain(..excess);
         if !std::mem::replace(&mut state.is_running, true) {
-            tokio::spawn(Arc::clone(self).run());
+            let confirmer = Arc::clone(self);
+            let run = move || Arc::clone(&confirmer).run();
+            tokio::spawn(supervise(JOB_NAME, run));
         }
     }
 
@@ -132,6 +137,11 @@ impl QueueConfirmer {
             let _ = timeout(BATCH_DELAY, self.hurry.notified()).await;
             let some = {
                 let mut state = self.state.lock();
+                // After a panic, the batch that was being sent goes first.
+                if !state.under_way.is_empty() {
+                    let interrupted = std::mem::take(&mut state.under_way);
+                    state.waiting.splice(..0, interrupted);
+                }
                 if state.waiting.is_empty() {
                     state.is_running = false;
                     return;
@@ -147,7 +157,9 @@ impl QueueConfirmer {
                 state.failed.extend(some);
                 state.failed.truncate(PENDING_MAX);
                 if !std::mem::replace(&mut state.is_retry_running, true) {
-                    tokio::spawn(Arc::clone(&self).run_retries());
+                    let confirmer = Arc::clone(&self);
+                    let run = move || Arc::clone(&confirmer).run_retries();
+                    tokio::spawn(supervise(JOB_NAME, run));
                 }
             }
             drop(state);
@@ -239,5 +251,37 @@ mod tests {
         assert!(confirmer.wait_until_stored(&AWAY).await.is_err());
         is_whole.store(true, Ordering::Relaxed);
         assert!(confirmer.wait_until_stored(&AWAY).await.is_ok());
+    }
+
+    /// Panics at the first batch, and records the later ones.
+    struct PanickingStore {
+        has_panicked: AtomicBool,
+        stored: Arc<Mutex<Vec<DeduplicationKey>>>,
+    }
+
+    impl ConfirmationSink for PanickingStore {
+        fn store_confirmations(&self, seen: Vec<EnqueueAckConfirmation>) -> StoreFuture<'_, ()> {
+            assert!(
+                self.has_panicked.swap(true, Ordering::Relaxed),
+                "first batch"
+            );
+            self.stored.lock().extend(seen.iter().map(|one| one.key));
+            async { Ok(()) }.boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batch_is_sent_again_after_a_panic() {
+        let stored = Arc::default();
+        let confirmer = QueueConfirmer::new(PanickingStore {
+            has_panicked: AtomicBool::new(false),
+            stored: Arc::clone(&stored),
+        });
+        confirmer.confirm(vec![EnqueueAckConfirmation {
+            key: HERE,
+            transmission_id: 1,
+        }]);
+        confirmer.wait_until_stored(&HERE).await.unwrap();
+        assert_eq!(*stored.lock(), [HERE]);
     }
 }

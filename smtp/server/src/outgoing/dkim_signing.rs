@@ -10,14 +10,13 @@ use bytes::Bytes;
 use mailrook_cache::Cache;
 use mailrook_mailauth::{AuthenticationResults, DomainDkimKeys};
 use mailrook_store_api::{
-    AccountDirectory, StoreError, StoreFuture,
-    meta::{MetaAnswer, MetaQuery},
+    AccountDirectory, DirectoryCalls, StoreError, StoreFuture, meta::meta_query,
 };
 use mailrook_types::Domain;
 
 use super::{DomainSigner, SignerLookup};
 
-/// Time for which a domain's DKIM keys are cached. `mailrook dkim activate` promises that a change
+/// Time for which a domain's DKIM keys are cached. `mailrook domain dkim activate` promises that a change
 /// takes effect "within a minute".
 const FRESH_FOR: Duration = Duration::from_secs(30);
 
@@ -76,12 +75,8 @@ impl DomainSigners {
     }
 
     async fn read_own(&self, domain: &Domain) -> Result<Option<Arc<dyn DomainSigner>>, StoreError> {
-        let query = MetaQuery::Setting(DomainDkimKeys::setting_name(domain));
-        let MetaAnswer::Setting(stored) = self.directory.query(query).await? else {
-            // Do not log the response: it may contain keys.
-            let text = "unexpected response from the directory to a setting query".to_owned();
-            return Err(StoreError::Internal(text));
-        };
+        let query = meta_query::setting(DomainDkimKeys::setting_name(domain));
+        let stored = self.directory.read(query).await?;
         let signer =
             DomainDkimKeys::from_stored(domain, stored.as_deref()).and_then(|keys| keys.signer());
         let signer = signer.map_err(|error| StoreError::Internal(format!("{domain}: {error}")))?;

@@ -3,8 +3,8 @@
 use mailrook_sender::VerifiedResolution;
 use mailrook_smtp_proto::{EnhancedCode, ForwardPath, OriginalRecipient, ReplyCode, SmtpReply};
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{ExternalRecipient, LocalRecipient, MetaAnswer, MetaQuery, RecipientResolution},
+    AccountDirectory, DirectoryCalls,
+    meta::{ExternalRecipient, LocalRecipient, RecipientResolution, meta_query},
 };
 use mailrook_types::{AccountId, Address, Domain, LocalPart, Timestamp};
 
@@ -355,19 +355,9 @@ pub(crate) async fn qualify_local_part(
 }
 
 async fn first_domain(directory: &dyn AccountDirectory) -> Result<Domain, SmtpReply> {
-    let first = MetaQuery::Domains {
-        after: None,
-        limit: 1,
-    };
-    match directory.query(first).await {
-        Ok(MetaAnswer::Domains(mut domains)) => {
-            Ok(domains.pop().ok_or_else(no_domain_configured_reply)?.domain)
-        }
-        Ok(other) => Err(store_unreachable(&StoreError::Internal(format!(
-            "unexpected response to a domain query: {other:?}"
-        )))),
-        Err(error) => Err(store_unreachable(&error)),
-    }
+    let first = directory.read(meta_query::domains(None, 1)).await;
+    let first = first.map_err(|error| store_unreachable(&error))?.pop();
+    Ok(first.ok_or_else(no_domain_configured_reply)?.domain)
 }
 
 /// Reply to an unqualified address from an untrusted client.
@@ -391,7 +381,7 @@ fn no_domain_configured_reply() -> SmtpReply {
 mod tests {
     use mailrook_store_api::{
         StoreFuture,
-        meta::{MetaCommand, MetaReply},
+        meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply},
     };
 
     use super::*;

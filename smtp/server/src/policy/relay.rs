@@ -5,10 +5,7 @@
 //! LMTP is for a local MTA, which has its own queue and does not authenticate.
 
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
-use mailrook_store_api::{
-    AccountDirectory,
-    meta::{MetaAnswer, MetaQuery},
-};
+use mailrook_store_api::{AccountDirectory, DirectoryCalls, meta::meta_query};
 use mailrook_types::Domain;
 
 use super::store_unreachable;
@@ -31,12 +28,8 @@ pub(crate) async fn check_relay(
 /// Defers mail if the server has no domains, which means that it is not configured yet or its
 /// storage is missing. A permanent rejection would tell senders that the recipient does not exist.
 pub(crate) async fn check_domains(directory: &dyn AccountDirectory) -> Result<(), SmtpReply> {
-    let query = MetaQuery::Domains {
-        after: None,
-        limit: 1,
-    };
-    match directory.query(query).await {
-        Ok(MetaAnswer::Domains(domains)) if domains.is_empty() => {
+    match directory.read(meta_query::domains(None, 1)).await {
+        Ok(domains) if domains.is_empty() => {
             let text = "this server has no domains yet, try again later";
             Err(SmtpReply::new(
                 ReplyCode::LocalError451,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, Mailstore,
+    AccountDirectory, DirectoryCalls, MailQueue, Mailstore,
     meta::{
         AccountHome, Backend, BackendDelivery, BackendEndpoint, BackendTls,
         ClientAddressForwarding, DeliveryProtocol, ExternalHome, MetaCommand, MetaReply,
-        NewAccount, RecipientResolution,
+        NewAccount, RecipientResolution, meta_command,
     },
     shard::{DeduplicationKey, MailboxRef, MessageProvenance, QueuedEnvelope, QueuedMessageOrigin},
 };
@@ -166,13 +166,8 @@ async fn move_alice(store: &MemoryCluster, home: AccountHome) {
         .account_by_address(&address("alice@example.test"))
         .await;
     let alice = alice.unwrap().unwrap();
-    let command = MetaCommand::SetHome {
-        account: alice.id,
-        epoch_before: alice.home_epoch,
-        home,
-    };
-    let reply = store.command(command).await.unwrap();
-    assert!(matches!(reply, MetaReply::Account(_)), "{reply:?}");
+    let set_home = meta_command::set_home(alice.id, alice.home_epoch, home);
+    store.write(set_home).await.unwrap().unwrap();
 }
 
 #[tokio::test]
