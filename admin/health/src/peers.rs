@@ -19,14 +19,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a peer to connect back to a node that has just started or become reachable.
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 
-/// Errors of a node that is starting or stopping, from `ControlService` and the server's peer
-/// services. They have no code on the wire. The second is the wording of older versions.
-const STARTING_OR_STOPPING: [&str; 3] = [
-    "this node is still starting; try again",
-    "this node is just starting; try again",
-    "this node is stopping",
-];
-
 /// Request for a node's [`HealthReport`].
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "ask", rename_all = "kebab-case")]
@@ -116,7 +108,7 @@ fn read_report(
 ) -> Option<HealthReport> {
     let (cause, hint) = match answer {
         Ok(report) => return Some(report),
-        Err(PeerCallError::UnsupportedRequest) => return None,
+        Err(PeerCallError::UnsupportedRequest | PeerCallError::NotReady(_)) => return None,
         Err(PeerCallError::Unreachable(cause)) => (
             cause,
             "The node may be overloaded, or the link may drop large packets: check its MTU.",
@@ -126,7 +118,7 @@ fn read_report(
             "Its report was refused or unreadable: check that both nodes run the same version.",
         ),
     };
-    if link != LinkState::Up || STARTING_OR_STOPPING.contains(&cause.as_str()) {
+    if link != LinkState::Up {
         return None;
     }
     let found = format!("The node's health is unknown: {cause}.");
@@ -234,9 +226,13 @@ mod tests {
     fn an_older_starting_or_stopping_node_raises_no_alarm() {
         let older = Err(PeerCallError::UnsupportedRequest);
         assert!(read_report("n2", older, LinkState::Up).is_none());
-        for cause in STARTING_OR_STOPPING {
+        for cause in [
+            mailrook_transport::NODE_STARTING,
+            "this node is just starting; try again",
+            mailrook_transport::NODE_STOPPING,
+        ] {
             for error in [PeerCallError::Unreachable, PeerCallError::Refused] {
-                let answer = Err(error(cause.to_owned()));
+                let answer = Err(PeerCallError::decode(cause.to_owned(), error));
                 assert!(read_report("n2", answer, LinkState::Up).is_none());
             }
         }

@@ -56,5 +56,5 @@ fn upgrade<T>(service: &Weak<T>) -> Result<Arc<T>, PeerCallError> {
 }
 
 fn stopping() -> PeerCallError {
-    PeerCallError::Refused("this node is stopping".to_owned())
+    PeerCallError::Refused(mailrook_transport::NODE_STOPPING.to_owned())
 }

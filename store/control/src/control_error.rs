@@ -10,9 +10,9 @@ use thiserror::Error;
 /// Reason why this node does not carry out a control or join request.
 #[derive(Debug, Error)]
 pub(crate) enum ControlError {
-    #[error("this node is still starting; try again")]
+    #[error("{}", mailrook_transport::NODE_STARTING)]
     Starting,
-    #[error("this node is stopping")]
+    #[error("{}", mailrook_transport::NODE_STOPPING)]
     Stopping,
     #[error("this node is configured without the store role")]
     NoStoreRole,

@@ -85,7 +85,9 @@ impl PeerServices {
                 Ok(Err(RemoteError(UNKNOWN_VARIANT.to_owned())))
             }
             Err(PeerCallError::Refused(cause)) => Ok(Err(RemoteError(cause))),
-            Err(PeerCallError::Unreachable(cause)) => Err(NodeRequestError::Unavailable(cause)),
+            Err(PeerCallError::Unreachable(cause) | PeerCallError::NotReady(cause)) => {
+                Err(NodeRequestError::Unavailable(cause))
+            }
         }
     }
 
@@ -152,7 +154,7 @@ impl From<ControlCallError> for PeerCallError {
             ControlCallError::Unsupported(_) => PeerCallError::UnsupportedRequest,
             ControlCallError::Failed(
                 NodeCallError::Refused { cause, .. } | NodeCallError::Unreachable { cause, .. },
-            ) => PeerCallError::Unreachable(cause),
+            ) => PeerCallError::decode(cause, PeerCallError::Unreachable),
             ControlCallError::Failed(NodeCallError::OutcomeUnknown { cause, .. }) => {
                 PeerCallError::Unreachable(format!("no response: {cause}"))
             }
@@ -165,7 +167,7 @@ impl From<RemoteError> for PeerCallError {
     fn from(RemoteError(cause): RemoteError) -> PeerCallError {
         match cause.starts_with(UNKNOWN_VARIANT) || cause.starts_with(MISSING_ASK) {
             true => PeerCallError::UnsupportedRequest,
-            false => PeerCallError::Refused(cause),
+            false => PeerCallError::decode(cause, PeerCallError::Refused),
         }
     }
 }
@@ -312,6 +314,28 @@ mod tests {
         assert_eq!(
             backup("backup-end").await,
             Err(PeerCallError::Refused("no".to_owned()))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn released_texts_of_a_starting_or_stopping_node_decode_as_not_ready() {
+        let texts = [
+            "this node is still starting; try again",
+            "this node is just starting; try again",
+            "this node is stopping",
+        ];
+        for text in texts {
+            let refusal = PeerCallError::from(RemoteError(text.to_owned()));
+            assert_eq!(refusal, PeerCallError::NotReady(text.to_owned()));
+        }
+        let failed = call(
+            |_| Err(NodeRequestError::unavailable("this node is stopping")),
+            PeerService::Health,
+            json!({ "ask": "health" }),
+        );
+        assert_eq!(
+            failed.await,
+            Err(PeerCallError::NotReady(texts[2].to_owned()))
         );
     }
 

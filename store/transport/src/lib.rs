@@ -26,9 +26,9 @@ pub use ca::{CA_VALIDITY, ClusterCa, NODE_VALIDITY, NodePrivateKey};
 pub use certificate::{ClusterCertificate, ClusterCertificateError, certificate_node_name};
 pub use join_token::{JoinToken, JoinTokenError, TOKEN_ADDRESSES_MAX};
 pub use network::{
-    ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NodeCallError, NodeChannel,
-    NodeRequestError, NodeRequestHandler, PeerCallError, RequestHandlers, STREAM_ITEMS_MAX,
-    SingleNodeNetwork, TrafficClass,
+    ClusterNetwork, ITEM_BYTES_MAX, LinkRoute, LinkState, NODE_STARTING, NODE_STOPPING,
+    NodeCallError, NodeChannel, NodeRequestError, NodeRequestHandler, PeerCallError,
+    RequestHandlers, STREAM_ITEMS_MAX, SingleNodeNetwork, TrafficClass,
 };
 pub use node_names::{NodeName, set_node_names};
 pub use rejection::{PeerRejection, PeerRejectionCode};

@@ -134,7 +134,7 @@ pub(crate) async fn maintain_connection(
     tokio::select! {
         () = connecting => {}
         () = peer.wait_removed() => {}
-        () = shared.wait_stopped() => peer.remove("this node is stopping"),
+        () = shared.wait_stopped() => peer.remove(crate::NODE_STOPPING),
     }
     // This also closes any connection that was still being established when the others were closed.
     peer.close_all("the peer was removed");

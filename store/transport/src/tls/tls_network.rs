@@ -280,7 +280,7 @@ impl NetworkState {
             old.close("replaced by a new connection");
         }
         if *self.stop.borrow() {
-            new.close("this node is stopping");
+            new.close(crate::NODE_STOPPING);
         }
         self.check_trust(new);
         // The node is evidently running, so dial it without further backoff.
@@ -479,10 +479,10 @@ impl TlsNetwork {
     fn stop(&self) {
         self.shared.stop.send_replace(true);
         for connection in self.shared.incoming.lock().values() {
-            connection.close("this node is stopping");
+            connection.close(crate::NODE_STOPPING);
         }
         for peer in self.shared.peers.read().values() {
-            peer.remove("this node is stopping");
+            peer.remove(crate::NODE_STOPPING);
         }
     }
 
