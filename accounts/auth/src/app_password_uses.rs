@@ -15,12 +15,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_net::client_prefix_of;
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{
     SharedTables, StoreError,
     meta::{Credential, CredentialScope},
-    shard::SharedTableOp,
+    shared_state::{Change, Codec, Table},
     table_ids::APP_PASSWORD_USES,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -28,7 +29,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::sleep};
 
-use crate::log_sampler::LogSampler;
+use crate::LOG_INTERVAL;
 
 /// Minimum interval between two recorded uses of one password.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
@@ -44,10 +45,15 @@ const BATCH_MAX: usize = 500;
 /// Number of rows read concurrently.
 const READ_AHEAD: usize = 16;
 
-static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
+/// Last uses. A row written by a newer version reads as absent.
+const USES: Table<AppPasswordUse> =
+    Table::new(APP_PASSWORD_USES, Codec::VERSIONED).discarding_undecodable();
 
-/// Time, protocol and client network of the last login with an app password.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+static WRITE_FAILURE_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
+
+/// Time, protocol and client network of the last login with an app password. Stored, so its fields
+/// must not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppPasswordUse {
     /// Time of the login. Later logins within an hour are not recorded.
     pub at: Timestamp,
@@ -68,16 +74,6 @@ pub struct AppPasswordUses {
 struct State {
     recorded: HashMap<Vec<u8>, Instant>,
     pending: HashMap<Vec<u8>, AppPasswordUse>,
-}
-
-/// Stored row format. Append-only: the variant index is the format version.
-#[derive(Serialize, Deserialize)]
-enum UseRow {
-    V1 {
-        at: Timestamp,
-        protocol: CredentialScope,
-        network: Option<IpAddr>,
-    },
 }
 
 impl AppPasswordUses {
@@ -122,7 +118,7 @@ impl AppPasswordUses {
             self.noted.notified().await;
             sleep(GATHER_FOR).await;
             if let Err(error) = self.write(&*tables).await
-                && let Some(untold) = WRITE_FAILURE_LOG.sample(Instant::now())
+                && let Some(untold) = WRITE_FAILURE_LOG.try_take(Instant::now())
             {
                 tracing::warn!(%error, untold, "cannot record app password use; it will be recorded at the device's next login");
             }
@@ -138,13 +134,9 @@ impl AppPasswordUses {
         let pending: Vec<_> = self.state.lock().pending.drain().collect();
         for batch in pending.chunks(BATCH_MAX) {
             let put = |(key, latest): &(Vec<u8>, AppPasswordUse)| {
-                let put = SharedTableOp::Put {
-                    value: encode(*latest),
-                    expires: Some(latest.at.saturating_add(KEPT_FOR)),
-                };
-                (APP_PASSWORD_USES, key.clone(), put)
+                USES.put(key, latest, Some(latest.at.saturating_add(KEPT_FOR)))
             };
-            if let Err(error) = tables.update(batch.iter().map(put).collect()).await {
+            if let Err(error) = Change::apply_all(tables, batch.iter().map(put).collect()).await {
                 let mut state = self.state.lock();
                 for (key, _) in &pending {
                     state.recorded.remove(key);
@@ -168,16 +160,14 @@ pub(crate) async fn last_uses(
     account: AccountId,
     passwords: &[&Credential],
 ) -> Result<Vec<Option<AppPasswordUse>>, StoreError> {
-    let rows = passwords
-        .iter()
-        .map(|password| tables.get(APP_PASSWORD_USES, use_key(account, password)));
-    let rows: Vec<_> = stream::iter(rows.collect::<Vec<_>>())
+    let reads = passwords.iter().map(|password| {
+        let key = use_key(account, password);
+        async move { USES.get(tables, &key).await }
+    });
+    stream::iter(reads.collect::<Vec<_>>())
         .buffered(READ_AHEAD)
-        .collect()
-        .await;
-    rows.into_iter()
-        .map(|row| Ok(row?.as_deref().and_then(decode)))
-        .collect()
+        .try_collect()
+        .await
 }
 
 fn use_key(account: AccountId, password: &Credential) -> Vec<u8> {
@@ -189,30 +179,18 @@ fn use_key(account: AccountId, password: &Credential) -> Vec<u8> {
     .concat()
 }
 
-fn encode(latest: AppPasswordUse) -> Vec<u8> {
-    let AppPasswordUse {
-        at,
-        protocol,
-        network,
-    } = latest;
-    let row = UseRow::V1 {
-        at,
-        protocol,
-        network,
-    };
-    postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Decodes a row. Returns `None` for a row written by a newer version.
-fn decode(row: &[u8]) -> Option<AppPasswordUse> {
-    let UseRow::V1 {
-        at,
-        protocol,
-        network,
-    } = postcard::from_bytes(row).ok()?;
-    Some(AppPasswordUse {
-        at,
-        protocol,
-        network,
-    })
+    #[test]
+    fn rows_keep_their_format() {
+        let latest = AppPasswordUse {
+            at: Timestamp(5),
+            protocol: CredentialScope::Imap,
+            network: Some([192, 0, 2, 0].into()),
+        };
+        assert_eq!(USES.encode(&latest), [0, 10, 0, 1, 0, 192, 0, 2, 0]);
+        assert_eq!(USES.decode(Some(&[1, 10])).unwrap(), None);
+    }
 }

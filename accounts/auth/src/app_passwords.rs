@@ -7,9 +7,8 @@
 use mailrook_net::{BlockingPool, PoolOverloaded};
 use mailrook_sasl::{AppPassword, PasswordVerifierError};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{AccountRecord, Credential, CredentialScope, MetaCommand, MetaRefusal, MetaReply},
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
+    meta::{AccountRecord, Credential, CredentialScope, MetaRefusal, meta_command},
 };
 use mailrook_types::{Address, Timestamp};
 use thiserror::Error;
@@ -112,15 +111,10 @@ pub async fn add_app_password(
             (password, verifier)
         })
         .await?;
-    let command = MetaCommand::PutCredential {
-        address: record.address.clone(),
-        credential: new_credential(name, scopes, &verifier),
-    };
-    match directory.command(command).await? {
-        MetaReply::Account(_) => Ok(password),
-        MetaReply::Refused(refusal) => Err(refusal.into()),
-        other => Err(unexpected_reply(&other).into()),
-    }
+    let credential = new_credential(name, scopes, &verifier);
+    let put = meta_command::put_credential(record.address.clone(), credential);
+    directory.write(put).await??;
+    Ok(password)
 }
 
 /// Lists an account's app passwords with their last uses.
@@ -158,15 +152,8 @@ pub async fn remove_app_password(
         let text = format!("{address} has no app password named {name:?}");
         return Err(AccountChangeError::Refused(text));
     }
-    let command = MetaCommand::RemoveCredential {
-        address: record.address.clone(),
-        name: name.to_owned(),
-    };
-    match directory.command(command).await? {
-        MetaReply::Account(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal.into()),
-        other => Err(unexpected_reply(&other).into()),
-    }
+    let remove = meta_command::remove_credential(record.address.clone(), name.to_owned());
+    Ok(directory.write(remove).await??)
 }
 
 async fn known_account(

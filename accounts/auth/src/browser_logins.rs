@@ -10,9 +10,8 @@ use std::{
 use mailrook_net::LoginAttemptFacts;
 use mailrook_sasl::{ChannelBindings, password_weakness};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{Credential, CredentialScope, MetaCommand, MetaReply},
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
+    meta::{Credential, CredentialScope, meta_command},
 };
 use mailrook_types::{AccountId, Timestamp};
 
@@ -274,15 +273,8 @@ impl BrowserLogins {
         let hashing = &self.logins.hashing;
         let scopes = old.scopes.clone();
         let hashed = hash_password(hashing, Some(record), &old.name, scopes, new_password);
-        let command = MetaCommand::PutCredential {
-            address: record.address.clone(),
-            credential: hashed.await?,
-        };
-        let changed = match self.directory.command(command).await? {
-            MetaReply::Account(record) => record,
-            MetaReply::Refused(refusal) => return Err(refusal.into()),
-            other => return Err(unexpected_reply(&other).into()),
-        };
+        let put = meta_command::put_credential(record.address.clone(), hashed.await?);
+        let changed = self.directory.write(put).await??;
         let mut passwords = changed.credentials.iter();
         let new = passwords.find(|password| password.name == old.name);
         let new = new.ok_or_else(|| refused("the password was removed concurrently"))?;

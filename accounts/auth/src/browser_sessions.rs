@@ -19,7 +19,9 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError, meta::AccountRecord, shard::SharedTableOp,
+    AccountDirectory, SharedTables, StoreError,
+    meta::AccountRecord,
+    shared_state::{Codec, DecodeError, Table},
     table_ids::BROWSER_SESSIONS,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
@@ -53,6 +55,10 @@ const DEVICE_CHARS_MAX: usize = 200;
 const SECRET_LEN: usize = 32;
 /// Length of the secret's hash in a row key. The hash is also the session id shown to the user.
 const ID_LEN: usize = 16;
+
+/// Sessions by account and id. A row written by a newer version reads as absent.
+const SESSIONS: Table<Row> =
+    Table::new(BROWSER_SESSIONS, Codec::new(encode, decode)).discarding_undecodable();
 
 /// Browser session as shown to its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,12 +242,9 @@ impl BrowserSessions {
             created: now,
             last_used: now,
         };
-        let put = SharedTableOp::Put {
-            value: encode(&row),
-            expires: Some(row.expires()),
-        };
         let key = row_key((account, BrowserSessionId::of_secret(&secret)));
-        tables.update(vec![(BROWSER_SESSIONS, key, put)]).await?;
+        let put = SESSIONS.put(&key, &row, Some(row.expires()));
+        put.apply(tables).await?;
         Ok(format!(
             "{:x}.{}",
             account.0,
@@ -288,12 +291,9 @@ impl BrowserSessions {
         key: SessionKey,
     ) -> Result<Option<(RequestUser, Timestamp)>, StoreError> {
         let checked_at = Instant::now();
-        let stored = tables.get(BROWSER_SESSIONS, row_key(key)).await?;
-        let Some(stored) = stored else {
+        let found = SESSIONS.read(tables, &row_key(key)).await?;
+        let Some(mut row) = found.value else {
             self.trusted.lock().remove(&key);
-            return Ok(None);
-        };
-        let Some(mut row) = decode(&stored) else {
             return Ok(None);
         };
         let record = directory.account_by_id(key.0).await?;
@@ -310,14 +310,10 @@ impl BrowserSessions {
         if is_changed || now.distance(row.last_used) >= RECORD_INTERVAL {
             row.last_used = now;
             // Compare-and-put, so that a concurrently terminated session is not recreated.
-            let put = SharedTableOp::CompareAndPut {
-                expected: Some(stored),
-                value: encode(&row),
-                expires: Some(row.expires()),
-            };
-            let change = (BROWSER_SESSIONS, row_key(key), put);
+            let expires = Some(row.expires());
+            let put = SESSIONS.compare_and_put(&row_key(key), found.stored, &row, expires);
             // Do not fail the request; the next check retries the update.
-            if let Err(error) = tables.update(vec![change]).await {
+            if let Err(error) = put.apply(tables).await {
                 tracing::debug!(%error, "cannot record browser session activity");
             }
         }
@@ -413,8 +409,8 @@ pub(crate) async fn scan(
     account: Option<AccountId>,
 ) -> Result<Vec<BrowserSession>, StoreError> {
     let prefix = account.map_or_else(Vec::new, |account| account.0.to_be_bytes().to_vec());
-    let rows = tables.scan(BROWSER_SESSIONS, prefix, LISTED_MAX).await?;
-    let session = |(key, row): (Vec<u8>, Vec<u8>)| {
+    let rows = SESSIONS.scan(tables, &prefix, LISTED_MAX).await?.rows;
+    let session = |(key, row): (Vec<u8>, Row)| {
         let (account, id) = key.split_first_chunk()?;
         let Row {
             login,
@@ -422,7 +418,7 @@ pub(crate) async fn scan(
             address,
             created,
             last_used,
-        } = decode(&row)?;
+        } = row;
         Some(BrowserSession {
             id: BrowserSessionId(id.try_into().ok()?),
             device,
@@ -445,14 +441,12 @@ pub(crate) async fn peek(
     id: BrowserSessionId,
 ) -> Result<Option<SessionLogin>, StoreError> {
     let key = row_key((record.id, id));
-    let stored = tables.get(BROWSER_SESSIONS, key).await?;
-    let login = stored.as_deref().and_then(decode).map(|row| row.login);
+    let login = SESSIONS.get(tables, &key).await?.map(|row| row.login);
     Ok(login.filter(|login| allows(record, login)))
 }
 
 async fn delete(tables: &dyn SharedTables, key: SessionKey) -> Result<(), StoreError> {
-    let delete = (BROWSER_SESSIONS, row_key(key), SharedTableOp::Delete);
-    tables.update(vec![delete]).await.map(|_| ())
+    SESSIONS.delete(&row_key(key)).apply(tables).await
 }
 
 /// True if the account still allows a session that began with the given authentication method.
@@ -470,15 +464,12 @@ fn allows(record: &AccountRecord, login: &SessionLogin) -> bool {
 #[cfg(test)]
 pub(crate) async fn backdate(tables: &dyn SharedTables, user: &RequestUser) {
     let key = row_key((user.account, user.session.unwrap()));
-    let stored = tables.get(BROWSER_SESSIONS, key.clone()).await.unwrap();
-    let mut row = decode(&stored.unwrap()).unwrap();
+    let mut row = SESSIONS.get(tables, &key).await.unwrap().unwrap();
     row.created = Timestamp(0);
-    let put = SharedTableOp::Put {
-        value: encode(&row),
-        expires: Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX)),
-    };
-    tables
-        .update(vec![(BROWSER_SESSIONS, key, put)])
+    let expires = Some(Timestamp::now().saturating_add(SESSION_IDLE_MAX));
+    SESSIONS
+        .put(&key, &row, expires)
+        .apply(tables)
         .await
         .unwrap();
 }
@@ -491,9 +482,9 @@ fn encode(row: &Row) -> Vec<u8> {
     postcard::to_stdvec(&stored).expect("serializing to memory cannot fail")
 }
 
-/// Decodes a row. Returns `None` for a row written by a newer version.
-fn decode(row: &[u8]) -> Option<Row> {
-    Some(match postcard::from_bytes(row).ok()? {
+fn decode(row: &[u8]) -> Result<Row, DecodeError> {
+    let stored = postcard::from_bytes(row).map_err(|_| DecodeError::Invalid("browser session"))?;
+    Ok(match stored {
         StoredRow::V1(row) => {
             let login = SessionLogin::Password(row.login);
             row.with_login(login)
@@ -502,8 +493,11 @@ fn decode(row: &[u8]) -> Option<Row> {
     })
 }
 
-fn row_key((account, id): SessionKey) -> Vec<u8> {
-    [account.0.to_be_bytes().as_slice(), &id.0].concat()
+fn row_key((account, id): SessionKey) -> [u8; 8 + ID_LEN] {
+    let mut key = [0; 8 + ID_LEN];
+    key[..8].copy_from_slice(&account.0.to_be_bytes());
+    key[8..].copy_from_slice(&id.0);
+    key
 }
 
 pub(crate) fn session_key(cookie: &str) -> Option<SessionKey> {

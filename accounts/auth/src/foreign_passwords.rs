@@ -10,9 +10,8 @@ use std::{
 };
 
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{LEVEL_FOREIGN_PASSWORDS, MetaAnswer, MetaQuery},
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{LEVEL_FOREIGN_PASSWORDS, meta_query},
 };
 use tokio::time::sleep;
 
@@ -89,9 +88,8 @@ impl ForeignPasswords {
             }
             self.has_level.store(true, Ordering::Relaxed);
         }
-        match directory.query(MetaQuery::NeedsPlaintextPasswords).await? {
-            MetaAnswer::NeedsPlaintextPasswords(needs_plaintext) => Ok(needs_plaintext),
-            other => Err(unexpected_reply(&other)),
-        }
+        directory
+            .read(meta_query::needs_plaintext_passwords())
+            .await
     }
 }

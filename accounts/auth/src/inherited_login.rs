@@ -10,10 +10,10 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 use mailrook_foreign_hashes::ForeignHash;
 use mailrook_sasl::{Password, PasswordCheck, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
+    AccountDirectory, DirectoryCalls, StoreError,
     meta::{
         AccountHome, AccountRecord, Credential, CredentialScope, ExternalHome, ForeignPassword,
-        LoginAccount, LoginTarget, MetaCommand, MetaReply, NewAccount, inherited_verifier,
+        LoginAccount, LoginTarget, NewAccount, inherited_verifier, meta_command,
     },
 };
 use mailrook_types::Address;
@@ -131,17 +131,16 @@ impl InheritedLogin<'_> {
             if !address.is_strictly_valid() || !self.is_accepted_at(&home, &address).await? {
                 return Ok(None);
             }
-            let command = MetaCommand::AddAccountWithHome {
-                account: NewAccount {
-                    address,
-                    credential: None,
-                    quota_storage_bytes: None,
-                    quota_messages: None,
-                },
-                home: AccountHome::Backend(home.clone()),
+            let account = NewAccount {
+                address,
+                credential: None,
+                quota_storage_bytes: None,
+                quota_messages: None,
             };
-            let reply = directory.command(command).await.map_err(unavailable)?;
-            if let MetaReply::Account(record) = reply {
+            let add =
+                meta_command::add_account_with_home(account, AccountHome::Backend(home.clone()));
+            // After a refusal, the lookup below decides.
+            if let Ok(record) = directory.write(add).await.map_err(unavailable)? {
                 tracing::info!(account = %record.address, backend = home.backend, "added an account for a user of a back end");
             }
             accepted_at = Some(home);
@@ -197,13 +196,13 @@ impl InheritedLogin<'_> {
             let (password, salt) = (self.password.clone(), salt_of(Some(record))?);
             let hash = move || PasswordVerifier::new(&password, salt);
             let verifier = self.logins.hashing.run(hash).await?;
-            let command = MetaCommand::ReplaceVerifier {
-                account: record.id,
-                name: known.name.clone(),
-                before: known.verifier.clone(),
-                verifier: inherited_verifier(&verifier.to_bytes()),
-            };
-            self.directory.command(command).await?;
+            let replace = meta_command::replace_verifier(
+                record.id,
+                known.name.clone(),
+                known.verifier.clone(),
+                inherited_verifier(&verifier.to_bytes()),
+            );
+            self.directory.write(replace).await??;
             Ok::<(), AccountChangeError>(())
         };
         let error = match timeout(STORE_TIMEOUT, store).await {

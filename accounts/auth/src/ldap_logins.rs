@@ -23,7 +23,7 @@ use mailrook_sasl::{Password, PasswordSalt};
 use mailrook_store_api::{
     SharedTables, StoreError,
     meta::Credential,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Table},
     table_ids::LDAP_PASSWORDS,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -60,6 +60,10 @@ const OUTAGE_CACHE_LIFETIME: Duration = Duration::from_secs(30);
 const CACHED_MAX: usize = 200_000;
 /// Maximum number of concurrent LDAP password checks on a node.
 const CHECKS_MAX: usize = 10_000;
+
+/// Password state of each account. The next bind replaces an undecodable row.
+const STATES: Table<PasswordState> =
+    Table::new(LDAP_PASSWORDS, Codec::VERSIONED).discarding_undecodable();
 
 /// Settings of LDAP logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,8 +137,7 @@ pub async fn forget_ldap_passwords(
     tables: &dyn SharedTables,
     account: AccountId,
 ) -> Result<(), StoreError> {
-    let delete = (LDAP_PASSWORDS, row_key(account), SharedTableOp::Delete);
-    tables.update(vec![delete]).await.map(drop)
+    STATES.delete(&row_key(account)).apply(tables).await
 }
 
 impl Default for LdapLoginSettings {
@@ -265,9 +268,9 @@ impl LdapLogins {
         };
         let (key, started) = (check.key, Instant::now());
         while started.elapsed() < TURN_WAIT_MAX {
-            let stored = self.tables.get(LDAP_PASSWORDS, row_key(key.account));
-            let (stored, now) = (stored.await?, (self.clock)());
-            let mut state = PasswordState::read(stored.as_deref(), key.version, now, self.settings);
+            let row = STATES.read(&*self.tables, &row_key(key.account)).await?;
+            let now = (self.clock)();
+            let mut state = PasswordState::read(row.value, key.version, now, self.settings);
             let is_known = state.is_last_good(&hash);
             match state.plan(&hash, check.is_familiar, now, self.settings) {
                 Plan::Accept(lifetime) => {
@@ -292,7 +295,7 @@ impl LdapLogins {
                         probe = self.is_down().then_some(turn);
                     }
                     state.begin_bind(hash, (self.clock)());
-                    if self.replace(key.account, stored, &state).await? {
+                    if self.replace(key.account, row.stored, &state).await? {
                         let bind = NotedBind {
                             check,
                             hash,
@@ -354,7 +357,7 @@ impl LdapLogins {
         drop(bind.probe.take());
         self.stats.lock().count_bind(verdict);
 
-        let noted = bind.state.encode();
+        let noted = STATES.encode(&bind.state);
         bind.state.end_bind(verdict, (self.clock)());
         match self.replace(key.account, Some(noted), &bind.state).await {
             Ok(true) => {}
@@ -410,19 +413,14 @@ impl LdapLogins {
         expected: Option<Vec<u8>>,
         state: &PasswordState,
     ) -> Result<bool, StoreError> {
-        let put = SharedTableOp::CompareAndPut {
-            expected,
-            value: state.encode(),
-            expires: Some(state.expires((self.clock)(), self.settings)),
-        };
-        let changes = vec![(LDAP_PASSWORDS, row_key(account), put)];
-        let replies = self.tables.update(changes).await?;
-        Ok(matches!(replies.first(), Some(SharedTableReply::Done(_))))
+        let expires = Some(state.expires((self.clock)(), self.settings));
+        let put = STATES.compare_and_put(&row_key(account), expected, state, expires);
+        Ok(put.apply(&*self.tables).await?.is_written())
     }
 }
 
-fn row_key(account: AccountId) -> Vec<u8> {
-    account.0.to_be_bytes().to_vec()
+fn row_key(account: AccountId) -> [u8; 8] {
+    account.0.to_be_bytes()
 }
 
 fn unavailable(error: &dyn std::fmt::Display) -> LdapVerdict {

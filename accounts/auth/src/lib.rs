@@ -36,7 +36,6 @@ mod foreign_passwords;
 mod forwarded_login;
 mod inherited_login;
 mod ldap_logins;
-mod log_sampler;
 mod login;
 mod login_confirmation;
 mod login_history;
@@ -106,3 +105,7 @@ pub use second_factor::{
 pub use stored_login::StoredLogin;
 pub use stored_passwords::{hash_password, import_hash, import_password};
 pub use throttle_sync::{LoginThrottleSync, THROTTLE_SYNC_INTERVAL};
+
+/// Minimum interval between two log lines of the same kind: frequent enough to follow live, and at
+/// most six lines a minute.
+const LOG_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);

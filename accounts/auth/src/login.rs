@@ -16,6 +16,7 @@ use mailrook_net::{
     BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, Stream, client_prefix_of,
 };
 use mailrook_oauth::{TokenRefusal, TokenVerificationError, TokenVerifier};
+use mailrook_pacing::LogLimiter;
 use mailrook_sasl::{
     AccountPasswords, BearerToken, ChannelBindings, FakeSaltKey, Mechanism, PasswordCache,
     PasswordCheck, PasswordVerdict, PasswordVerifier, SaslContext, SaslExchange, SaslFailure,
@@ -31,19 +32,17 @@ use mailrook_types::{Address, Domain};
 
 pub(crate) use self::ldap::account_of_ldap_name;
 use crate::{
-    AppPasswordUses, ForeignPasswords, ForwardedLogin, LoginHistory, MasterGrant,
+    AppPasswordUses, ForeignPasswords, ForwardedLogin, LOG_INTERVAL, LoginHistory, MasterGrant,
     forwarded_login::settled_target,
     inherited_login::{InheritedLogin, inherited_password},
-    is_app_password,
-    log_sampler::LogSampler,
-    master_login,
+    is_app_password, master_login,
     refused_login_log::{self, log_refused_login_as},
     throttle_delay,
 };
 
 /// Rate limiter for logging logins that could not be verified, so that retries cannot fill the
 /// disk.
-static UNAVAILABLE_LOG: LogSampler = LogSampler::new();
+static UNAVAILABLE_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
 
 /// Login services shared by all sessions.
 #[derive(Clone)]
@@ -758,7 +757,7 @@ async fn verify_token(
 
 /// Logs, with rate limiting, why a login cannot be verified.
 pub(crate) fn log_unavailable(error: &dyn fmt::Display) -> LoginFailure {
-    if let Some(untold) = UNAVAILABLE_LOG.sample(Instant::now()) {
+    if let Some(untold) = UNAVAILABLE_LOG.try_take(Instant::now()) {
         tracing::warn!(%error, untold, "cannot verify a login; returning a temporary failure to the client");
     }
     LoginFailure::Unavailable

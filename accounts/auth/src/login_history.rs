@@ -18,9 +18,10 @@ use std::{
 
 use futures::future::try_join_all;
 use mailrook_net::ShutdownSignal;
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Change, Codec, Swap, Table},
     table_ids::LOGIN_HISTORY,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -31,7 +32,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::log_sampler::LogSampler;
+use crate::LOG_INTERVAL;
 
 /// Protocol names under which logins are recorded.
 const PROTOCOLS: [&str; 6] = ["imap", "pop3", "smtp", "jmap", "web", "managesieve"];
@@ -55,7 +56,11 @@ const BATCH_MAX: usize = 100;
 /// Maximum number of compare-and-set attempts. The first assumes that the row does not exist.
 const ATTEMPTS_MAX: usize = 5;
 
-static WRITE_FAILURE_LOG: LogSampler = LogSampler::new();
+/// Logins by account and protocol. A row written by a newer version reads as absent.
+const LOGINS: Table<Vec<LoginRecord>> =
+    Table::new(LOGIN_HISTORY, Codec::VERSIONED).discarding_undecodable();
+
+static WRITE_FAILURE_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
 
 /// A login, or a series of failed logins that differ only in their time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,12 +99,6 @@ struct State {
     recorded: HashMap<(AccountId, &'static str), (Option<IpAddr>, Instant)>,
     logins: HashMap<(AccountId, &'static str), LoginRecord>,
     failures: HashMap<AccountId, Vec<LoginRecord>>,
-}
-
-/// Stored row format. Append-only: the variant index is the format version.
-#[derive(Serialize, Deserialize)]
-enum Row {
-    V1(Vec<LoginRecord>),
 }
 
 impl LoginHistory {
@@ -155,7 +154,7 @@ impl LoginHistory {
             loop {
                 self.noted.notified().await;
                 if let Err(error) = self.write(&*tables).await
-                    && let Some(untold) = WRITE_FAILURE_LOG.sample(Instant::now())
+                    && let Some(untold) = WRITE_FAILURE_LOG.try_take(Instant::now())
                 {
                     tracing::warn!(%error, untold, "cannot record logins for `account show`");
                 }
@@ -181,13 +180,12 @@ impl LoginHistory {
         };
         let puts = logins.into_iter().map(|((account, protocol), login)| {
             let expires = Some(login.at.saturating_add(LOGINS_KEPT_FOR));
-            let value = encode(vec![login]);
-            let put = SharedTableOp::Put { value, expires };
-            (LOGIN_HISTORY, row_key(account, protocol), put)
+            LOGINS.put(&row_key(account, protocol), &vec![login], expires)
         });
-        let puts: Vec<_> = puts.collect();
-        for batch in puts.chunks(BATCH_MAX) {
-            if let Err(error) = tables.update(batch.to_vec()).await {
+        let mut puts = puts.collect::<Vec<_>>().into_iter();
+        while puts.len() > 0 {
+            let batch = puts.by_ref().take(BATCH_MAX).collect();
+            if let Err(error) = Change::apply_all(tables, batch).await {
                 self.state.lock().recorded.clear();
                 return Err(error);
             }
@@ -220,14 +218,16 @@ pub async fn account_logins(
     tables: &dyn SharedTables,
     account: AccountId,
 ) -> Result<AccountLogins, StoreError> {
-    let reads = PROTOCOLS.map(|protocol| tables.get(LOGIN_HISTORY, row_key(account, protocol)));
-    let rows = try_join_all(reads).await?;
-    let mut last: Vec<_> = rows.iter().flat_map(|row| decode(row.as_deref())).collect();
+    let reads = PROTOCOLS.map(|protocol| read_row(tables, row_key(account, protocol)));
+    let mut last = try_join_all(reads).await?.concat();
     last.sort_by_key(|login| Reverse(login.at));
-    let row = tables.get(LOGIN_HISTORY, row_key(account, "")).await?;
-    let mut failed = decode(row.as_deref());
+    let mut failed = read_row(tables, row_key(account, "")).await?;
     add_failures(&mut failed, &[]);
     Ok(AccountLogins { last, failed })
+}
+
+async fn read_row(tables: &dyn SharedTables, key: Vec<u8>) -> Result<Vec<LoginRecord>, StoreError> {
+    Ok(LOGINS.get(tables, &key).await?.unwrap_or_default())
 }
 
 /// Merges new failed logins into each account's stored row.
@@ -240,20 +240,17 @@ async fn write_failures(
         let mut changes = Vec::with_capacity(left.len());
         for (at, stored) in &left {
             let (account, added) = &batch[*at];
-            let mut failures = decode(stored.as_deref());
+            let mut failures = LOGINS.decode(stored.as_deref())?.unwrap_or_default();
             add_failures(&mut failures, added);
-            let put = SharedTableOp::CompareAndPut {
-                expected: stored.clone(),
-                value: encode(failures),
-                expires: Some(Timestamp::now().saturating_add(FAILURES_KEPT_FOR)),
-            };
-            changes.push((LOGIN_HISTORY, row_key(*account, ""), put));
+            let key = row_key(*account, "");
+            let expires = Some(Timestamp::now().saturating_add(FAILURES_KEPT_FOR));
+            changes.push(LOGINS.compare_and_put(&key, stored.clone(), &failures, expires));
         }
-        let replies = tables.update(changes).await?;
-        let retries = left.into_iter().zip(replies);
-        left = (retries.filter_map(|((at, _), reply)| match reply {
-            SharedTableReply::Mismatch(stored) => Some((at, stored)),
-            _ => None,
+        let swaps = Change::apply_all(tables, changes).await?;
+        let retries = left.into_iter().zip(swaps);
+        left = (retries.filter_map(|((at, _), swap)| match swap {
+            Swap::Conflict(stored) => Some((at, stored)),
+            Swap::Written => None,
         }))
         .collect();
         if left.is_empty() {
@@ -289,18 +286,6 @@ fn row_key(account: AccountId, protocol: &str) -> Vec<u8> {
     [account.0.to_be_bytes().as_slice(), protocol.as_bytes()].concat()
 }
 
-fn encode(records: Vec<LoginRecord>) -> Vec<u8> {
-    postcard::to_stdvec(&Row::V1(records)).expect("serializing to memory cannot fail")
-}
-
-/// Decodes a row. A row written by a newer version decodes as empty.
-fn decode(row: Option<&[u8]>) -> Vec<LoginRecord> {
-    match row.and_then(|row| postcard::from_bytes(row).ok()) {
-        Some(Row::V1(records)) => records,
-        None => Vec::new(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use mailrook_store_memory::MemoryCluster;
@@ -321,8 +306,8 @@ mod tests {
             ..LoginRecord::new("imap", client(1), "token".to_owned())
         };
         let golden = b"\x00\x01\x0a\x04imap\x01\x00\xc0\x00\x02\x01\x05token\x03";
-        assert_eq!(encode(vec![record.clone()]), golden);
-        assert_eq!(decode(Some(golden)), [record]);
+        assert_eq!(LOGINS.encode(&vec![record.clone()]), golden);
+        assert_eq!(LOGINS.decode(Some(golden)).unwrap().unwrap(), [record]);
         assert_eq!(row_key(ACCOUNT, "imap"), b"\0\0\0\0\0\0\0\x07imap");
     }
 

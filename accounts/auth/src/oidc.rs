@@ -18,22 +18,22 @@ use mailrook_net::{LoginAttemptFacts, client_prefix_of};
 use mailrook_oauth::{
     AuthorizationResponse, FlowSecret, OidcClient, OidcError, OidcIdentity, ProviderSession,
 };
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{
     StoreError,
     meta::{AccountRecord, CredentialScope, LEVEL_REVOCATIONS, LoginTarget},
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Table},
     table_ids::OIDC_SIGN_INS,
 };
 use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
-    BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LoginFailure,
+    BrowserLogins, BrowserSession, BrowserSessionId, ForwardedLogin, LOG_INTERVAL, LoginFailure,
     browser_sessions::SessionLogin,
     console_sessions::{ConsoleLogin, ConsoleProof},
     directory_reads::feature_level,
     forwarded_login::settled_target,
     log_refused_login,
-    log_sampler::LogSampler,
     login::log_unavailable,
     oidc_grant::{ClaimHash, ProviderGrant, SeenCredentials},
     refused_login_log::protocol,
@@ -51,8 +51,11 @@ const LEVEL_SIGN_ON: u32 = LEVEL_REVOCATIONS;
 const LOGOUT_ACCOUNTS_MAX: u32 = 100;
 const SCOPE: CredentialScope = CredentialScope::Browser;
 
+/// Rows with empty values: the keys carry the information.
+const SIGN_INS: Table<Vec<u8>> = Table::new(OIDC_SIGN_INS, Codec::BYTES);
+
 /// Rate limiter for logging refused logout tokens, which anybody can send.
-static REFUSED_LOGOUT_LOG: LogSampler = LogSampler::new();
+static REFUSED_LOGOUT_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
 
 /// Single sign-on service, which signs users in through an OpenID provider.
 pub struct SingleSignOn {
@@ -184,7 +187,7 @@ impl SingleSignOn {
             Ok(named) => named,
             Err(error @ OidcError::Unavailable(_)) => return Err(unavailable(&error)),
             Err(error) => {
-                if let Some(untold) = REFUSED_LOGOUT_LOG.sample(Instant::now()) {
+                if let Some(untold) = REFUSED_LOGOUT_LOG.try_take(Instant::now()) {
                     tracing::warn!(%error, untold, "logout token refused");
                 }
                 return Err(SignOnFailure::Invalid);
@@ -194,9 +197,9 @@ impl SingleSignOn {
         let name = claim_hashes(&named).next().ok_or(SignOnFailure::Invalid)?;
         let browsers = &*self.browsers;
         let (tables, prefix) = (&*browsers.tables, name_prefix(&name));
-        let rows = tables.scan(OIDC_SIGN_INS, prefix, LOGOUT_ACCOUNTS_MAX);
+        let found = SIGN_INS.scan(tables, &prefix, LOGOUT_ACCOUNTS_MAX).await?;
         let mut ended = 0;
-        for (key, _) in rows.await? {
+        for (key, _) in found.rows {
             let Some(account) = key.last_chunk() else {
                 continue;
             };
@@ -319,20 +322,15 @@ impl SingleSignOn {
         account: AccountId,
         grant: &ProviderGrant,
     ) -> Result<bool, StoreError> {
-        let used = SharedTableOp::CompareAndPut {
-            expected: None,
-            value: Vec::new(),
-            expires: Some(Timestamp::now().saturating_add(SIGN_ON_TIMEOUT)),
-        };
         let used_key = format!("u{}", flow.state()).into_bytes();
-        let mut changes = vec![(OIDC_SIGN_INS, used_key, used)];
-        changes.extend(grant.names.iter().map(|name| {
+        let expires = Some(Timestamp::now().saturating_add(SIGN_ON_TIMEOUT));
+        let used = SIGN_INS.compare_and_put(&used_key, None, &Vec::new(), expires);
+        let names = grant.names.iter().map(|name| {
             let key = [name_prefix(name).as_slice(), &account.0.to_be_bytes()].concat();
-            let (value, expires) = (Vec::new(), Some(grant.ends_at));
-            (OIDC_SIGN_INS, key, SharedTableOp::Put { value, expires })
-        }));
-        let replies = self.browsers.tables.update(changes).await?;
-        Ok(matches!(replies.first(), Some(SharedTableReply::Done(_))))
+            SIGN_INS.put(&key, &Vec::new(), Some(grant.ends_at))
+        });
+        let swap = used.apply_with(&*self.browsers.tables, names.collect());
+        Ok(swap.await?.is_written())
     }
 
     fn refuse(&self, record: &AccountRecord, client: Option<IpAddr>, reason: &str) {

@@ -5,13 +5,13 @@
 
 use std::{net::IpAddr, time::Instant};
 
-use mailrook_net::LogLineLimiter;
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::meta::CredentialScope;
 
 /// Maximum logged length of a login name; longer than any valid address (RFC 5321 §4.5.3.1).
 const NAME_CHARS_MAX: usize = 320;
 
-static BUDGET: LogLineLimiter = LogLineLimiter::new();
+static BUDGET: LogLimiter = LogLimiter::for_clients();
 
 /// Logs a failed login. `user` is the name as sent by the client, if the exchange got that far.
 pub fn log_refused_login(

@@ -21,12 +21,10 @@ use std::{
 use futures::{StreamExt, stream};
 use mailrook_net::{SessionEndMessage, SessionEntry, SessionRegistry};
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
+    AccountDirectory, DirectoryCalls, StoreError,
     meta::{
-        AccountRecord, LEVEL_REVOCATIONS, LoginAccount, MetaAnswer, MetaCommand, MetaQuery,
-        MetaReply,
+        AccountRecord, LEVEL_REVOCATIONS, LoginAccount, MetaCommandCall, meta_command, meta_query,
     },
-    unexpected_reply,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
@@ -112,10 +110,7 @@ impl RevocationWatcher {
         progress.has_log = progress.has_log || has_log(directory).await?;
         if progress.has_log {
             let after = progress.position;
-            let log = match directory.query(MetaQuery::Revocations { after }).await? {
-                MetaAnswer::Revocations(log) => log,
-                other => return Err(unexpected_reply(&other)),
-            };
+            let log = directory.read(meta_query::revocations(after)).await?;
             progress.position = Some(log.last);
             let changed = log
                 .accounts
@@ -307,7 +302,7 @@ pub async fn revoke_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<bool, StoreError> {
-    append_to_log(directory, MetaCommand::RevokeSessions(account)).await
+    append_to_log(directory, meta_command::revoke_sessions(account)).await
 }
 
 /// Makes all nodes recheck the account's event streams after browser sessions have been deleted.
@@ -315,21 +310,20 @@ pub(crate) async fn recheck_sessions(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<(), StoreError> {
-    append_to_log(directory, MetaCommand::RecheckSessions(account)).await?;
+    append_to_log(directory, meta_command::recheck_sessions(account)).await?;
     Ok(())
 }
 
 async fn append_to_log(
     directory: &dyn AccountDirectory,
-    command: MetaCommand,
+    call: MetaCommandCall<Option<Box<AccountRecord>>>,
 ) -> Result<bool, StoreError> {
     if !has_log(directory).await? {
         return Ok(false);
     }
-    match directory.command(command).await? {
-        MetaReply::Account(_) | MetaReply::Done => Ok(true),
-        other => Err(unexpected_reply(&other)),
-    }
+    let written = directory.write(call).await?;
+    written.map_err(|refusal| StoreError::Internal(refusal.to_string()))?;
+    Ok(true)
 }
 
 async fn has_log(directory: &dyn AccountDirectory) -> Result<bool, StoreError> {

@@ -10,13 +10,10 @@
 use std::time::Duration;
 
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{
-        LEVEL_APP_PASSWORDS, MetaAnswer, MetaCommand, MetaQuery, MetaReply, SecondFactor, TotpKey,
-    },
-    shard::{SharedTableOp, SharedTableReply},
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
+    meta::{LEVEL_APP_PASSWORDS, SecondFactor, TotpKey, meta_command, meta_query},
+    shared_state::{Codec, Table},
     table_ids::SECOND_FACTOR_CODES,
-    unexpected_reply,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 
@@ -37,6 +34,10 @@ const RECOVERY_CODES: usize = 8;
 const RECOVERY_CODE_CHARS: usize = 10;
 /// Characters of a recovery code: letters and digits, excluding easily confused ones.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+
+const WRONG_CODES: Table<i64> =
+    Table::new(SECOND_FACTOR_CODES, Codec::COUNTER).discarding_undecodable();
+const USED_CODES: Table<Vec<u8>> = Table::new(SECOND_FACTOR_CODES, Codec::BYTES);
 
 /// New TOTP key. It takes effect once the user confirms it with a valid code.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,10 +67,7 @@ pub async fn second_factor(
     directory: &dyn AccountDirectory,
     account: AccountId,
 ) -> Result<Option<Box<SecondFactor>>, StoreError> {
-    match directory.query(MetaQuery::SecondFactor(account)).await? {
-        MetaAnswer::SecondFactor(factor) => Ok(factor),
-        other => Err(unexpected_reply(&other)),
-    }
+    directory.read(meta_query::second_factor(account)).await
 }
 
 /// True if the account has a second factor. Unlike [`second_factor`], this works at any feature
@@ -185,27 +183,17 @@ async fn check_totp(
     code: &str,
 ) -> Result<CodeVerdict, StoreError> {
     let wrong_codes = [b"f".as_slice(), &account.0.to_be_bytes()].concat();
-    let update = async |key: &[u8], op| {
-        let change = (SECOND_FACTOR_CODES, key.to_vec(), op);
-        let mut replies = tables.update(vec![change]).await?;
-        replies.pop().ok_or_else(|| unexpected_reply(&replies))
-    };
     let wait = Ok(CodeVerdict::Wait(WRONG_CODES_KEPT));
-    let stored = tables.get(SECOND_FACTOR_CODES, wrong_codes.clone()).await?;
-    let count = stored.and_then(|count| Some(i64::from_le_bytes(count.try_into().ok()?)));
+    let count = WRONG_CODES.get(tables, &wrong_codes).await?;
     if count.is_some_and(|count| count >= WRONG_CODES_MAX) {
         return wait;
     }
     // Count the attempt before checking the code, so that concurrent attempts cannot bypass the
     // limit.
-    let add = SharedTableOp::Add {
-        delta: 1,
-        expires: Some(Timestamp::now().saturating_add(WRONG_CODES_KEPT)),
-    };
-    match update(&wrong_codes, add).await? {
-        SharedTableReply::Done(Some(count)) if count <= WRONG_CODES_MAX => {}
-        SharedTableReply::Done(Some(_)) => return wait,
-        other => return Err(unexpected_reply(&other)),
+    let expires = Some(Timestamp::now().saturating_add(WRONG_CODES_KEPT));
+    let add = WRONG_CODES.add(&wrong_codes, 1, expires);
+    if add.apply(tables).await?? > WRONG_CODES_MAX {
+        return wait;
     }
     let Some(step) = totp::matching_step(key, code, Timestamp::now()) else {
         return Ok(CodeVerdict::Invalid);
@@ -213,7 +201,7 @@ async fn check_totp(
     if !use_step(tables, account, step).await? {
         return Ok(CodeVerdict::Invalid);
     }
-    update(&wrong_codes, SharedTableOp::Delete).await?;
+    WRONG_CODES.delete(&wrong_codes).apply(tables).await?;
     Ok(CodeVerdict::Valid)
 }
 
@@ -229,15 +217,9 @@ async fn use_step(
         &step.to_be_bytes(),
     ]
     .concat();
-    let take = SharedTableOp::CompareAndPut {
-        expected: None,
-        value: vec![1],
-        expires: Some(Timestamp::now().saturating_add(USED_CODE_KEPT)),
-    };
-    let replies = tables
-        .update(vec![(SECOND_FACTOR_CODES, key, take)])
-        .await?;
-    Ok(matches!(replies.as_slice(), [SharedTableReply::Done(_)]))
+    let expires = Some(Timestamp::now().saturating_add(USED_CODE_KEPT));
+    let take = USED_CODES.compare_and_put(&key, None, &vec![1], expires);
+    Ok(take.apply(tables).await?.is_written())
 }
 
 async fn use_recovery_code(
@@ -251,12 +233,11 @@ async fn use_recovery_code(
     if !factor.recovery_codes.contains(&code_hash) {
         return Ok(CodeVerdict::Invalid);
     }
-    let command = MetaCommand::UseRecoveryCode { account, code_hash };
-    match directory.command(command).await? {
-        MetaReply::Done => Ok(CodeVerdict::Valid),
-        MetaReply::Refused(_) => Ok(CodeVerdict::Invalid),
-        other => Err(unexpected_reply(&other)),
-    }
+    let consume = meta_command::use_recovery_code(account, code_hash);
+    Ok(match directory.write(consume).await? {
+        Ok(()) => CodeVerdict::Valid,
+        Err(_) => CodeVerdict::Invalid,
+    })
 }
 
 async fn set(
@@ -264,15 +245,9 @@ async fn set(
     address: &Address,
     factor: Option<SecondFactor>,
 ) -> Result<(), AccountChangeError> {
-    let command = MetaCommand::SetSecondFactor {
-        address: address.clone(),
-        factor,
-    };
-    match directory.command(command).await? {
-        MetaReply::Account(_) => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal.into()),
-        other => Err(unexpected_reply(&other).into()),
-    }
+    let set = meta_command::set_second_factor(address.clone(), factor);
+    directory.write(set).await??;
+    Ok(())
 }
 
 /// Checks that all nodes support app passwords and second factors.

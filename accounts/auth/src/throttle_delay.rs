@@ -3,12 +3,13 @@
 use std::time::Instant;
 
 use mailrook_net::{LoginAttemptFacts, LoginThrottle};
+use mailrook_pacing::LogLimiter;
 use tokio::time::sleep;
 
-use crate::log_sampler::LogSampler;
+use crate::LOG_INTERVAL;
 
 /// Rate limiter for logging throttled IP addresses, because an attack may come from many addresses.
-static SLOWED_ADDRESS_LOG: LogSampler = LogSampler::new();
+static SLOWED_ADDRESS_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
 
 /// Waits until the throttling delay, measured from `since`, has elapsed. Returns immediately once
 /// the user is found to have logged in from the same network before.
@@ -28,7 +29,7 @@ pub(crate) async fn wait_for_throttle(
         }
         if !std::mem::replace(&mut is_noted, true)
             && throttle.record_delay(attempt)
-            && let Some(untold) = SLOWED_ADDRESS_LOG.sample(Instant::now())
+            && let Some(untold) = SLOWED_ADDRESS_LOG.try_take(Instant::now())
         {
             tracing::warn!(
                 address = %attempt.address,

@@ -15,14 +15,17 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_net::{LoginNameHash, LoginThrottle, LoginThrottleUpdate};
+use mailrook_pacing::LogLimiter;
 use mailrook_store_api::{
-    ClusterBroadcast, SharedTables, StoreError, shard::SharedTableOp, table_ids::LOGIN_FAILURES,
+    ClusterBroadcast, SharedTables, StoreError,
+    shared_state::{Change, Codec, Table},
+    table_ids::LOGIN_FAILURES,
 };
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::log_sampler::LogSampler;
+use crate::LOG_INTERVAL;
 
 /// Interval between throttle syncs. After one interval to write and one to read, a failed login
 /// counts on all front ends within two seconds.
@@ -48,7 +51,10 @@ const ACCOUNTS_PER_SYNC_MAX: usize = 16;
 /// Maximum number of concurrent lookups of known login networks for throttled users.
 const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
-static SYNC_FAILURE_LOG: LogSampler = LogSampler::new();
+/// Known login networks. The keys carry the information.
+const LOCATIONS: Table<Vec<u8>> = Table::new(LOGIN_FAILURES, Codec::BYTES);
+
+static SYNC_FAILURE_LOG: LogLimiter = LogLimiter::once_per(LOG_INTERVAL);
 
 /// Synchronizes one front end's login throttle with the other front ends.
 pub struct LoginThrottleSync {
@@ -80,7 +86,7 @@ impl LoginThrottleSync {
             self.throttle.wait_for_attempt().await;
             for _ in 0..SYNCS_AFTER_LOGIN {
                 if let Err(error) = self.sync().await
-                    && let Some(untold) = SYNC_FAILURE_LOG.sample(std::time::Instant::now())
+                    && let Some(untold) = SYNC_FAILURE_LOG.try_take(std::time::Instant::now())
                 {
                     tracing::warn!(%error, untold, "cannot share failed login counts with other nodes; using local counts only");
                 }
@@ -111,24 +117,17 @@ impl LoginThrottleSync {
     async fn store_locations(&self) -> Result<(), StoreError> {
         let expires = Some(Timestamp::now().saturating_add(LOCATION_LIFETIME));
         let put = |(account, location)| {
-            let value = vec![1];
-            let put = SharedTableOp::Put { value, expires };
-            (LOGIN_FAILURES, location_key(account, location), put)
+            LOCATIONS.put(&location_key(account, location), &vec![1], expires)
         };
-        let changes: Vec<_> = self.pending_update.locations().map(put).collect();
-        if changes.is_empty() {
-            return Ok(());
-        }
-        self.shared.update(changes).await.map(|_| ())
+        let changes = self.pending_update.locations().map(put).collect();
+        Change::apply_all(&*self.shared, changes).await.map(drop)
     }
 
     /// Looks up the known login networks of users whose logins are being delayed.
     async fn answer_location_queries(&self) -> Result<(), StoreError> {
         let look_up = async |(account, location)| {
-            let entry = self
-                .shared
-                .get(LOGIN_FAILURES, location_key(account, location));
-            let is_known = entry.await?.is_some();
+            let key = location_key(account, location);
+            let is_known = LOCATIONS.get(&*self.shared, &key).await?.is_some();
             Ok::<_, StoreError>(is_known.then_some((account, location)))
         };
         let queries = self
@@ -157,11 +156,9 @@ impl LoginThrottleSync {
                 break;
             };
             let prefix = location_prefix(account);
-            let entries = self
-                .shared
-                .scan(LOGIN_FAILURES, prefix.clone(), LOCATIONS_READ_MAX);
+            let entries = LOCATIONS.scan(&*self.shared, &prefix, LOCATIONS_READ_MAX);
             let mut update = LoginThrottleUpdate::default();
-            for (key, _) in entries.await? {
+            for (key, _) in entries.await?.rows {
                 let location = key.strip_prefix(prefix.as_slice());
                 if let Some(location) =
                     location.and_then(|location| std::str::from_utf8(location).ok()?.parse().ok())

@@ -10,7 +10,9 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use futures::future::try_join_all;
 use mailrook_ldap::{EntryId, User};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError, meta::AccountRecord, shard::SharedTableOp,
+    AccountDirectory, SharedTables, StoreError,
+    meta::AccountRecord,
+    shared_state::{Change, Codec, Table},
     table_ids::LDAP_LOGIN_NAMES,
 };
 use mailrook_types::{AccountId, Address, Domain};
@@ -28,6 +30,9 @@ const NAME_BYTES_MAX: usize = 512;
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum number of cached names: about 20 MB.
 const CACHED_MAX: usize = 100_000;
+
+const NAMES: Table<NameRow> =
+    Table::new(LDAP_LOGIN_NAMES, Codec::POSTCARD).discarding_undecodable();
 
 /// Stored row format. Append-only: the variant index is the format version.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,28 +70,30 @@ pub async fn store_ldap_login_names(
     let mut wanted = wanted_rows(users, account_of);
     let mut changes = Vec::new();
     for part in 0..PARTS {
-        for (key, row) in tables.scan(LDAP_LOGIN_NAMES, vec![part], u32::MAX).await? {
+        let found = NAMES.scan(tables, &[part], u32::MAX).await?;
+        let rows = found.rows.into_iter().map(|(key, row)| (key, Some(row)));
+        let undecodable = found.undecodable.into_iter().map(|(key, _)| (key, None));
+        for (key, row) in rows.chain(undecodable) {
             match wanted.get(&key) {
-                Some(value) if *value == row => drop(wanted.remove(&key)),
+                Some(value) if row.as_ref() == Some(value) => drop(wanted.remove(&key)),
                 Some(_) => {}
-                None => changes.push((LDAP_LOGIN_NAMES, key, SharedTableOp::Delete)),
+                None => changes.push(NAMES.delete(&key)),
             }
         }
     }
-    for (key, value) in wanted {
-        let expires = None;
-        changes.push((LDAP_LOGIN_NAMES, key, SharedTableOp::Put { value, expires }));
+    changes.extend(wanted.iter().map(|(key, row)| NAMES.put(key, row, None)));
+    let count = changes.len();
+    let mut changes = changes.into_iter();
+    while changes.len() > 0 {
+        Change::apply_all(tables, changes.by_ref().take(BATCH_MAX).collect()).await?;
     }
-    for batch in changes.chunks(BATCH_MAX) {
-        tables.update(batch.to_vec()).await?;
-    }
-    Ok(changes.len())
+    Ok(count)
 }
 
 fn wanted_rows(
     users: &[User],
     account_of: impl Fn(&EntryId) -> Option<AccountId>,
-) -> HashMap<Vec<u8>, Vec<u8>> {
+) -> HashMap<Vec<u8>, NameRow> {
     let mut owners: HashMap<String, Option<&User>> = HashMap::new();
     for user in users {
         for name in &user.logins {
@@ -104,7 +111,6 @@ fn wanted_rows(
             account: account_of(&user.id)?,
             entry: user.id.0.clone(),
         };
-        let row = postcard::to_stdvec(&row).expect("serializing to memory cannot fail");
         Some((row_key(&name), row))
     });
     rows.collect()
@@ -165,14 +171,17 @@ impl LoginNames {
         let suffix = default_domain.map(|domain| format!("@{domain}").to_lowercase());
         let bare = suffix.and_then(|suffix| name.strip_suffix(suffix.as_str()));
         let reads: Vec<_> = (bare.into_iter().chain([name]))
-            .map(|name| self.tables.get(LDAP_LOGIN_NAMES, row_key(name)))
+            .map(row_key)
+            .map(|key| async move { NAMES.read(&*self.tables, &key).await })
             .collect();
-        let mut rows: Vec<Vec<u8>> = try_join_all(reads).await?.into_iter().flatten().collect();
-        rows.dedup();
-        let [row] = rows.as_slice() else {
-            return Ok(None);
-        };
-        Ok(postcard::from_bytes(row).ok())
+        let mut rows = try_join_all(reads).await?;
+        // Two different rows make the name ambiguous, even if one is undecodable.
+        rows.retain(|row| row.stored.is_some());
+        rows.dedup_by(|one, other| one.stored == other.stored);
+        Ok(rows
+            .pop()
+            .filter(|_| rows.is_empty())
+            .and_then(|row| row.value))
     }
 }
 

@@ -56,12 +56,6 @@ struct Refusal {
     reason: Option<String>,
 }
 
-/// Stored row format. Append-only: the variant index is the format version.
-#[derive(Serialize, Deserialize)]
-enum StateRow {
-    V1(PasswordState),
-}
-
 /// Next step in the check of a password.
 pub(super) enum Plan {
     /// Accept the password, and cache it for this duration.
@@ -77,15 +71,15 @@ pub(super) enum Plan {
 }
 
 impl PasswordState {
-    /// Decodes a stored password state, and drops the parts that have expired.
+    /// Returns the parts of a stored password state that have not expired.
     pub(super) fn read(
-        row: Option<&[u8]>,
+        stored: Option<PasswordState>,
         version: u64,
         now: Timestamp,
         settings: LdapLoginSettings,
     ) -> PasswordState {
-        let mut state = match row.map(postcard::from_bytes) {
-            Some(Ok(StateRow::V1(state))) if state.version == version => state,
+        let mut state = match stored {
+            Some(state) if state.version == version => state,
             _ => PasswordState {
                 version,
                 ..PasswordState::default()
@@ -105,11 +99,6 @@ impl PasswordState {
             state.failures = 0;
         }
         state
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let row = StateRow::V1(self.clone());
-        postcard::to_stdvec(&row).expect("serializing to memory cannot fail")
     }
 
     /// Returns the time at which the row expires.
@@ -210,7 +199,7 @@ impl PasswordState {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::STATES, *};
 
     #[test]
     fn stored_format_is_stable() {
@@ -220,7 +209,7 @@ mod tests {
             state.end_bind(Some(verdict), Timestamp(2));
         }
         let golden: [&[u8]; 5] = [&[0, 3, 1], &[7; 32], &[4, 0, 1], &[8; 32], &[4, 0, 0, 1, 4]];
-        assert_eq!(state.encode(), golden.concat());
+        assert_eq!(STATES.encode(&state), golden.concat());
     }
 
     #[test]
@@ -231,8 +220,9 @@ mod tests {
             state.begin_bind([7; 32], start);
             state.end_bind(Some(BindVerdict::Accepted), start);
             state.begin_bind([hash; 32], start);
-            let row = state.encode();
-            let read = |now| PasswordState::read(Some(&row), 1, now, settings);
+            let row = STATES.encode(&state);
+            let read =
+                |now| PasswordState::read(STATES.decode(Some(&row)).unwrap(), 1, now, settings);
             let plan = |now| read(now).plan(&[9; 32], false, now, settings);
             let later = start.saturating_add(BIND_ABANDONED_AFTER);
             assert!(matches!(

@@ -308,7 +308,10 @@ async fn cached_passwords_do_not_outlive_a_disable_or_an_unlink() {
         site.source.set_outage(false);
         assert_eq!(node.log_in("first").await, Ok(()));
         forget_ldap_passwords(&site.cluster, ann).await.unwrap();
-        let row = site.cluster.get(LDAP_PASSWORDS, row_key(ann)).await;
+        let row = site
+            .cluster
+            .get(LDAP_PASSWORDS, row_key(ann).to_vec())
+            .await;
         assert_eq!(row.unwrap(), None);
     }
 }
