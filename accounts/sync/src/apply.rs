@@ -5,12 +5,8 @@ use std::collections::HashMap;
 use futures::{StreamExt, stream};
 use mailrook_auth::forget_ldap_passwords;
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{
-        AliasTarget, DirectoryEdit, MetaCommand, MetaRefusal, MetaReply, TRANSACTIONS_MAX,
-        Transaction,
-    },
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
+    meta::{AliasTarget, DirectoryEdit, MetaRefusal, TRANSACTIONS_MAX, Transaction, meta_command},
 };
 use mailrook_types::AccountId;
 
@@ -73,25 +69,28 @@ impl Applier<'_> {
             return Ok(());
         }
         let (steps, transactions): (Vec<Step>, _) = batch.into_iter().unzip();
-        let command = MetaCommand::Transact {
-            epoch_before: self.epoch,
-            transactions,
-        };
-        let outcomes = match self.directory.command(command).await {
-            Ok(MetaReply::Transacted(outcomes)) if outcomes.len() == steps.len() => {
+        let transact = meta_command::transact(self.epoch, transactions);
+        let outcomes = match self.directory.write(transact).await {
+            Ok(Ok(outcomes)) => {
                 self.epoch += 1;
                 outcomes
             }
-            Ok(MetaReply::Refused(MetaRefusal::EpochChanged { .. })) => {
-                return Err(Outcome::Superseded);
-            }
-            Ok(other) => return Err(unexpected_reply(&other).into()),
+            Ok(Err(MetaRefusal::EpochChanged { .. })) => return Err(Outcome::Superseded),
+            Ok(Err(refusal)) => return Err(StoreError::Internal(refusal.to_string()).into()),
             // A step that is too large for the log has a command of its own.
             Err(StoreError::Unacceptable(why)) if steps.len() == 1 => {
                 vec![Err(MetaRefusal::Invalid(why))]
             }
             Err(error) => return Err(error.into()),
         };
+        if outcomes.len() != steps.len() {
+            let text = format!(
+                "{} outcomes for {} transactions",
+                outcomes.len(),
+                steps.len()
+            );
+            return Err(StoreError::Internal(text).into());
+        }
         self.progress.advance(steps.len());
         if self.hang_after_first_write {
             std::future::pending::<()>().await;

@@ -14,7 +14,7 @@ mod tests;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use mailrook_admin_api::{AccountSyncOptions, AccountSyncReply, AccountSyncRun};
+use mailrook_admin_types::{AccountSyncOptions, AccountSyncReply, AccountSyncRun};
 use mailrook_ldap::{SourceError, UserSource};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{AccountDirectory, SharedTables};
@@ -56,8 +56,8 @@ pub struct SyncService {
     renames: RenameServices,
     clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     jobs: mpsc::Sender<Job>,
-    /// Receiving end of `jobs`, until [`SyncService::run`] takes it.
-    receiver: Mutex<Option<mpsc::Receiver<Job>>>,
+    /// Receiving end of `jobs`, which outlives a panic of [`SyncService::run`].
+    receiver: tokio::sync::Mutex<mpsc::Receiver<Job>>,
     /// The latest requested syncs, oldest first.
     tickets: Mutex<VecDeque<Ticket>>,
     /// Result of the last health probe of each LDAP server, by URL.
@@ -112,7 +112,7 @@ impl SyncService {
             renames,
             clock: Box::new(Timestamp::now),
             jobs,
-            receiver: Mutex::new(Some(receiver)),
+            receiver: tokio::sync::Mutex::new(receiver),
             tickets: Mutex::default(),
             probes: Mutex::default(),
             probe_now: Notify::new(),
@@ -122,13 +122,14 @@ impl SyncService {
     /// Runs scheduled and requested syncs until the server stops. A sync in progress is then
     /// cancelled, and repeated by the next node that gets the lease.
     pub async fn run(self: Arc<Self>, mut shutdown: ShutdownSignal) {
-        let Some(jobs) = self.receiver.lock().take() else {
-            return;
-        };
+        let mut jobs = self.receiver.lock().await;
         tokio::select! {
-            () = Runner::new(&self).run(jobs) => {}
+            () = Runner::new(&self).run(&mut jobs) => {}
             () = shutdown.wait_for_request() => {}
         }
+        // Waiting and later requests fail as interrupted.
+        jobs.close();
+        while jobs.try_recv().is_ok() {}
     }
 
     /// Requests a sync, which continues even if the caller disconnects. Replies like

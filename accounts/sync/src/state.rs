@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
+    AccountDirectory, DirectoryCalls, StoreError,
     meta::{
-        AccountRecord, DomainRecord, LEVEL_TRANSACTIONS, LIST_MAX, MetaAnswer, MetaQuery,
-        PolicyKind, PolicySelection, PolicySubject, SETTING_TRANSACTION_EPOCH, transaction_epoch,
+        AccountRecord, DomainRecord, LEVEL_TRANSACTIONS, PolicyKind, PolicySelection,
+        PolicySubject, SETTING_TRANSACTION_EPOCH, meta_list, meta_query, transaction_epoch,
     },
     policies::{self, Policy, Stored},
-    unexpected_reply,
 };
 use mailrook_types::{AccountId, Address, Domain};
 
@@ -68,17 +67,15 @@ impl Account {
 /// Reads the directory's sync epoch, which detects writes by a concurrent sync. It must be read
 /// before everything that the plan depends on.
 pub(crate) async fn read_epoch(directory: &dyn AccountDirectory) -> Result<u64, Outcome> {
-    match directory.query(MetaQuery::ClusterSettings).await? {
-        MetaAnswer::ClusterSettings(now) if now.feature_level >= LEVEL_TRANSACTIONS => {
-            let setting = directory.setting(SETTING_TRANSACTION_EPOCH).await?;
-            Ok(transaction_epoch(setting))
-        }
-        MetaAnswer::ClusterSettings(_) => Err(Outcome::Failed(format!(
+    let settings = directory.read(meta_query::cluster_settings()).await?;
+    if settings.feature_level < LEVEL_TRANSACTIONS {
+        return Err(Outcome::Failed(format!(
             "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all \
              nodes run this version"
-        ))),
-        other => Err(unexpected_reply(&other).into()),
+        )));
     }
+    let setting = directory.setting(SETTING_TRANSACTION_EPOCH).await?;
+    Ok(transaction_epoch(setting))
 }
 
 impl DirectoryState {
@@ -126,65 +123,34 @@ impl DirectoryState {
     }
 
     async fn read_domains(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
-        let (mut after, limit) = (None, LIST_MAX);
-        loop {
-            let page = match directory.query(MetaQuery::Domains { after, limit }).await? {
-                MetaAnswer::Domains(page) if page.is_empty() => return Ok(()),
-                MetaAnswer::Domains(page) => page,
-                other => return Err(unexpected_reply(&other)),
-            };
-            after = page.last().map(|last| last.domain.clone());
-            for record in page {
-                self.domains.insert(record.domain.clone(), record);
-            }
+        let mut domains = directory.list(meta_list::domains());
+        while let Some(record) = domains.next_record().await? {
+            self.domains.insert(record.domain.clone(), record);
         }
+        Ok(())
     }
 
     async fn read_accounts(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Accounts {
-                domain: None,
-                after,
-                limit: LIST_MAX,
-            };
-            let page = match directory.query(query).await? {
-                MetaAnswer::Accounts(page) if page.is_empty() => return Ok(()),
-                MetaAnswer::Accounts(page) => page,
-                other => return Err(unexpected_reply(&other)),
-            };
-            after = page.last().map(|last| last.address.clone());
-            for record in page {
-                let (id, link) = (record.id, None);
-                self.account_ids.insert(record.address.to_lowercase(), id);
-                self.accounts.insert(id, Account { record, link });
-            }
+        let mut accounts = directory.list(meta_list::accounts(None));
+        while let Some(record) = accounts.next_record().await? {
+            let (id, link) = (record.id, None);
+            self.account_ids.insert(record.address.to_lowercase(), id);
+            self.accounts.insert(id, Account { record, link });
         }
+        Ok(())
     }
 
     async fn read_aliases(&mut self, directory: &dyn AccountDirectory) -> Result<(), StoreError> {
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Aliases {
-                domain: None,
-                after,
-                limit: LIST_MAX,
+        let mut aliases = directory.list(meta_list::aliases(None));
+        while let Some(record) = aliases.next_record().await? {
+            let alias = Alias {
+                address: record.address,
+                targets: record.targets,
+                link: None,
             };
-            let page = match directory.query(query).await? {
-                MetaAnswer::Aliases(page) if page.is_empty() => return Ok(()),
-                MetaAnswer::Aliases(page) => page,
-                other => return Err(unexpected_reply(&other)),
-            };
-            after = page.last().map(|last| last.address.clone());
-            for record in page {
-                let alias = Alias {
-                    address: record.address,
-                    targets: record.targets,
-                    link: None,
-                };
-                self.aliases.insert(alias.address.to_lowercase(), alias);
-            }
+            self.aliases.insert(alias.address.to_lowercase(), alias);
         }
+        Ok(())
     }
 
     async fn read_links(&mut self, directory: &dyn AccountDirectory) -> Result<(), Outcome> {

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use mailrook_admin_types::{AccountSyncRun, AccountSyncStatus};
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError,
-    meta::{MetaAnswer, MetaQuery, PolicyKind, PolicySelection, PolicySubject},
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError,
+    meta::{PolicyKind, PolicySelection, PolicySubject, meta_query},
     shared_state::{Codec, Table},
     table_ids::LDAP_SYNC,
-    unexpected_reply,
 };
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -23,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const STATE_KEY: &[u8] = b"s";
 const RUN_KEY: &[u8] = b"r";
 
+const STATES: Table<State> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
 const RUNS: Table<AccountSyncRun> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
 
 /// Maximum size of a stored sync result, well below the limit for a table entry.
@@ -108,8 +108,8 @@ pub async fn fetch_last_result(tables: &dyn SharedTables) -> Result<AccountSyncS
 }
 
 async fn read_status(tables: &dyn SharedTables) -> Result<AccountSyncStatus, StoreError> {
-    let stored = tables.get(LDAP_SYNC, STATE_KEY.to_vec()).await?;
-    Ok(State::decode(stored.as_deref()).into_status(Timestamp::now()))
+    let state = STATES.get(tables, STATE_KEY).await?;
+    Ok(state.unwrap_or_default().into_status(Timestamp::now()))
 }
 
 /// True if an account is linked to an entry. Links of accounts sort before those of aliases.
@@ -120,16 +120,9 @@ pub(super) async fn has_synced_accounts(
     if directory.setting(&kind.version_setting()).await?.is_none() {
         return Ok(false);
     }
-    let query = MetaQuery::Policies {
-        selection: PolicySelection::Kind(kind),
-        after: None,
-    };
-    match directory.query(query).await? {
-        MetaAnswer::Policies(links) => {
-            Ok((links.iter()).any(|link| matches!(link.key.owner, PolicySubject::Account(_))))
-        }
-        _ => Err(unexpected_reply(&"no policy records")),
-    }
+    let first_page = meta_query::policies(PolicySelection::Kind(kind), None);
+    let links = directory.read(first_page).await?;
+    Ok((links.iter()).any(|link| matches!(link.key.owner, PolicySubject::Account(_))))
 }
 
 /// Stores a sync's result, with as many of its changes and problems as fit the size limit.

@@ -150,6 +150,18 @@ async fn a_slow_sync_keeps_its_lease_and_a_killed_one_is_repeated_elsewhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restarted_service_runs_requested_syncs() {
+    let site = Site::new().await;
+    let node = site.start("n1", "a", &["ann"]);
+    sleep(Duration::from_secs(1)).await;
+    // Drops the future of `run`, as a panic does.
+    node.task.abort();
+    tokio::spawn(Arc::clone(&node.service).run(ShutdownSignal::never()));
+    node.sync().await;
+    assert_eq!(site.is_enabled("ann").await, Some(true));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_requested_sync_waits_for_a_running_one() {
     let site = Site::new().await;
     let [first, second] = ["n1", "n2"].map(|name| site.start(name, "a", &["ann"]));
