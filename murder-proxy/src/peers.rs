@@ -2,9 +2,9 @@
 //! fields and refuse unknown requests, so changes must be additive.
 
 use futures::future::BoxFuture;
-use mailrook_admin_api::{SessionDetail, SessionInfo};
+use mailrook_admin_types::{SessionDetail, SessionInfo};
 use mailrook_transport::PeerCallError;
-use mailrook_types::{AccountId, NodeId};
+use mailrook_types::{AccountId, NodeId, calls};
 use serde::{Deserialize, Serialize};
 
 use crate::{SessionFilter, SessionTarget, ticket_keys::ExportedTicketKeys};
@@ -71,15 +71,46 @@ pub enum PeerAnswer {
     TicketKeys(ExportedTicketKeys),
 }
 
-impl PeerAnswer {
-    /// Name of the response type, for error messages.
-    pub fn name(&self) -> &'static str {
-        match self {
-            PeerAnswer::List(_) => "list",
-            PeerAnswer::Show(_) => "show",
-            PeerAnswer::Ended { .. } => "ended",
-            PeerAnswer::Load(_) => "load",
-            PeerAnswer::TicketKeys(_) => "ticket-keys",
+/// Typed call for each [`PeerQuestion`], which documents the arguments.
+pub mod peer_question {
+    use super::*;
+
+    calls! {
+        PeerQuestion => PeerAnswer;
+
+        /// Lists a page of the node's sessions.
+        pub fn list(filter: SessionFilter, behind: Option<String>, limit: usize) -> Vec<SessionInfo> {
+            PeerQuestion::List { filter, behind, limit };
+            PeerAnswer::List(sessions) => sessions,
+        }
+
+        /// Shows a session; `None` if the node has no such session.
+        pub fn show(id: String) -> Option<Box<SessionDetail>> {
+            PeerQuestion::Show { id };
+            PeerAnswer::Show(detail) => detail,
+        }
+
+        /// Closes sessions, and returns their number and at most one page of their IDs.
+        pub fn end(
+            whom: SessionTarget,
+            account: Option<AccountId>,
+            password: Option<String>,
+            reason: String,
+        ) -> (u64, Vec<String>) {
+            PeerQuestion::End { whom, account, password, reason };
+            PeerAnswer::Ended { count, ids } => (count, ids),
+        }
+
+        /// Lists accounts with their requests per hour.
+        pub fn load() -> Vec<(u64, u64)> {
+            PeerQuestion::Load;
+            PeerAnswer::Load(loads) => loads,
+        }
+
+        /// Sends this node's TLS ticket keys, and returns the other node's.
+        pub fn ticket_keys(keys: ExportedTicketKeys) -> ExportedTicketKeys {
+            PeerQuestion::TicketKeys { keys };
+            PeerAnswer::TicketKeys(keys) => keys,
         }
     }
 }

@@ -1,13 +1,14 @@
 //! Logging and metrics for sessions that stalled waiting for the store.
 //!
 //! A node failure may stall all sessions of a shard at once. The metrics count every stall; beyond
-//! [`LINES_PER_SECOND`], the remaining stalls of that second are summarized in one log line.
+//! [`LINES_PER_SECOND`], the remaining stalls are summarized in one log line per second.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use mailrook_admin_api::SessionProtocol;
+use mailrook_admin_types::SessionProtocol;
 use mailrook_metrics::{Histogram, MetricKind, MetricsPage};
 use mailrook_net::{SessionEntry, SessionRegistry, StallReporter, StalledCommand};
+use mailrook_pacing::LogLimiter;
 use mailrook_types::{NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::Instant};
@@ -30,7 +31,8 @@ pub struct StallLog {
     node: String,
     heard: Arc<dyn ClusterHints>,
     figures: Mutex<StallMetrics>,
-    pace: Arc<Mutex<LogRateLimit>>,
+    limiter: LogLimiter,
+    suppressed: Arc<Mutex<SuppressedStalls>>,
 }
 
 struct StallMetrics {
@@ -43,14 +45,6 @@ struct StallCounts {
     resumed: u64,
     given_up: u64,
     replayed: u64,
-}
-
-/// Rate limit state for the current second.
-#[derive(Default)]
-struct LogRateLimit {
-    began: Option<Instant>,
-    lines: u32,
-    left_out: SuppressedStalls,
 }
 
 /// Stalls that were not logged individually.
@@ -72,7 +66,8 @@ impl StallLog {
                 by_protocol: BTreeMap::new(),
                 stalls: Histogram::new(STALL_BOUNDS_S),
             }),
-            pace: Arc::default(),
+            limiter: LogLimiter::new(LINES_PER_SECOND, SECOND),
+            suppressed: Arc::default(),
         }
     }
 
@@ -173,62 +168,31 @@ impl StallReporter for StallLog {
     fn report_stall(&self, session: &SessionEntry, resumed: &StalledCommand) {
         self.count(session.protocol, resumed);
         let now = Instant::now();
-        let due = {
-            let mut pace = self.pace.lock();
-            match pace.permit(resumed, now) {
-                LogDecision::Line => {
-                    drop(pace);
-                    return self.write(session, resumed);
-                }
-                LogDecision::LeftOut { first } => {
-                    first.then_some(pace.began.unwrap_or(now) + SECOND)
-                }
-            }
-        };
-        if let (Some(due), Ok(runtime)) = (due, Handle::try_current()) {
-            let pace = Arc::clone(&self.pace);
+        if self.limiter.try_take(now.into_std()).is_some() {
+            return self.write(session, resumed);
+        }
+        let is_first = self.suppressed.lock().add(resumed);
+        if is_first && let Ok(runtime) = Handle::try_current() {
+            let suppressed = Arc::clone(&self.suppressed);
             runtime.spawn(async move {
-                tokio::time::sleep_until(due).await;
-                let left_out = std::mem::take(&mut pace.lock().left_out);
-                left_out.write();
+                tokio::time::sleep_until(now + SECOND).await;
+                let summary = std::mem::take(&mut *suppressed.lock());
+                summary.write();
             });
         }
     }
 }
 
-/// Decision on whether to log a stall.
-enum LogDecision {
-    Line,
-    /// The stall is counted in the summary log line instead of being logged; `first` is true for
-    /// the first such stall.
-    LeftOut {
-        first: bool,
-    },
-}
-
-impl LogRateLimit {
-    fn permit(&mut self, resumed: &StalledCommand, now: Instant) -> LogDecision {
-        let is_over = |began: Instant| now.saturating_duration_since(began) >= SECOND;
-        if self.began.is_none_or(is_over) {
-            self.began = Some(now);
-            self.lines = 0;
-        }
-        if self.lines < LINES_PER_SECOND {
-            self.lines += 1;
-            return LogDecision::Line;
-        }
-        let left_out = &mut self.left_out;
-        left_out.sessions += 1;
-        left_out.given_up += u64::from(!resumed.is_answered);
-        left_out.replays += u64::from(resumed.retries);
-        left_out.stalled_max = left_out.stalled_max.max(resumed.duration);
-        LogDecision::LeftOut {
-            first: left_out.sessions == 1,
-        }
-    }
-}
-
 impl SuppressedStalls {
+    /// Counts a stall, and returns true if it is the first of this summary.
+    fn add(&mut self, resumed: &StalledCommand) -> bool {
+        self.sessions += 1;
+        self.given_up += u64::from(!resumed.is_answered);
+        self.replays += u64::from(resumed.retries);
+        self.stalled_max = self.stalled_max.max(resumed.duration);
+        self.sessions == 1
+    }
+
     fn write(&self) {
         info!(
             sessions = self.sessions,

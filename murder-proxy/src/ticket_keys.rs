@@ -9,7 +9,7 @@ use mailrook_net::{ShutdownSignal, TicketKeys};
 use mailrook_transport::PeerCallError;
 use serde::{Deserialize, Serialize};
 
-use crate::{PeerAnswer, PeerNodes, PeerQuestion};
+use crate::{PeerNodes, peer_question};
 
 /// Interval between TLS ticket key exchanges with other nodes; shorter than the delay between a
 /// key's creation and its first use.
@@ -91,18 +91,12 @@ async fn exchange(keys: &TicketKeys, nodes: &dyn PeerNodes, first: &mut usize) -
     others.rotate_left(start);
     others.truncate(NODES_ASKED);
     *first = start + others.len();
-    let question = PeerQuestion::TicketKeys {
-        keys: ExportedTicketKeys::of(keys),
-    };
-    let asked = others.iter().map(|(id, _)| nodes.ask(*id, &question));
+    let call = peer_question::ticket_keys(ExportedTicketKeys::of(keys));
+    let asked = others.iter().map(|(id, _)| nodes.ask(*id, &call.request));
     let mut has_answer = false;
     for answer in join_all(asked).await {
-        match answer {
-            Ok(PeerAnswer::TicketKeys(theirs)) => has_answer |= theirs.import_into(keys).is_ok(),
-            Ok(other) => tracing::debug!(
-                answer = other.name(),
-                "unexpected response to a request for TLS ticket keys"
-            ),
+        match answer.and_then(|answer| Ok(call.decoder.decode(answer)?)) {
+            Ok(theirs) => has_answer |= theirs.import_into(keys).is_ok(),
             // Clients do a full handshake on that node until it is upgraded.
             Err(PeerCallError::UnsupportedRequest) => has_answer = true,
             Err(error) => tracing::debug!(%error, "cannot get TLS ticket keys from a node"),

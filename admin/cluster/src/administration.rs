@@ -17,8 +17,8 @@ use mailrook_control::{
     fetch_cluster_state, fetch_credential_statuses, fetch_leader_preference, highest_common_level,
 };
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{MetaAnswer, MetaCommand, MetaQuery, MetaReply, NodeRecord},
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{NodeRecord, meta_command, meta_query},
 };
 use mailrook_transport::{ClusterCertificate, ClusterNetwork, JoinToken, LinkRoute};
 use mailrook_types::{NodeId, Timestamp};
@@ -79,16 +79,15 @@ impl ClusterAdministration {
     async fn make_token(&self, lifetime: Duration) -> Result<(Secret, Timestamp), AdminError> {
         let begun = Instant::now();
         let ca = loop {
-            match self.directory.query(MetaQuery::ClusterCa).await? {
-                MetaAnswer::ClusterCa(Some(ca)) => break ca,
-                MetaAnswer::ClusterCa(None) if begun.elapsed() < MADE_WITHIN => {
+            match self.directory.read(meta_query::cluster_ca()).await? {
+                Some(ca) => break ca,
+                None if begun.elapsed() < MADE_WITHIN => {
                     tokio::time::sleep(LOOK_EVERY).await;
                 }
-                MetaAnswer::ClusterCa(None) => {
+                None => {
                     let text = "the cluster is still initialising: try again in a moment";
                     return Err(AdminError::Unavailable(text.into()));
                 }
-                other => return Err(misfit(&other)),
             }
         };
         let internal = |error: &dyn std::fmt::Display| AdminError::Internal(error.to_string());
@@ -111,15 +110,9 @@ impl ClusterAdministration {
         let token = JoinToken::new(certificate.fingerprint(), self.node.cluster_id(), addresses)
             .map_err(|error| internal(&error))?;
         let expires = Timestamp::now().saturating_add(lifetime);
-        let command = MetaCommand::AddJoinToken {
-            secret_hash: token.secret_hash(),
-            expires,
-        };
-        match self.directory.command(command).await? {
-            MetaReply::Done => Ok((Secret::new(token.encode().to_string()), expires)),
-            MetaReply::Refused(refusal) => Err(refusal.into()),
-            other => Err(misfit(&other)),
-        }
+        let add = meta_command::add_join_token(token.secret_hash(), expires);
+        self.directory.write(add).await??;
+        Ok((Secret::new(token.encode().to_string()), expires))
     }
 
     async fn remove_lost(&self, name: &str, force: bool) -> Result<(), AdminError> {
@@ -128,12 +121,9 @@ impl ClusterAdministration {
         let members = view.nodes.iter().filter(|node| node.is_member());
         let record = find_node(members, |node| &node.name, name)?;
         check_replaceable(&view, record, self.reached_by(record.id), force)?;
-        let command = MetaCommand::RemoveLostNode(record.id);
-        match self.directory.command(command).await? {
-            MetaReply::Node(_) => Ok(()),
-            MetaReply::Refused(refusal) => Err(refusal.into()),
-            other => Err(misfit(&other)),
-        }
+        let remove = meta_command::remove_lost_node(record.id);
+        self.directory.write(remove).await??;
+        Ok(())
     }
 
     async fn begin_rotation(&self) -> Result<(), AdminError> {
@@ -150,15 +140,9 @@ impl ClusterAdministration {
         let Some(to) = highest_common_level(&view) else {
             return Err(nothing_to_raise(&view));
         };
-        match self
-            .directory
-            .command(MetaCommand::RaiseFeatureLevel { to })
-            .await?
-        {
-            MetaReply::Done => Ok(to),
-            MetaReply::Refused(refusal) => Err(refusal.into()),
-            other => Err(misfit(&other)),
-        }
+        let raise = meta_command::raise_feature_level(to);
+        self.directory.write(raise).await??;
+        Ok(to)
     }
 
     async fn look(&self) -> Result<ClusterStatus, StoreError> {
@@ -251,10 +235,4 @@ impl ClusterHost for ClusterAdministration {
     fn upgrade(&self) -> BoxFuture<'_, Result<u32, AdminError>> {
         self.raise_level().boxed()
     }
-}
-
-fn misfit(answer: &dyn std::fmt::Debug) -> AdminError {
-    AdminError::Internal(format!(
-        "unexpected response from the account directory: {answer:?}"
-    ))
 }

@@ -1,4 +1,4 @@
-//! Forced erasure of deleted mail on all nodes: `mailrook erase-deleted`.
+//! Forced erasure of deleted mail on all nodes: `mailrook cluster erase-deleted`.
 //!
 //! First, every node makes the shards drop the data that is retained only for active readers. Then
 //! the nodes erase their files one at a time, up to the last Raft log entry that any node has
@@ -22,11 +22,11 @@ use mailrook_mailbox::{
     limits::UNREFERENCED_BODY_RETENTION_LOW_DISK as BODY_RETENTION,
 };
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{AccountMove, AccountMoveState, LEVEL_ACCOUNT_MOVES, MetaAnswer, MetaQuery},
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{AccountMove, AccountMoveState, LEVEL_ACCOUNT_MOVES, meta_list, meta_query},
 };
 use mailrook_store_client::StoreClient;
+use mailrook_transport::NODE_STOPPING;
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -44,10 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Margin added to the retention time of bodies, to allow for clock skew between nodes.
 const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
-/// Number of account moves read from the directory per page.
-const MOVES_PAGE: u32 = 1000;
-
-const MOVE_IN_PROGRESS: &str = "an account was being moved to this shard; run the command again when `mailrook mailbox move list` is empty";
+const MOVE_IN_PROGRESS: &str = "an account was being moved to this shard; run the command again when `mailrook cluster move list` is empty";
 const RECENTLY_DELETED: &str = "mail deleted in the last five minutes is kept for clients that are still reading it; run the command again";
 const STILL_PURGING: &str = "a large deletion was still in progress; run the command again";
 const QUARANTINED: &str = "store/quarantine in the node's data directory is not empty; delete its contents once you \
@@ -118,7 +115,7 @@ impl ErasureService {
     /// # Errors
     /// Fails if the node is stopping, or a shard is unreachable.
     pub async fn answer(self, request: ErasureRequest) -> Result<serde_json::Value, String> {
-        let node = self.node.upgrade().ok_or("this node is stopping")?;
+        let node = self.node.upgrade().ok_or(NODE_STOPPING)?;
         let answer = match request {
             ErasureRequest::Expire => {
                 let expired = self.client.remove_expired().await;
@@ -302,26 +299,11 @@ pub async fn erase_deleted(
 }
 
 async fn pending_moves(directory: &dyn AccountDirectory) -> Result<Vec<AccountMove>, StoreError> {
-    let mut moves: Vec<AccountMove> = Vec::new();
-    match directory.query(MetaQuery::ClusterSettings).await? {
-        MetaAnswer::ClusterSettings(settings) if settings.feature_level < LEVEL_ACCOUNT_MOVES => {
-            return Ok(moves);
-        }
-        MetaAnswer::ClusterSettings(_) => {}
-        other => return Err(unexpected_reply(&other)),
+    let settings = directory.read(meta_query::cluster_settings()).await?;
+    if settings.feature_level < LEVEL_ACCOUNT_MOVES {
+        return Ok(Vec::new());
     }
-    loop {
-        let query = MetaQuery::AccountMoves {
-            pending: true,
-            after: moves.last().map_or(0, |last| last.id),
-            limit: MOVES_PAGE,
-        };
-        match directory.query(query).await? {
-            MetaAnswer::AccountMoves(page) if page.is_empty() => return Ok(moves),
-            MetaAnswer::AccountMoves(page) => moves.extend(page),
-            other => return Err(unexpected_reply(&other)),
-        }
-    }
+    directory.list(meta_list::account_moves(true)).all().await
 }
 
 /// Reports the shards that hold a second copy of an account because of a move. Deletions do not

@@ -2,9 +2,8 @@
 //! be set from any node.
 
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{MetaAnswer, MetaCommand, MetaQuery},
-    unexpected_reply,
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{MetaCommand, meta_query},
 };
 use mailrook_types::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -27,14 +26,10 @@ impl ClientDrain {
         directory: &dyn AccountDirectory,
         node: NodeId,
     ) -> Result<Option<ClientDrain>, StoreError> {
-        match directory.query(MetaQuery::Setting(name(node))).await? {
-            // An unreadable record was written by a newer version, and still means that the node is
-            // drained.
-            MetaAnswer::Setting(value) => {
-                Ok(value.map(|value| serde_json::from_slice(&value).unwrap_or_default()))
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let stored = directory.read(meta_query::setting(name(node))).await?;
+        // An unreadable record was written by a newer version, and still means that the node is
+        // drained.
+        Ok(stored.map(|value| serde_json::from_slice(&value).unwrap_or_default()))
     }
 
     /// Builds the command that stores a node's drain record, or removes it.

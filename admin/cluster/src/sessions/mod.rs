@@ -13,9 +13,10 @@ use mailrook_admin_api::{SessionDetail, SessionPage, SessionsEnded, UnreachedNod
 use mailrook_admin_server::{AccountLoads, AdminError, SessionHost, find_node};
 use mailrook_control::PeerCallError;
 use mailrook_net::{SessionEndMessage, SessionId};
-use mailrook_types::{AccountId, Address, NodeId};
+use mailrook_types::{AccountId, Address, Call, NodeId};
 use murder_proxy::{
     LocalSessions, PeerAnswer, PeerNodes, PeerQuestion, SESSION_PAGE, SessionFilter, SessionTarget,
+    peer_question,
 };
 use tokio::time::Instant;
 
@@ -73,18 +74,19 @@ impl ClusterSessions {
         find_node(self.members(), |member| &member.name, name)
     }
 
-    async fn ask(
+    async fn ask<T>(
         &self,
         member: &SessionNode,
-        ask: &PeerQuestion,
-    ) -> Result<PeerAnswer, PeerCallError> {
-        match (member.id, &self.fellows) {
-            (Some(id), Some(fellows)) => fellows.ask(id, ask).await,
+        call: &Call<PeerQuestion, PeerAnswer, T>,
+    ) -> Result<T, PeerCallError> {
+        let answer = match (member.id, &self.fellows) {
+            (Some(id), Some(fellows)) => fellows.ask(id, &call.request).await,
             _ => self
                 .here
-                .answer(ask.clone())
+                .answer(call.request.clone())
                 .map_err(PeerCallError::Refused),
-        }
+        };
+        Ok(call.decoder.decode(answer?)?)
     }
 
     async fn gather(
@@ -111,18 +113,14 @@ impl ClusterSessions {
                 break;
             }
             let behind = after.filter(|(last, _)| member.is_called(last));
-            let ask = PeerQuestion::List {
-                filter: filter.clone(),
-                behind: behind.map(|(_, id)| id.to_owned()),
-                limit: room,
-            };
+            let behind = behind.map(|(_, id)| id.to_owned());
+            let ask = peer_question::list(filter.clone(), behind, room);
             let answer = tokio::time::timeout_at(end, self.ask(member, &ask)).await;
             match answer {
-                Ok(Ok(PeerAnswer::List(mut sessions))) => {
+                Ok(Ok(mut sessions)) => {
                     sessions.truncate(room);
                     page.sessions.extend(sessions);
                 }
-                Ok(Ok(other)) => page.unreached.push(member.unreached(&misfit(&other))),
                 Ok(Err(why)) => page.unreached.push(member.unreached(&why)),
                 Err(_elapsed) => {
                     let why = PeerCallError::Unreachable(
@@ -140,13 +138,12 @@ impl ClusterSessions {
 
     async fn show_one(&self, id: &str) -> Result<SessionDetail, AdminError> {
         let (members, id) = self.owners(id)?;
-        let ask = PeerQuestion::Show { id };
+        let ask = peer_question::show(id);
         let mut unreached = Vec::new();
         for (member, answer) in self.ask_all(&members, &ask).await {
             match answer {
-                Ok(PeerAnswer::Show(Some(detail))) => return Ok(*detail),
-                Ok(PeerAnswer::Show(None)) => {}
-                Ok(other) => unreached.push(member.unreached(&misfit(&other))),
+                Ok(Some(detail)) => return Ok(*detail),
+                Ok(None) => {}
                 Err(why) => unreached.push(member.unreached(&why)),
             }
         }
@@ -168,21 +165,15 @@ impl ClusterSessions {
             whom @ SessionTarget::User(_) => (self.members(), whom),
         };
         let is_one = matches!(whom, SessionTarget::Session(_));
-        let ask = PeerQuestion::End {
-            whom,
-            account,
-            password,
-            reason: reason.as_str().to_owned(),
-        };
+        let ask = peer_question::end(whom, account, password, reason.as_str().to_owned());
         let mut all = SessionsEnded::default();
         for (member, answer) in self.ask_all(&members, &ask).await {
             match answer {
-                Ok(PeerAnswer::Ended { count, ids }) => {
+                Ok((count, ids)) => {
                     all.ended += count;
                     let room = SESSION_PAGE - all.ids.len();
                     all.ids.extend(ids.into_iter().take(room));
                 }
-                Ok(other) => all.unreached.push(member.unreached(&misfit(&other))),
                 Err(why) => all.unreached.push(member.unreached(&why)),
             }
         }
@@ -198,15 +189,14 @@ impl ClusterSessions {
     /// Collects the per-account load from all nodes.
     async fn gather_loads(&self) -> AccountLoads {
         let mut all = AccountLoads::default();
-        for (member, answer) in self.ask_all(&self.members(), &PeerQuestion::Load).await {
+        for (member, answer) in self.ask_all(&self.members(), &peer_question::load()).await {
             match answer {
-                Ok(PeerAnswer::Load(loads)) => {
+                Ok(loads) => {
                     for (account, load) in loads {
                         let sum = all.by_account.entry(AccountId(account)).or_insert(0_u64);
                         *sum = sum.saturating_add(load);
                     }
                 }
-                Ok(other) => all.unreached.push(member.unreached(&misfit(&other))),
                 Err(why) => all.unreached.push(member.unreached(&why)),
             }
         }
@@ -230,14 +220,14 @@ impl ClusterSessions {
     }
 
     /// Queries several nodes concurrently, with a shared timeout.
-    async fn ask_all<'m>(
+    async fn ask_all<'m, T>(
         &self,
         members: &'m [SessionNode],
-        ask: &PeerQuestion,
-    ) -> Vec<(&'m SessionNode, Result<PeerAnswer, PeerCallError>)> {
+        call: &Call<PeerQuestion, PeerAnswer, T>,
+    ) -> Vec<(&'m SessionNode, Result<T, PeerCallError>)> {
         let asked = members
             .iter()
-            .map(|member| async move { (member, self.ask(member, ask).await) });
+            .map(|member| async move { (member, self.ask(member, call).await) });
         join_all(asked).await
     }
 }
@@ -251,12 +241,6 @@ fn split(id: &str) -> Result<(&str, &str), AdminError> {
 fn no_id(text: &str) -> AdminError {
     let text = format!("{text:?} is not a session ID; see `mailrook session list`");
     AdminError::Invalid(text)
-}
-
-fn misfit(answer: &PeerAnswer) -> PeerCallError {
-    // Show only the response type: the response may be a whole page of sessions.
-    let name = answer.name();
-    PeerCallError::Refused(format!("unexpected response {name:?}"))
 }
 
 /// Returns the error for a session that none of the responding nodes has.
