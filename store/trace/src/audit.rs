@@ -13,7 +13,11 @@ use std::{
     time::Duration,
 };
 
-use mailrook_store_api::{SharedTables, StoreError, table_ids::AUDIT_LOG};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shared_state::{Change, Codec, Table},
+    table_ids::AUDIT_LOG,
+};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,11 +29,12 @@ use tracing::{error, warn};
 
 use crate::{
     event::shorten,
-    layout::{NodeHash, decode, encode},
+    layout::NodeHash,
     search::before,
     time_scan::{PAGE_ENTRIES_MAX, TimeScan, time_digits},
-    writer::put,
 };
+
+const ENTRIES: Table<AuditEntry> = Table::new(AUDIT_LOG, Codec::VERSIONED);
 
 /// Time for which an entry is kept: two years, so that an annual audit sees its whole period. It is
 /// not configurable, because an intruder could lower it.
@@ -124,11 +129,6 @@ pub enum AuditOutcome {
     Refused(String),
     /// The command failed with this error. It may have taken effect.
     Failed(String),
-}
-
-#[derive(Serialize, Deserialize)]
-enum Row {
-    V1(AuditEntry),
 }
 
 /// Page of audit entries from a time range.
@@ -260,10 +260,10 @@ impl AuditLog {
                 key.extend_from_slice(NodeHash::of(&entry.node).bytes());
                 key.extend_from_slice(&entry.serial.to_be_bytes());
                 let expires = entry.at.saturating_add(AUDIT_RETENTION);
-                put(AUDIT_LOG, key, encode(&Row::V1(entry.clone())), expires)
+                ENTRIES.put(&key, entry, Some(expires))
             });
             let changes: Vec<_> = changes.collect();
-            tables.update(changes).await?;
+            Change::apply_all(tables, changes).await?;
             self.mark_written(&batch);
         }
     }
@@ -302,17 +302,17 @@ pub async fn read_audit(
     let oldest = before(now, AUDIT_RETENTION + CLOCK_MARGIN);
     let since = since.map_or(oldest, |since| since.max(oldest));
     let until = until.unwrap_or(now.saturating_add(CLOCK_MARGIN));
-    let mut scan = TimeScan::new(tables, AUDIT_LOG, &[], since, until);
+    let mut scan = TimeScan::new(tables, ENTRIES, &[], since, until);
     let mut page = AuditPage::default();
     let mut limit = FIRST_SCAN_ENTRIES;
-    while let Some(values) = scan.next_page(limit).await? {
-        for value in values {
-            let unreadable = || StoreError::Internal("cannot decode an audit entry".to_owned());
-            let Row::V1(entry) = decode(&value).ok_or_else(unreadable)?;
-            if select(&entry) {
-                page.entries.push(entry);
-            }
+    while let Some(found) = scan.next_page(limit).await? {
+        if !found.undecodable.is_empty() {
+            return Err(StoreError::Internal(
+                "cannot decode an audit entry".to_owned(),
+            ));
         }
+        let entries = found.rows.into_iter().map(|(_, entry)| entry);
+        page.entries.extend(entries.filter(&select));
         // The next page begins at a time, so a partly read millisecond is left to it.
         page.unread_until = scan.unread_until();
         let complete = (page.entries).partition_point(|entry| Some(entry.at) > page.unread_until);
@@ -330,6 +330,7 @@ pub async fn read_audit(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::encode;
 
     #[test]
     fn rows_keep_their_format() {
@@ -347,7 +348,7 @@ mod tests {
             outcome: AuditOutcome::Refused("R".to_owned()),
         };
         assert_eq!(
-            encode(&Row::V1(entry)),
+            ENTRIES.encode(&entry),
             b"\x00\x0a\x03one\x07\x00\x04root\x01\x03ann\x00\x04stop\x01\x01S\x02\x01R"
         );
         let token = Actor::Token([192, 0, 2, 1].into());

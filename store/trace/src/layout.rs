@@ -15,10 +15,22 @@
 
 use std::time::Duration;
 
+use mailrook_store_api::{
+    shared_state::{Codec, Table},
+    table_ids::{TRACE_INDEX, TRACE_SEGMENTS},
+};
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{TraceEvent, time_scan::time_digits};
+
+/// Compressed [`Segment`]s.
+pub(crate) const SEGMENT_ROWS: Table<Vec<u8>> = Table::new(TRACE_SEGMENTS, Codec::BYTES);
+/// Index rows of any kind, as stored.
+pub(crate) const INDEX_ROWS: Table<Vec<u8>> = Table::new(TRACE_INDEX, Codec::BYTES);
+pub(crate) const PENDING_ROWS: Table<Pending> = Table::new(TRACE_INDEX, Codec::POSTCARD);
+pub(crate) const POSTINGS_ROWS: Table<Postings> = Table::new(TRACE_INDEX, Codec::POSTCARD);
+pub(crate) const DROP_COUNTS: Table<i64> = Table::new(TRACE_INDEX, Codec::COUNTER);
 
 const RECENT: u8 = 0;
 const POSTINGS: u8 = 1;
@@ -222,12 +234,15 @@ mod tests {
             expires: Timestamp(5),
             terms: vec![term],
         };
-        assert_eq!(encode(&pending), b"\x00\x42nodehash\x0a\x01term");
+        assert_eq!(
+            PENDING_ROWS.encode(&pending),
+            b"\x00\x42nodehash\x0a\x01term"
+        );
         let postings = Postings::V1 {
             node: SEGMENT.node,
             postings: vec![(term, Timestamp(5))],
         };
-        assert_eq!(encode(&postings), b"\x00nodehash\x01term\x0a");
+        assert_eq!(POSTINGS_ROWS.encode(&postings), b"\x00nodehash\x01term\x0a");
     }
 
     #[test]

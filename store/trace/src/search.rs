@@ -6,18 +6,16 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
-use mailrook_store_api::{
-    SharedTables, StoreError,
-    table_ids::{TRACE_INDEX, TRACE_SEGMENTS},
-};
+use mailrook_store_api::{SharedTables, StoreError};
 use mailrook_types::{Timestamp, millis};
 
 use crate::{
     RETENTION_DAYS_MAX, TraceEvent,
     event::original_id,
     layout::{
-        Pending, Postings, RECENT_ENTRIES_MAX, RECENT_PREFIX, SEGMENT_SPAN_MAX, Segment, SegmentId,
-        TermHash, decode, parse_drops, postings_prefix,
+        INDEX_ROWS, POSTINGS_ROWS, Pending, Postings, RECENT_ENTRIES_MAX, RECENT_PREFIX,
+        SEGMENT_ROWS, SEGMENT_SPAN_MAX, Segment, SegmentId, TermHash, decode, parse_drops,
+        postings_prefix,
     },
     time_scan::{PAGE_ENTRIES_MAX, TimeScan},
 };
@@ -132,9 +130,8 @@ pub async fn search_visible(
 
 impl Search<'_> {
     async fn read_recent(&mut self, since: Timestamp, until: Timestamp) -> Result<(), StoreError> {
-        let prefix = RECENT_PREFIX.to_vec();
-        let found = self.tables.scan(TRACE_INDEX, prefix, RECENT_ENTRIES_MAX);
-        let found = found.await?;
+        let found = INDEX_ROWS.scan(self.tables, &RECENT_PREFIX, RECENT_ENTRIES_MAX);
+        let found = found.await?.rows;
         self.result.is_incomplete |= found.len() >= RECENT_ENTRIES_MAX as usize;
         for (key, value) in found {
             match parse_drops(&key, &value) {
@@ -251,13 +248,13 @@ impl Search<'_> {
         }
         // Postings are stored under the time of their last segment, which may be much later.
         let prefix = postings_prefix(hash.bucket());
-        let mut scan = TimeScan::new(self.tables, TRACE_INDEX, &prefix, since, self.newest);
+        let mut scan = TimeScan::new(self.tables, POSTINGS_ROWS, &prefix, since, self.newest);
         let mut count = 0;
         while count < SEGMENTS_MAX
             && scan.scans() < SCANS_PER_TERM_MAX
             && let Some(page) = scan.next_page(PAGE_ENTRIES_MAX).await?
         {
-            for Postings::V1 { node, postings } in page.iter().filter_map(|value| decode(value)) {
+            for (_, Postings::V1 { node, postings }) in page.rows {
                 for (_, at) in postings.into_iter().filter(|(term, _)| *term == hash) {
                     count = add(SegmentId { at, node });
                 }
@@ -271,8 +268,9 @@ impl Search<'_> {
         &mut self,
         segments: &[SegmentId],
     ) -> Result<Vec<(String, TraceEvent)>, StoreError> {
-        let reads: Vec<_> = (segments.iter())
-            .map(|segment| self.tables.get(TRACE_SEGMENTS, segment.key()))
+        let tables = self.tables;
+        let reads: Vec<_> = (segments.iter().map(|segment| segment.key()))
+            .map(|key| async move { SEGMENT_ROWS.get(tables, &key).await })
             .collect();
         let mut all = Vec::new();
         for stored in try_join_all(reads).await?.into_iter().flatten() {

@@ -10,7 +10,7 @@ use std::{
 
 use mailrook_store_api::{
     SharedTables, StoreFuture, policies,
-    shard::{SharedTableId, SharedTableReply, TablePage},
+    shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
     table_ids::TRACE_INDEX,
 };
 use mailrook_store_memory::MemoryCluster;
@@ -21,7 +21,7 @@ use crate::{
     layout::NodeHash,
     time_scan::PAGE_ENTRIES_MAX,
     tracer::{MAIL_BYTES_MAX, REFUSAL_BURST},
-    writer::{Change, PENDING_SEGMENTS_MAX},
+    writer::PENDING_SEGMENTS_MAX,
     *,
 };
 
@@ -33,7 +33,10 @@ struct Counted {
 }
 
 impl SharedTables for Counted {
-    fn update(&self, changes: Vec<Change>) -> StoreFuture<'_, Vec<SharedTableReply>> {
+    fn update(
+        &self,
+        changes: Vec<(SharedTableId, Vec<u8>, SharedTableOp)>,
+    ) -> StoreFuture<'_, Vec<SharedTableReply>> {
         self.updates.fetch_add(1, Ordering::Relaxed);
         self.store.update(changes)
     }
@@ -262,8 +265,8 @@ async fn setting_turns_tracing_off_and_on_and_events_expire() {
     tables
         .store
         .advance_log_time(Duration::from_secs(25 * 3_600));
-    let any_write = writer::put(TRACE_INDEX, vec![9], Vec::new(), Timestamp(0));
-    tables.update(vec![any_write]).await.unwrap();
+    let any_write = layout::INDEX_ROWS.put(&[9], &Vec::new(), Some(Timestamp(0)));
+    any_write.apply(&*tables).await.unwrap();
     assert!(ids(&tables, "ann@example.test").await.is_empty());
 }
 

@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use mailrook_store_api::{SharedTables, StoreError, shard::SharedTableId};
+use mailrook_store_api::{
+    SharedTables, StoreError,
+    shared_state::{Scan, Table},
+};
 use mailrook_types::Timestamp;
 
 /// Number of hexadecimal digits of a time in milliseconds. This is enough until the year 2527.
@@ -14,9 +17,9 @@ const TIME_MAX: i64 = (1 << (4 * DIGITS)) - 1;
 pub(crate) const PAGE_ENTRIES_MAX: u32 = 2_000;
 
 /// Scan of the entries whose keys are a prefix followed by [`time_digits`].
-pub(crate) struct TimeScan<'a> {
+pub(crate) struct TimeScan<'a, T> {
     tables: &'a dyn SharedTables,
-    table: SharedTableId,
+    table: Table<T>,
     prefix_len: usize,
     /// Keys that are yet to be read; `None` at the end.
     unread: Option<Range<Vec<u8>>>,
@@ -31,15 +34,15 @@ pub(crate) fn time_digits(time: Timestamp) -> Vec<u8> {
     (0..DIGITS).rev().map(digit).collect()
 }
 
-impl<'a> TimeScan<'a> {
+impl<'a, T> TimeScan<'a, T> {
     /// Prepares a scan of the times from `since` to `until`, both included.
     pub(crate) fn new(
         tables: &'a dyn SharedTables,
-        table: SharedTableId,
+        table: Table<T>,
         prefix: &[u8],
         since: Timestamp,
         until: Timestamp,
-    ) -> TimeScan<'a> {
+    ) -> TimeScan<'a, T> {
         let key = |time: Timestamp| [prefix, &time_digits(time)].concat();
         let unread =
             (since <= until).then(|| key(since)..key(Timestamp(until.0.saturating_add(1))));
@@ -53,24 +56,21 @@ impl<'a> TimeScan<'a> {
         }
     }
 
-    /// Returns the values of at most `limit` unread entries, the newest first; `None` at the end.
-    pub(crate) async fn next_page(
-        &mut self,
-        limit: u32,
-    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+    /// Returns at most `limit` unread entries, the newest first; `None` at the end.
+    pub(crate) async fn next_page(&mut self, limit: u32) -> Result<Option<Scan<T>>, StoreError> {
         let Some(keys) = self.unread.clone() else {
             return Ok(None);
         };
         let start = keys.start.clone();
-        let page = self.tables.scan_descending(self.table, keys, limit).await?;
+        let (page, unread_end) = self.table.scan_descending(self.tables, keys, limit).await?;
         self.scans += 1;
-        self.unread = page.unread_end().map(|end| start..end);
-        self.unread_until = page.next_key.map(|key| {
+        // The end of the unread range starts with the greatest unread key.
+        self.unread_until = unread_end.as_ref().map(|key| {
             let digits = key.iter().skip(self.prefix_len).take(DIGITS);
             Timestamp(digits.fold(0, |time, digit| (time << 4) | i64::from(*digit)))
         });
-        let values = page.entries.into_iter().map(|(_, value)| value);
-        Ok(Some(values.collect()))
+        self.unread = unread_end.map(|end| start..end);
+        Ok(Some(page))
     }
 
     /// Number of table scans so far.

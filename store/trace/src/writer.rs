@@ -10,8 +10,7 @@ use std::{
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
     policies::PolicyCache,
-    shard::{SharedTableId, SharedTableOp},
-    table_ids::{TRACE_INDEX, TRACE_SEGMENTS},
+    shared_state::{Change, Table},
 };
 use mailrook_types::Timestamp;
 use tokio::time::sleep;
@@ -20,8 +19,9 @@ use tracing::{info, warn};
 use crate::{
     TraceEvent, TraceSettings, Tracer,
     layout::{
-        NodeHash, Pending, Postings, RECENT_ENTRIES_MAX, SEGMENT_SPAN_MAX, Segment, SegmentId,
-        TermHash, decode, drops_key, encode,
+        DROP_COUNTS, INDEX_ROWS, NodeHash, PENDING_ROWS, POSTINGS_ROWS, Pending, Postings,
+        RECENT_ENTRIES_MAX, SEGMENT_ROWS, SEGMENT_SPAN_MAX, Segment, SegmentId, TermHash,
+        drops_key,
     },
     tracer::Backlog,
 };
@@ -45,7 +45,17 @@ const PENDING_TERMS_MAX: usize = 32_768;
 /// Maximum number of postings in one table entry, which keeps it below 3 KB.
 const POSTINGS_PER_ENTRY_MAX: usize = 256;
 
-pub(crate) type Change = (SharedTableId, Vec<u8>, SharedTableOp);
+/// Change of the row with this key, kept until the store confirms it. Values are encoded already,
+/// because their size decides where a request ends.
+type QueuedChange = (Vec<u8>, Operation);
+
+enum Operation {
+    /// Stores a value in a table until a time.
+    Put(Table<Vec<u8>>, Vec<u8>, Timestamp),
+    DeletePending,
+    /// Adds to a count of dropped events, which is kept until a time.
+    AddDrops(i64, Timestamp),
+}
 
 /// Writer of one node's trace. Its methods may be cancelled, and called again after an error.
 pub(crate) struct TraceWriter {
@@ -61,7 +71,7 @@ pub(crate) struct TraceWriter {
     /// Segments that are not indexed yet.
     pending: Vec<Pending>,
     /// Requests that the store has yet to confirm, in order.
-    unwritten: VecDeque<Vec<Change>>,
+    unwritten: VecDeque<Vec<QueuedChange>>,
 }
 
 impl TraceWriter {
@@ -135,12 +145,9 @@ impl TraceWriter {
             return Ok(());
         }
         let prefix = NodeHash::of(&self.node).pending_prefix();
-        let found = self.tables.scan(TRACE_INDEX, prefix, RECENT_ENTRIES_MAX);
-        let found = found.await?;
-        self.pending = found
-            .iter()
-            .filter_map(|(_, value)| decode(value))
-            .collect();
+        let found = PENDING_ROWS.scan(&*self.tables, &prefix, RECENT_ENTRIES_MAX);
+        let rows = found.await?.rows;
+        self.pending = rows.into_iter().map(|(_, pending)| pending).collect();
         for Pending::V1 { segment, .. } in &self.pending {
             self.latest = self.latest.max(segment.at);
         }
@@ -150,7 +157,8 @@ impl TraceWriter {
 
     async fn write(&mut self) -> Result<(), StoreError> {
         while let Some(changes) = self.unwritten.front() {
-            self.tables.update(changes.clone()).await?;
+            let changes = changes.iter().map(to_change).collect();
+            Change::apply_all(&*self.tables, changes).await?;
             self.unwritten.pop_front();
         }
         Ok(())
@@ -174,11 +182,9 @@ impl TraceWriter {
         let classes = (0..).zip(backlog.dropped);
         let counters = classes.filter(|(_, count)| *count > 0);
         self.add_changes(counters.map(|(class, count)| {
-            let add = SharedTableOp::Add {
-                delta: i64::try_from(count).unwrap_or(i64::MAX),
-                expires: Some(now.saturating_add(retention)),
-            };
-            (TRACE_INDEX, drops_key(class, now), add)
+            let count = i64::try_from(count).unwrap_or(i64::MAX);
+            let add = Operation::AddDrops(count, now.saturating_add(retention));
+            (drops_key(class, now), add)
         }));
     }
 
@@ -202,13 +208,15 @@ impl TraceWriter {
         };
         let node = self.node.clone();
         let compressed = Segment::V1 { node, events }.compress();
+        let encoded = PENDING_ROWS.encode(&pending);
         self.add_changes([
-            put(TRACE_SEGMENTS, segment.key(), compressed, expires),
-            put(
-                TRACE_INDEX,
+            (
+                segment.key(),
+                Operation::Put(SEGMENT_ROWS, compressed, expires),
+            ),
+            (
                 segment.pending_key(),
-                encode(&pending),
-                expires,
+                Operation::Put(INDEX_ROWS, encoded, expires),
             ),
         ]);
         self.pending.push(pending);
@@ -237,18 +245,18 @@ impl TraceWriter {
                 bucket.push((term, segment.at));
             }
             last_expiry = last_expiry.max(expires);
-            deletions.push((TRACE_INDEX, segment.pending_key(), SharedTableOp::Delete));
+            deletions.push((segment.pending_key(), Operation::DeletePending));
         }
         let last = self.latest_segment();
         let mut entries = Vec::with_capacity(buckets.len());
         for (bucket, postings) in buckets {
             for (part, postings) in postings.chunks(POSTINGS_PER_ENTRY_MAX).enumerate() {
-                let value = encode(&Postings::V1 {
+                let value = POSTINGS_ROWS.encode(&Postings::V1 {
                     node: last.node,
                     postings: postings.to_vec(),
                 });
                 let key = last.postings_key(bucket, part);
-                entries.push(put(TRACE_INDEX, key, value, last_expiry));
+                entries.push((key, Operation::Put(INDEX_ROWS, value, last_expiry)));
             }
         }
         self.add_changes(entries);
@@ -264,12 +272,12 @@ impl TraceWriter {
     }
 
     /// Queues changes in new requests.
-    fn add_changes(&mut self, changes: impl IntoIterator<Item = Change>) {
+    fn add_changes(&mut self, changes: impl IntoIterator<Item = QueuedChange>) {
         let (mut request, mut total) = (Vec::new(), 0);
         for change in changes {
             let bytes = match &change {
-                (_, key, SharedTableOp::Put { value, .. }) => key.len() + value.len(),
-                (_, key, _) => key.len(),
+                (key, Operation::Put(_, value, _)) => key.len() + value.len(),
+                (key, _) => key.len(),
             };
             if total + bytes > UPDATE_BYTES_MAX && !request.is_empty() {
                 self.unwritten.push_back(mem::take(&mut request));
@@ -284,12 +292,12 @@ impl TraceWriter {
     }
 }
 
-pub(crate) fn put(
-    table: SharedTableId,
-    key: Vec<u8>,
-    value: Vec<u8>,
-    expires: Timestamp,
-) -> Change {
-    let expires = Some(expires);
-    (table, key, SharedTableOp::Put { value, expires })
+fn to_change((key, operation): &QueuedChange) -> Change<()> {
+    match operation {
+        Operation::Put(table, value, expires) => table.put(key, value, Some(*expires)),
+        Operation::DeletePending => PENDING_ROWS.delete(key),
+        Operation::AddDrops(count, expires) => {
+            DROP_COUNTS.add(key, *count, Some(*expires)).ignore_result()
+        }
+    }
 }
