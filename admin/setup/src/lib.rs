@@ -42,7 +42,7 @@ use clap::Args;
 use configuration::{ConfigurationSettings, ExistingConfiguration};
 use console::ConsoleAddress;
 use machine::{MachineFacts, ServerStarter};
-use mailrook_admin_api::{AdminClient, AdminReply, AdminRequest, Secret};
+use mailrook_admin_api::{AdminClient, AdminRequest, Secret};
 use mailrook_admin_cli::{CliError, Output, generate_password};
 use mailrook_config::{self, Config, DEFAULT_DATA_DIR, DnsServerAddress, ListenAddress};
 use mailrook_dns::{
@@ -136,7 +136,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// User that the server runs as when started as root (default: mailrook)
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "system-user", alias = "user", value_name = "NAME")]
     user: Option<String>,
     /// Replace an existing configuration file, keeping a copy of the old one
     #[arg(long)]
@@ -270,10 +270,8 @@ impl Setup<'_> {
 
     /// Makes a running server read its changed files, with a restart if necessary.
     fn reload(&self, client: &AdminClient, starter: ServerStarter) -> Result<(), CliError> {
-        let reply = self.runtime.block_on(client.call(&AdminRequest::Reload))?;
-        let needs_restart =
-            matches!(&reply, AdminReply::Reloaded(reloaded) if !reloaded.needs_restart.is_empty());
-        if needs_restart && starter == ServerStarter::Systemd {
+        let reloaded = self.runtime.block_on(client.send(AdminRequest::reload()))?;
+        if !reloaded.needs_restart.is_empty() && starter == ServerStarter::Systemd {
             let restart = SetupStep::StartService { restart: true };
             self.say(&restart.to_string());
             temporary_server::start_service(true)?;
@@ -761,7 +759,7 @@ fn differing_option(arguments: &SetupArgs, config: &Config, is_root: bool) -> Op
             arguments.dns_server.is_empty() || dns_servers.as_ref() == Ok(&config.dns.servers),
         ),
         (
-            "--user",
+            "--system-user",
             // Without root, the server runs as the user who starts it.
             !is_root || arguments.user.is_none() || arguments.user == config.user,
         ),
@@ -862,7 +860,7 @@ mod tests {
         let differs = |config, option: &str, value: &str| {
             let mut arguments = SetupArgs::default();
             match option {
-                "--user" => arguments.user = Some(value.to_owned()),
+                "--system-user" => arguments.user = Some(value.to_owned()),
                 "--dns-server" => arguments.dns_server = vec![value.to_owned()],
                 _ => arguments.node_address = Some(value.to_owned()),
             }
@@ -870,7 +868,7 @@ mod tests {
         };
         assert_eq!(differing_option(&SetupArgs::default(), &node, true), None);
         for (option, same, other) in [
-            ("--user", "mailrook", "nobody"),
+            ("--system-user", "mailrook", "nobody"),
             ("--dns-server", "192.0.2.53:53", "192.0.2.54"),
             ("--node-address", "10.0.0.1", "10.0.0.2"),
         ] {

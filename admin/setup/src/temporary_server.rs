@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_api::{AdminClient, AdminClientError, AdminReply, AdminRequest};
+use mailrook_admin_api::{AdminClient, AdminClientError, AdminRequest};
 use mailrook_admin_cli::CliError;
 use rustix::{
     fs::{FlockOperation, flock},
@@ -35,7 +35,7 @@ const JOURNAL_LINES: &str = "-n5";
 pub async fn runs(socket: &Path) -> bool {
     // A server that is waiting for another node also counts as running.
     !matches!(
-        AdminClient::new(socket).call(&AdminRequest::Status).await,
+        AdminClient::new(socket).send(AdminRequest::status()).await,
         Err(AdminClientError::Unreachable { .. })
     )
 }
@@ -203,10 +203,9 @@ pub async fn wait_until_ready(
 ) -> Result<(), CliError> {
     let begun = Instant::now();
     loop {
-        let waits_for = match client.call(&AdminRequest::Status).await {
-            Ok(AdminReply::Status(status)) if status.ready => return Ok(()),
-            Ok(AdminReply::Status(status)) => status.not_ready_because.join(", "),
-            Ok(_) => "unexpected response to the status request".to_owned(),
+        let waits_for = match client.send(AdminRequest::status()).await {
+            Ok(status) if status.ready => return Ok(()),
+            Ok(status) => status.not_ready_because.join(", "),
             Err(error) => error.to_string(),
         };
         if let Some(why) = temporary.as_mut().and_then(|server| server.failure()) {
