@@ -7,14 +7,14 @@ use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
 };
 use mailrook_types::{
-    AccountId, Address, Flags, Keyword, MailboxName, Rights, SpecialUse, Uid, UidSet,
+    AccountId, Address, Call, Flags, Keyword, MailboxName, Rights, SpecialUse, Uid, UidSet,
 };
 
 use crate::{
     AddedMessages, Folder, FolderList, ForeignMessage, Grantee, MailError, OpenedFolder,
     StoredMessage, Stores,
     local::LocalAccount,
-    request::{Request, Response, WireRequest, WireResponse},
+    request::{self, Request, Response, WireRequest, WireResponse},
 };
 
 /// Size at which a batch of messages is full: large enough that parsing overlaps with commits, and
@@ -37,22 +37,6 @@ enum Target {
         user: Address,
         reads_local_copy: bool,
     },
-}
-
-/// Sends a request, and unpacks the expected variant of the response.
-macro_rules! call {
-    ($mail:expr, $request:expr) => {
-        match $mail.call($request).await? {
-            Response::Done => Ok(()),
-            _ => Err(wrong_response()),
-        }
-    };
-    ($mail:expr, $request:expr, $variant:ident) => {
-        match $mail.call($request).await? {
-            Response::$variant(value) => Ok(value),
-            _ => Err(wrong_response()),
-        }
-    };
 }
 
 impl AccountMail {
@@ -106,17 +90,17 @@ impl AccountMail {
 
     /// Reads the account's migration fence; `None` if it has never been claimed.
     pub async fn fence(&self) -> Result<Option<MigrationFence>, MailError> {
-        call!(self, Request::Fence, Fence)
+        self.call(request::fence()).await
     }
 
     /// Lists all folders and subscriptions.
     pub async fn folders(&self) -> Result<FolderList, MailError> {
-        call!(self, Request::Folders, Folders)
+        self.call(request::folders()).await
     }
 
     /// Returns all UIDs of a folder.
     pub async fn uids(&self, folder: &Folder) -> Result<UidSet, MailError> {
-        call!(self, Request::Uids(folder.id), Uids)
+        self.call(request::uids(folder.id)).await
     }
 
     /// Returns flags, date, size and MODSEQ of the first few thousand messages among `uids`,
@@ -126,7 +110,7 @@ impl AccountMail {
         folder: &Folder,
         uids: UidSet,
     ) -> Result<Vec<MessageIndexEntry>, MailError> {
-        call!(self, Request::Index(folder.id, uids), Index)
+        self.call(request::index(folder.id, uids)).await
     }
 
     /// Reads the first messages among `uids`, ascending: about [`BATCH_BYTES`], or one larger
@@ -136,7 +120,7 @@ impl AccountMail {
         folder: &Folder,
         uids: UidSet,
     ) -> Result<Vec<StoredMessage>, MailError> {
-        call!(self, Request::Read(folder.id, uids), Messages)
+        self.call(request::read(folder.id, uids)).await
     }
 
     /// Returns, for each origin, the new UID under which its message was added to the folder, even
@@ -146,7 +130,7 @@ impl AccountMail {
         folder: &Folder,
         origins: Vec<MessageOrigin>,
     ) -> Result<Vec<Option<Uid>>, MailError> {
-        call!(self, Request::Origins(folder.id, origins), Origins)
+        self.call(request::origins(folder.id, origins)).await
     }
 
     /// Returns a page of the stored POP3 UIDLs, by ascending UID. For the next page, continue after the
@@ -157,12 +141,12 @@ impl AccountMail {
         inbox: &Folder,
         after: Option<Uid>,
     ) -> Result<Vec<StoredUidl>, MailError> {
-        call!(self, Request::Uidls(inbox.id, after), Uidls)
+        self.call(request::uidls(inbox.id, after)).await
     }
 
     /// Returns a folder's ACL, without the owner.
     pub async fn acl(&self, folder: &Folder) -> Result<Vec<(Grantee, Rights)>, MailError> {
-        call!(self, Request::Acl(folder.id), Acl)
+        self.call(request::acl(folder.id)).await
     }
 
     /// Creates a folder and its parents if they are missing, and adopts the source's UIDVALIDITY and
@@ -183,26 +167,26 @@ impl AccountMail {
         special_use: Option<SpecialUse>,
         numbers: Option<ForeignNumbers>,
     ) -> Result<OpenedFolder, MailError> {
-        let request = Request::Open(name.clone(), special_use, numbers);
-        call!(self, request, Opened)
+        self.call(request::open(name.clone(), special_use, numbers))
+            .await
     }
 
     /// Raises UIDNEXT to the value that [`AccountMail::open_folder`] was given. Not needed under an
     /// exclusive fence.
     pub async fn finish_folder(&self, folder: &Folder) -> Result<(), MailError> {
-        call!(self, Request::Finish(folder.id))
+        self.call(request::finish(folder.id)).await
     }
 
     /// Replaces a folder, even INBOX, with an empty one that has never held a message. Its messages,
     /// ACL and UIDLs are deleted; its children stay. Requires an exclusive fence.
     pub async fn reset_folder(&self, folder: &Folder) -> Result<(), MailError> {
-        call!(self, Request::Reset(folder.clone()))
+        self.call(request::reset(folder.clone())).await
     }
 
     /// Deletes a folder with its messages, if it still exists. Its children and its subscription
     /// stay.
     pub async fn delete_folder(&self, folder: &Folder) -> Result<(), MailError> {
-        call!(self, Request::Delete(folder.clone()))
+        self.call(request::delete(folder.clone())).await
     }
 
     /// Renames a folder with its children, as IMAP's RENAME does.
@@ -211,12 +195,13 @@ impl AccountMail {
         from: &MailboxName,
         to: &MailboxName,
     ) -> Result<(), MailError> {
-        call!(self, Request::Rename(from.clone(), to.clone()))
+        self.call(request::rename(from.clone(), to.clone())).await
     }
 
     /// Subscribes to a name or unsubscribes from it. The folder need not exist.
     pub async fn subscribe(&self, name: &MailboxName, subscribed: bool) -> Result<(), MailError> {
-        call!(self, Request::Subscribe(name.clone(), subscribed))
+        self.call(request::subscribe(name.clone(), subscribed))
+            .await
     }
 
     /// Replaces a folder's ACL. An entry for the owner is ignored. Returns the grantees that were
@@ -226,7 +211,7 @@ impl AccountMail {
         folder: &Folder,
         entries: Vec<(Grantee, Rights)>,
     ) -> Result<Vec<(Grantee, String)>, MailError> {
-        call!(self, Request::SetAcl(folder.id, entries), SkippedGrantees)
+        self.call(request::set_acl(folder.id, entries)).await
     }
 
     /// Adds a batch of messages in order; see [`BATCH_BYTES`] and [`BATCH_MESSAGES`].
@@ -239,7 +224,7 @@ impl AccountMail {
         folder: &Folder,
         messages: Vec<ForeignMessage>,
     ) -> Result<AddedMessages, MailError> {
-        call!(self, Request::Add(folder.clone(), messages), Added)
+        self.call(request::add(folder.clone(), messages)).await
     }
 
     /// Replaces the flags of messages; unknown UIDs are ignored. Returns the keywords that were
@@ -249,21 +234,25 @@ impl AccountMail {
         folder: &Folder,
         flags: Vec<(Uid, Flags)>,
     ) -> Result<Vec<Keyword>, MailError> {
-        call!(self, Request::SetFlags(folder.id, flags), DroppedKeywords)
+        self.call(request::set_flags(folder.id, flags)).await
     }
 
     /// Expunges messages regardless of their flags; unknown UIDs are ignored.
     pub async fn expunge(&self, folder: &Folder, uids: UidSet) -> Result<(), MailError> {
-        call!(self, Request::Expunge(folder.id, uids))
+        self.call(request::expunge(folder.id, uids)).await
     }
 
     /// Stores the POP3 UIDLs of messages in INBOX, replacing earlier ones; unknown UIDs are
     /// ignored.
     pub async fn set_uidls(&self, inbox: &Folder, uidls: Vec<StoredUidl>) -> Result<(), MailError> {
-        call!(self, Request::SetUidls(inbox.id, uidls))
+        self.call(request::set_uidls(inbox.id, uidls)).await
     }
 
-    async fn call(&self, request: Request) -> Result<Response, MailError> {
+    async fn call<T>(&self, call: Call<Request, Response, T>) -> Result<T, MailError> {
+        Ok(call.decoder.decode(self.send(call.request).await?)?)
+    }
+
+    async fn send(&self, request: Request) -> Result<Response, MailError> {
         match &*self.0 {
             Target::Local(local) => local.execute(request).await,
             Target::Remote {
@@ -279,13 +268,13 @@ impl AccountMail {
                 }
                 .encode();
                 let response = WireResponse::decode(&client.mail(body).await?);
-                response.map_err(|_| wrong_response())?.0
+                response.map_err(|_| unparsable_response())?.0
             }
         }
     }
 }
 
-fn wrong_response() -> MailError {
+fn unparsable_response() -> MailError {
     let text = "cannot parse the server's response; is the server running a different version?";
     MailError::Refused(text.to_owned())
 }

@@ -2,6 +2,7 @@
 
 use mailrook_admin_api::AdminClientError;
 use mailrook_store_api::{StoreError, shard::CommandRefusal};
+use mailrook_types::UnexpectedReply;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -59,5 +60,13 @@ impl From<AdminClientError> for MailError {
             AdminClientError::Refused(text) => MailError::Refused(text),
             other => MailError::Unavailable(other.to_string()),
         }
+    }
+}
+
+impl From<UnexpectedReply> for MailError {
+    fn from(error: UnexpectedReply) -> MailError {
+        MailError::Refused(format!(
+            "{error}; is the server running a different version?"
+        ))
     }
 }

@@ -6,7 +6,7 @@ use mailrook_store_api::shard::{
     ForeignNumbers, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
 };
 use mailrook_types::{
-    Address, Flags, Keyword, MailboxId, MailboxName, Rights, SpecialUse, Uid, UidSet,
+    Address, Flags, Keyword, MailboxId, MailboxName, Rights, SpecialUse, Uid, UidSet, calls,
 };
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +53,112 @@ pub(crate) enum Response {
     SkippedGrantees(Vec<(Grantee, String)>),
     Added(AddedMessages),
     DroppedKeywords(Vec<Keyword>),
+}
+
+calls! {
+    Request => Response;
+
+    pub(crate) fn fence() -> Option<MigrationFence> {
+        Request::Fence;
+        Response::Fence(fence) => fence,
+    }
+
+    pub(crate) fn folders() -> FolderList {
+        Request::Folders;
+        Response::Folders(list) => list,
+    }
+
+    pub(crate) fn uids(id: MailboxId) -> UidSet {
+        Request::Uids(id);
+        Response::Uids(uids) => uids,
+    }
+
+    pub(crate) fn index(id: MailboxId, uids: UidSet) -> Vec<MessageIndexEntry> {
+        Request::Index(id, uids);
+        Response::Index(entries) => entries,
+    }
+
+    pub(crate) fn read(id: MailboxId, uids: UidSet) -> Vec<StoredMessage> {
+        Request::Read(id, uids);
+        Response::Messages(messages) => messages,
+    }
+
+    pub(crate) fn origins(id: MailboxId, origins: Vec<MessageOrigin>) -> Vec<Option<Uid>> {
+        Request::Origins(id, origins);
+        Response::Origins(uids) => uids,
+    }
+
+    pub(crate) fn uidls(id: MailboxId, after: Option<Uid>) -> Vec<StoredUidl> {
+        Request::Uidls(id, after);
+        Response::Uidls(uidls) => uidls,
+    }
+
+    pub(crate) fn acl(id: MailboxId) -> Vec<(Grantee, Rights)> {
+        Request::Acl(id);
+        Response::Acl(entries) => entries,
+    }
+
+    pub(crate) fn open(
+        name: MailboxName,
+        special_use: Option<SpecialUse>,
+        numbers: Option<ForeignNumbers>,
+    ) -> OpenedFolder {
+        Request::Open(name, special_use, numbers);
+        Response::Opened(opened) => opened,
+    }
+
+    pub(crate) fn finish(id: MailboxId) -> () {
+        Request::Finish(id);
+        Response::Done => (),
+    }
+
+    pub(crate) fn reset(folder: Folder) -> () {
+        Request::Reset(folder);
+        Response::Done => (),
+    }
+
+    pub(crate) fn delete(folder: Folder) -> () {
+        Request::Delete(folder);
+        Response::Done => (),
+    }
+
+    pub(crate) fn rename(from: MailboxName, to: MailboxName) -> () {
+        Request::Rename(from, to);
+        Response::Done => (),
+    }
+
+    pub(crate) fn subscribe(name: MailboxName, subscribed: bool) -> () {
+        Request::Subscribe(name, subscribed);
+        Response::Done => (),
+    }
+
+    pub(crate) fn set_acl(
+        id: MailboxId,
+        entries: Vec<(Grantee, Rights)>,
+    ) -> Vec<(Grantee, String)> {
+        Request::SetAcl(id, entries);
+        Response::SkippedGrantees(skipped) => skipped,
+    }
+
+    pub(crate) fn add(folder: Folder, messages: Vec<ForeignMessage>) -> AddedMessages {
+        Request::Add(folder, messages);
+        Response::Added(added) => added,
+    }
+
+    pub(crate) fn set_flags(id: MailboxId, flags: Vec<(Uid, Flags)>) -> Vec<Keyword> {
+        Request::SetFlags(id, flags);
+        Response::DroppedKeywords(dropped) => dropped,
+    }
+
+    pub(crate) fn expunge(id: MailboxId, uids: UidSet) -> () {
+        Request::Expunge(id, uids);
+        Response::Done => (),
+    }
+
+    pub(crate) fn set_uidls(id: MailboxId, uidls: Vec<StoredUidl>) -> () {
+        Request::SetUidls(id, uidls);
+        Response::Done => (),
+    }
 }
 
 impl Request {

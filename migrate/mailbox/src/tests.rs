@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use mailrook_store_api::{
-    AccountDirectory, ShareAudience, SharingOwners,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    DirectoryCalls, ShareAudience, SharingOwners,
+    meta::{NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
@@ -24,22 +24,19 @@ fn address(user: &str) -> Address {
 }
 
 async fn add_account(cluster: &MemoryCluster, user: &str) -> AccountId {
-    let new = MetaCommand::AddAccount(NewAccount {
+    let new = meta_command::add_account(NewAccount {
         address: address(user),
         credential: None,
         quota_storage_bytes: Some(1),
         quota_messages: None,
     });
-    match cluster.command(new).await.unwrap() {
-        MetaReply::Account(record) => record.id,
-        other => panic!("{other:?}"),
-    }
+    cluster.write(new).await.unwrap().unwrap().id
 }
 
 async fn start() -> (MemoryCluster, Stores, AccountId) {
     let cluster = MemoryCluster::new();
-    let domain = MetaCommand::AddDomain(Domain::parse("example.test").unwrap());
-    cluster.command(domain).await.unwrap();
+    let domain = meta_command::add_domain(Domain::parse("example.test").unwrap());
+    cluster.write(domain).await.unwrap().unwrap();
     let account = add_account(&cluster, "alice").await;
     let stores = Stores {
         mailstore: Arc::new(cluster.clone()),

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use mailrook_store_api::{
     SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
-    shard::{AclEntry, AclGrantee, AdoptionAnswer, AdoptionChange, AdoptionQuery, MailboxRef},
-    unexpected_reply,
+    shard::{AclEntry, AclGrantee, MailboxRef, adoption_change, adoption_query},
 };
 use mailrook_types::{MailboxId, Rights};
 
@@ -56,16 +55,16 @@ impl LocalAccount {
                 continue;
             }
             match self
-                .change(AdoptionChange::SetAcl(id, grantee, rights))
+                .change(adoption_change::set_acl(id, grantee, rights))
                 .await
             {
-                Ok(_) => {}
+                Ok(()) => {}
                 Err(MailError::Refused(why)) => skipped.push((named, why)),
                 Err(error) => return Err(error),
             }
         }
         for grantee in stale.into_keys() {
-            let revoke = AdoptionChange::SetAcl(id, grantee, Rights::NONE);
+            let revoke = adoption_change::set_acl(id, grantee, Rights::NONE);
             self.change(revoke).await?;
         }
         Ok(skipped)
@@ -76,10 +75,7 @@ impl LocalAccount {
             let entries = self.store().access_list(self.id, MailboxRef::Id(id));
             return entries.await?.ok_or(MailError::NoSuchFolder);
         }
-        match self.query(AdoptionQuery::Acl(id)).await? {
-            AdoptionAnswer::Acl(entries) => Ok(entries),
-            other => Err(unexpected_reply(&other).into()),
-        }
+        self.query(adoption_query::acl(self.id, id)).await
     }
 
     /// Looks a grantee up; `None` for an unknown user.

@@ -7,12 +7,10 @@ mod write;
 use std::sync::Arc;
 
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, OperationTracker, SharedTables,
+    AccountDirectory, Mailstore, MailstoreCalls, OperationTracker, SharedTables,
     shard::{
-        AccountOperation, AccountOperationReply, AdoptionAnswer, AdoptionChange, AdoptionOperation,
-        AdoptionQuery, AdoptionReply, LEVEL_ADOPTION,
+        AdoptionChangeCall, LEVEL_ADOPTION, ShardQueryCall, account_operation, adoption_change,
     },
-    unexpected_reply,
 };
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
@@ -54,8 +52,7 @@ impl LocalAccount {
     }
 
     pub(crate) async fn claim(&self, is_exclusive: bool) -> Result<(), MailError> {
-        let claim = AdoptionChange::Claim { is_exclusive };
-        self.change(claim).await.map(drop)
+        self.change(adoption_change::claim(is_exclusive)).await
     }
 
     pub(crate) async fn execute(&self, request: Request) -> Result<Response, MailError> {
@@ -92,36 +89,26 @@ impl LocalAccount {
                 return self.set_uidls(id, &uidls).await.map(|()| Response::Done);
             }
             Request::Open(name, special_use, numbers) => {
-                let open = AdoptionChange::OpenMailbox {
-                    name: name.clone(),
-                    special_use,
-                    numbers,
-                };
-                return match self.change(open).await? {
-                    AccountOperationReply::Adopted(AdoptionReply::Opened {
-                        status,
-                        special_use,
-                        keeps_uids,
-                    }) => {
-                        let folder = Folder::new(name, special_use, &status);
-                        Ok(Response::Opened(OpenedFolder { folder, keeps_uids }))
-                    }
-                    other => Err(unexpected_reply(&other).into()),
-                };
+                let open = adoption_change::open_mailbox(name.clone(), special_use, numbers);
+                let opened = self.change(open).await?;
+                return Ok(Response::Opened(OpenedFolder {
+                    folder: Folder::new(name, opened.special_use, &opened.status),
+                    keeps_uids: opened.keeps_uids,
+                }));
             }
             Request::Delete(folder) => {
-                let delete = AdoptionChange::DeleteMailbox(folder.name, folder.id);
+                let delete = adoption_change::delete_mailbox(folder.name, folder.id);
                 return match self.change(delete).await {
-                    Ok(_) | Err(MailError::NoSuchFolder) => Ok(Response::Done),
+                    Ok(()) | Err(MailError::NoSuchFolder) => Ok(Response::Done),
                     Err(error) => Err(error),
                 };
             }
-            Request::Finish(id) => AdoptionChange::FinishMailbox(id),
-            Request::Reset(folder) => AdoptionChange::ResetMailbox(folder.name, folder.id),
-            Request::Rename(from, to) => AdoptionChange::RenameMailbox(from, to),
-            Request::Subscribe(name, subscribed) => AdoptionChange::Subscribe(name, subscribed),
+            Request::Finish(id) => adoption_change::finish_mailbox(id),
+            Request::Reset(folder) => adoption_change::reset_mailbox(folder.name, folder.id),
+            Request::Rename(from, to) => adoption_change::rename_mailbox(from, to),
+            Request::Subscribe(name, subscribed) => adoption_change::subscribe(name, subscribed),
         };
-        self.change(change).await.map(|_| Response::Done)
+        self.change(change).await.map(|()| Response::Done)
     }
 
     fn store(&self) -> &(dyn Mailstore + 'static) {
@@ -153,21 +140,20 @@ impl LocalAccount {
         }
     }
 
-    async fn change(&self, change: AdoptionChange) -> Result<AccountOperationReply, MailError> {
-        let token = self.token;
-        let operation = AccountOperation::Adopt(AdoptionOperation { token, change });
+    async fn change<T>(&self, change: AdoptionChangeCall<T>) -> Result<T, MailError> {
+        let operation = account_operation::adopt(self.token, change);
         let mut sequence = self.take_sequence().await?;
         let reply = self
             .store()
-            .execute_operation(&mut sequence, self.id, operation);
+            .write_account(&mut sequence, self.id, operation);
         let reply = reply.await?;
         self.sequences.lock().push(sequence);
         Ok(reply?)
     }
 
-    async fn query(&self, query: AdoptionQuery) -> Result<AdoptionAnswer, MailError> {
+    async fn query<T>(&self, query: ShardQueryCall<Option<T>>) -> Result<T, MailError> {
         self.require_level().await?;
-        let answer = self.store().query_adoption(self.id, query).await?;
+        let answer = self.store().read_account(self.id, query).await?;
         answer.ok_or(MailError::NoSuchFolder)
     }
 }

@@ -2,12 +2,11 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_store_api::{
-    BODY_READ_MAX, StoreError,
+    BODY_READ_MAX, MailstoreCalls, StoreError,
     shard::{
-        AdoptionAnswer, AdoptionQuery, MailboxInfo, MessageDetail, MessageIndexEntry,
-        MessageOrigin, MigrationFence, StoredUidl,
+        MailboxInfo, MessageDetail, MessageIndexEntry, MessageOrigin, MigrationFence, StoredUidl,
+        adoption_query,
     },
-    unexpected_reply,
 };
 use mailrook_types::{MailboxId, Uid, UidSet};
 
@@ -26,15 +25,9 @@ impl LocalAccount {
         if !self.has_level().await? {
             return Ok(None);
         }
-        match self
-            .store()
-            .query_adoption(self.id, AdoptionQuery::Fence)
-            .await?
-        {
-            Some(AdoptionAnswer::Fence(fence)) => Ok(fence),
-            Some(other) => Err(unexpected_reply(&other).into()),
-            None => Err(MailError::NoSuchAccount),
-        }
+        let fence = adoption_query::fence(self.id);
+        let fence = self.store().read_account(self.id, fence).await?;
+        fence.ok_or(MailError::NoSuchAccount)
     }
 
     pub(super) async fn folders(&self) -> Result<FolderList, MailError> {
@@ -68,13 +61,8 @@ impl LocalAccount {
     ) -> Result<Vec<Option<Uid>>, MailError> {
         let mut all = Vec::with_capacity(origins.len());
         for page in origins.chunks(PAGE as usize) {
-            match self
-                .query(AdoptionQuery::Origins(id, page.to_vec()))
-                .await?
-            {
-                AdoptionAnswer::Origins(uids) => all.extend(uids),
-                other => return Err(unexpected_reply(&other).into()),
-            }
+            let origins = adoption_query::origins(self.id, id, page.to_vec());
+            all.extend(self.query(origins).await?);
         }
         Ok(all)
     }

@@ -1,14 +1,15 @@
 //! Writing messages, flags and UIDLs, in commands that fit into an entry of the Raft log.
 
-use std::{collections::BTreeMap, iter, mem, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    iter, mem,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use mailrook_store_api::{
-    AdoptionRequest, AppendRequest, PreparedMessage, StoreError,
-    shard::{
-        AccountOperationReply, AdoptionChange, AdoptionOutcome, AdoptionReply, MailboxRef,
-        StoredUidl, UidChoice,
-    },
-    unexpected_reply,
+    AdoptionRequest, AppendRequest, MailstoreCalls, PreparedMessage, StoreError,
+    shard::{AdoptionOutcome, MailboxRef, StoredUidl, UidChoice, adoption_change},
 };
 use mailrook_types::{Flags, Keyword, MailboxId, Timestamp, Uid, UidSet};
 use parking_lot::Mutex;
@@ -76,7 +77,7 @@ impl LocalAccount {
         let runs = split_by_size(messages, PREPARED_BYTES, |message| message.content.len());
         let mut added = AddedMessages::default();
         let (mut command, mut bytes) = (Vec::new(), 0);
-        for run in prepare_in_background(runs) {
+        for run in prepare_in_background(runs, prepare) {
             let run = run.await;
             for message in run.map_err(|error| StoreError::Internal(error.to_string()))? {
                 let len = message.as_ref().ok().map(|(_, message, flags, _)| {
@@ -117,13 +118,10 @@ impl LocalAccount {
             messages,
         };
         let mut sequence = self.take_sequence().await?;
-        let reply = self.store().adopt_messages(&mut sequence, self.id, request);
+        let reply = self.store().adopt(&mut sequence, self.id, request);
         let reply = reply.await?;
         self.sequences.lock().push(sequence);
-        let adopted = match reply? {
-            AccountOperationReply::Adopted(AdoptionReply::Added(adopted)) => adopted,
-            other => return Err(unexpected_reply(&other).into()),
-        };
+        let adopted = reply?;
         add_dropped(&mut added.dropped_keywords, adopted.dropped_keywords);
         let outcomes = adopted.outcomes.into_iter().map(|outcome| match outcome {
             AdoptionOutcome::Added(uid) => AddOutcome::Added(uid),
@@ -143,12 +141,8 @@ impl LocalAccount {
     ) -> Result<Vec<Keyword>, MailError> {
         let mut dropped = Vec::new();
         for sets in flag_commands(flags) {
-            match self.change(AdoptionChange::SetFlags(id, sets)).await? {
-                AccountOperationReply::Adopted(AdoptionReply::FlagsSet(keywords)) => {
-                    add_dropped(&mut dropped, keywords);
-                }
-                other => return Err(unexpected_reply(&other).into()),
-            }
+            let keywords = self.change(adoption_change::set_flags(id, sets)).await?;
+            add_dropped(&mut dropped, keywords);
         }
         Ok(dropped)
     }
@@ -160,7 +154,7 @@ impl LocalAccount {
             ranges
                 .into_iter()
                 .for_each(|range| part.insert_range(range));
-            self.change(AdoptionChange::Expunge(id, part)).await?;
+            self.change(adoption_change::expunge(id, part)).await?;
         }
         Ok(())
     }
@@ -171,7 +165,7 @@ impl LocalAccount {
         uidls: &[StoredUidl],
     ) -> Result<(), MailError> {
         for part in uidls.chunks(COMMAND_ITEMS) {
-            self.change(AdoptionChange::SetUidls(id, part.to_vec()))
+            self.change(adoption_change::set_uidls(id, part.to_vec()))
                 .await?;
         }
         Ok(())
@@ -179,10 +173,17 @@ impl LocalAccount {
 }
 
 /// Parses and compresses runs of messages in the background, in order. Returns a receiver for each
-/// run.
+/// run. A panic in `prepare` fails only the message that caused it.
 fn prepare_in_background(
     runs: Vec<Vec<ForeignMessage>>,
+    prepare: fn(ForeignMessage) -> Result<Prepared, StoreError>,
 ) -> Vec<oneshot::Receiver<Vec<Result<Prepared, StoreError>>>> {
+    let prepare = move |message| {
+        catch_unwind(AssertUnwindSafe(|| prepare(message))).unwrap_or_else(|_| {
+            let text = "cannot parse the message: the parser panicked";
+            Err(StoreError::Internal(text.to_owned()))
+        })
+    };
     let (senders, receivers): (Vec<_>, Vec<_>) = runs.iter().map(|_| oneshot::channel()).unzip();
     let queue = Arc::new(Mutex::new(runs.into_iter().zip(senders)));
     for _ in 0..PREPARED_AT_ONCE.min(receivers.len()) {
@@ -223,4 +224,30 @@ fn flag_commands(flags: Vec<(Uid, Flags)>) -> Vec<Vec<(UidSet, Flags)>> {
     let by_uid: BTreeMap<Uid, Flags> = flags.into_iter().collect();
     let runs = split_by_size(by_uid, COMMAND_BYTES, size);
     runs.into_iter().map(group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn parser_panic_fails_only_its_message() {
+        let keep = |uid| UidChoice::Keep(Uid::new(uid).unwrap());
+        let message = |uid: u32| ForeignMessage {
+            uid: keep(uid),
+            flags: Flags::default(),
+            date: None,
+            content: format!("Subject: {uid}\r\n\r\n").into_bytes(),
+        };
+        let mut runs = prepare_in_background(vec![[1, 2, 3].map(message).into()], |message| {
+            assert!(!message.content.starts_with(b"Subject: 2"), "parser bug");
+            prepare(message)
+        });
+        let results = runs.remove(0).await.unwrap();
+        let [Ok(first), Err(error), Ok(third)] = &results[..] else {
+            panic!("expected an error between two messages");
+        };
+        assert_eq!([&first.0, &third.0], [&keep(1), &keep(3)]);
+        assert!(error.to_string().contains("cannot parse the message"));
+    }
 }
