@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use mailrook_migrate_mailbox::Stores;
+use mailrook_pacing::BytePacer;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{AccountDirectory, Mailstore, SharedTables};
 use mailrook_types::AccountId;
 
 use crate::{
-    OldServer, ProgressHandle, RateLimit, Survey, SyncError, SyncReport,
+    OldServer, ProgressHandle, Survey, SyncError, SyncReport,
     mirror::Depth,
     mirror_folder::GmailIndex,
     pass::{Claim, Pass, Purpose},
@@ -49,7 +50,7 @@ pub struct SyncOptions {
     pub login: String,
     /// Limit for [`AccountSync::sync`] and [`AccountSync::fetch_stragglers`]. Cutover and rollback
     /// ignore it, because the user is waiting.
-    pub rate_limit: RateLimit,
+    pub rate_limit: Arc<BytePacer>,
     /// Progress counters that the synchronizer updates.
     pub progress: ProgressHandle,
 }
@@ -181,8 +182,8 @@ impl Worker {
             account: self.account,
             login: &self.options.login,
             rate: match pace {
-                Pace::Limited => self.options.rate_limit.clone(),
-                Pace::Urgent => RateLimit::default(),
+                Pace::Limited => Arc::clone(&self.options.rate_limit),
+                Pace::Urgent => Arc::default(),
             },
             progress: &self.options.progress,
             mail: claim.mail,

@@ -7,14 +7,17 @@
 use mailrook_migrate_mailbox::Grantee;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply, limits::TABLE_ENTRY_BYTES_MAX},
+    shard::limits::TABLE_ENTRY_BYTES_MAX,
+    shared_state::{Codec, Swap, Table},
     table_ids::SYNC_CHECKPOINTS,
-    unexpected_reply,
 };
 use mailrook_types::{AccountId, MailboxId, MailboxName, ModSeq, Rights, Uid, UidSet, UidValidity};
 use serde::{Deserialize, Serialize};
 
 use crate::{SyncError, uid_ranges::UidPairs};
+
+/// Encoded checkpoints. [`CheckpointEntry`] compares and measures the bytes before it writes them.
+const ROWS: Table<Vec<u8>> = Table::new(SYNC_CHECKPOINTS, Codec::BYTES);
 
 #[derive(Serialize, Deserialize)]
 enum Stored<T> {
@@ -176,7 +179,7 @@ impl CheckpointEntry {
         tables: &dyn SharedTables,
         account: AccountId,
     ) -> Result<(CheckpointEntry, Checkpoint), StoreError> {
-        let stored = tables.get(SYNC_CHECKPOINTS, key(account)).await?;
+        let stored = ROWS.get(tables, &key(account)).await?;
         let checkpoint = stored.as_deref().map(Checkpoint::decode).transpose()?;
         Ok((
             CheckpointEntry { account, stored },
@@ -186,7 +189,7 @@ impl CheckpointEntry {
 
     /// Fails if another worker has written the entry.
     pub async fn require_current(&self, tables: &dyn SharedTables) -> Result<(), SyncError> {
-        match tables.get(SYNC_CHECKPOINTS, key(self.account)).await? == self.stored {
+        match ROWS.get(tables, &key(self.account)).await? == self.stored {
             true => Ok(()),
             false => Err(SyncError::Fenced),
         }
@@ -209,22 +212,10 @@ impl CheckpointEntry {
                 "the state of the account's {count} folders exceeds {TABLE_ENTRY_BYTES_MAX} bytes; merge some folders"
             )));
         }
-        let put = SharedTableOp::CompareAndPut {
-            expected: self.stored.clone(),
-            value: value.clone(),
-            expires: None,
-        };
-        let current = match tables
-            .update(vec![(SYNC_CHECKPOINTS, key, put)])
-            .await?
-            .pop()
-        {
-            Some(SharedTableReply::Done(_)) => {
-                self.stored = Some(value);
-                return Ok(());
-            }
-            Some(SharedTableReply::Mismatch(current)) => current,
-            other => return Err(unexpected_reply(&other).into()),
+        let put = ROWS.compare_and_put(&key, self.stored.clone(), &value, None);
+        let Swap::Conflict(current) = put.apply(tables).await? else {
+            self.stored = Some(value);
+            return Ok(());
         };
         match current.as_deref().map(Checkpoint::decode).transpose()? {
             // A delayed write of this worker, or of its predecessor.
@@ -241,9 +232,7 @@ impl CheckpointEntry {
 
 /// Removes the checkpoint of a migration that has ended, or of a removed account. Idempotent.
 pub async fn forget(tables: &dyn SharedTables, account: AccountId) -> Result<(), SyncError> {
-    let delete = (SYNC_CHECKPOINTS, key(account), SharedTableOp::Delete);
-    tables.update(vec![delete]).await?;
-    Ok(())
+    Ok(ROWS.delete(&key(account)).apply(tables).await?)
 }
 
 fn key(account: AccountId) -> Vec<u8> {

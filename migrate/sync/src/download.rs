@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use mailrook_imap_client::{ClientError, FetchItems, FetchedMessage, RESPONSE_BYTES_MAX};
 use mailrook_migrate_mailbox::{BATCH_BYTES, BATCH_MESSAGES};
+use mailrook_pacing::BytePacer;
 use mailrook_types::{Uid, UidSet};
 use tokio::{sync::mpsc, time::Instant};
 
 use crate::{
-    RateLimit,
     error::Fault,
     remote::{Attempts, Remote, imap},
 };
@@ -39,7 +39,7 @@ pub(crate) struct Batch {
 pub(crate) async fn download(
     remote: &mut Remote,
     uids: UidSet,
-    rate: &RateLimit,
+    rate: &BytePacer,
     batches: mpsc::Sender<Batch>,
 ) -> Result<(), Fault> {
     let mut download = Download {
@@ -57,7 +57,7 @@ pub(crate) async fn download(
 
 struct Download<'a> {
     todo: UidSet,
-    rate: &'a RateLimit,
+    rate: &'a BytePacer,
     batches: mpsc::Sender<Batch>,
     batch: Batch,
     bytes: usize,
@@ -151,7 +151,7 @@ impl Download<'_> {
             self.todo.remove(message.uid);
             self.batch.messages.push(message);
             self.bytes += size;
-            self.rate.consume(size as u64).await;
+            self.rate.pace(size as u64).await;
         }
         self.flush_if_full().await;
     }

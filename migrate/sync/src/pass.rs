@@ -4,14 +4,17 @@
 //! account's lifetime, so each one is reserved in the checkpoint first: a deposed worker cannot
 //! reserve another, and no two workers get the same.
 
+use std::sync::Arc;
+
 use mailrook_imap_client::FetchedMessage;
 use mailrook_migrate_mailbox::{
     AccountMail, AddOutcome, Folder, ForeignMessage, MigrationFence, UidChoice, map_flags,
 };
+use mailrook_pacing::BytePacer;
 use mailrook_types::{AccountId, Flags, Keyword, Uid, UidSet};
 
 use crate::{
-    ProgressHandle, RateLimit, SyncError, SyncItem, SyncReport, SyncStores,
+    ProgressHandle, SyncError, SyncItem, SyncReport, SyncStores,
     checkpoint::{Checkpoint, CheckpointEntry, Stage},
     error::Fault,
     plan::{folder_item, readable},
@@ -123,7 +126,7 @@ pub(crate) struct Pass<'a> {
     pub stores: &'a SyncStores,
     pub account: AccountId,
     pub login: &'a str,
-    pub rate: RateLimit,
+    pub rate: Arc<BytePacer>,
     pub progress: &'a ProgressHandle,
     pub mail: AccountMail,
     pub checkpoint: Checkpoint,

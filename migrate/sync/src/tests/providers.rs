@@ -220,7 +220,7 @@ async fn rate_limit_slows_the_copy_but_not_the_last_delta() {
     let mut rig = rig(&server).await;
     let mut worker = rig.worker();
     worker.survey().await.unwrap();
-    rig.options.rate_limit.set(Some(body(1).len() as u64));
+    rig.options.rate_limit.set_rate(Some(body(1).len() as u64));
     let start = Instant::now();
     complete(worker.sync().await);
     assert!(start.elapsed() >= Duration::from_secs(1));
@@ -228,7 +228,7 @@ async fn rate_limit_slows_the_copy_but_not_the_last_delta() {
     server.account(USER, |account| {
         account.add(&["INBOX"], &[b'x'; 1 << 18], &[])
     });
-    rig.options.rate_limit.set(Some(1));
+    rig.options.rate_limit.set_rate(Some(1));
     let delta = tokio::time::timeout(Duration::from_secs(60), worker.final_delta());
     assert_eq!(complete(delta.await.unwrap()).copied, 1);
 }

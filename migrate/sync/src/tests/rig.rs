@@ -8,8 +8,8 @@ use mailrook_imap_client::{
 use mailrook_migrate_mailbox::{AccountMail, Folder};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, Mailstore, PreparedMessage,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    AppendRequest, DirectoryCalls, Mailstore, PreparedMessage,
+    meta::{NewAccount, meta_command},
     shard::{AccountOperation, CommandRefusal, MailboxRef},
 };
 use mailrook_store_memory::MemoryCluster;
@@ -85,10 +85,8 @@ impl Rig {
     pub async fn with(direct: OldServerEndpoints) -> Rig {
         let (cluster, control) = (MemoryCluster::new(), Arc::<Control>::default());
         let domain = Domain::parse("example.test").unwrap();
-        cluster
-            .command(MetaCommand::AddDomain(domain))
-            .await
-            .unwrap();
+        let added = cluster.write(meta_command::add_domain(domain)).await;
+        added.unwrap().unwrap();
         let mut accounts = Vec::new();
         for user in [USER, "user2@example.test"] {
             let account = NewAccount {
@@ -97,14 +95,8 @@ impl Rig {
                 quota_storage_bytes: None,
                 quota_messages: None,
             };
-            let MetaReply::Account(record) = cluster
-                .command(MetaCommand::AddAccount(account))
-                .await
-                .unwrap()
-            else {
-                panic!("the account is refused");
-            };
-            accounts.push(record.id);
+            let record = cluster.write(meta_command::add_account(account)).await;
+            accounts.push(record.unwrap().unwrap().id);
         }
         let (mut tasks, mut relayed) = (JoinSet::new(), direct.clone());
         relayed.imap.port = relay::start(direct.imap.port, Arc::clone(&control), &mut tasks).await;

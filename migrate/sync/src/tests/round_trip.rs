@@ -10,10 +10,9 @@ use mailrook_store_api::shard::{
 };
 use mailrook_tests::old_server::OldServer as Server;
 use mailrook_types::{Address, FlagUpdate, Flags, Rights, RightsUpdate, SpecialUse, SystemFlags};
-use tokio::time::Instant;
 
 use super::rig::*;
-use crate::{OldServer, RateLimit, SyncError, forget};
+use crate::{OldServer, SyncError, forget};
 
 const SCRIPT: &str = "require \"fileinto\";\r\nfileinto \"FOLDER\";\r\n";
 
@@ -513,36 +512,4 @@ async fn deposed_worker_and_existing_mail_are_refused() {
     rig.append_here("INBOX", 2).await.unwrap();
     assert!(matches!(second.sync().await, Err(SyncError::Refused(_))));
     assert_eq!(rig.folder("INBOX").await.messages, 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn rate_limit_is_shared_by_its_clones() {
-    let (limit, start) = (RateLimit::new(Some(1_000)), Instant::now());
-    let clone = limit.clone();
-    tokio::join!(limit.consume(2_000), clone.consume(3_000));
-    assert_eq!(start.elapsed(), Duration::from_secs(5));
-    // A long pause allows only a short burst.
-    tokio::time::sleep(Duration::from_secs(100)).await;
-    limit.consume(3_000).await;
-    assert_eq!(start.elapsed(), Duration::from_secs(107));
-    limit.set(None);
-    clone.consume(1 << 30).await;
-    assert_eq!(start.elapsed(), Duration::from_secs(107));
-}
-
-#[tokio::test(start_paused = true)]
-async fn new_rate_limit_applies_at_once() {
-    let (limit, start) = (RateLimit::new(Some(1)), Instant::now());
-    let correct = async {
-        for rate in [1, 1_000] {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            limit.set(Some(rate));
-        }
-    };
-    let copy = async {
-        limit.consume(100_000).await;
-        limit.consume(3_000).await;
-    };
-    tokio::join!(copy, correct);
-    assert_eq!(start.elapsed().as_secs(), 5);
 }
