@@ -121,6 +121,10 @@ impl UidList {
 }
 
 fn parse_header(line: &str) -> Option<(UidValidity, Option<Uid>)> {
+    // A file with CR-only line endings is read as one line.
+    if line.contains('\r') {
+        return None;
+    }
     let words: Vec<&str> = line.split_whitespace().collect();
     let field = |key: char| words.iter().find_map(|word| word.strip_prefix(key));
     let (validity, next) = match words[..] {

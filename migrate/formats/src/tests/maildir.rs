@@ -188,6 +188,29 @@ fn uid_list_lines_without_files_are_expunged_and_files_without_lines_come_last()
 }
 
 #[test]
+fn uid_list_with_cr_line_endings_gives_a_warning() {
+    let read = |list| {
+        let files = [
+            ("dovecot-uidlist", list),
+            ("cur/a:2,", "A: 1\n"),
+            ("cur/b:2,", "B: 1\n"),
+        ];
+        Found::maildir(tree(&files).path())
+    };
+    let found = read("3 V7 N3\r1 :a\r2 :b\r");
+    assert_eq!(found.uids(), [0, 0]);
+    assert!(
+        found.warnings[0]
+            .reason
+            .contains("all messages get new UIDs")
+    );
+
+    let found = read("3 V7 N3\r\n1 :a\r\n2 :b\r\n");
+    assert_eq!((found.numbers(), found.uids()), ((7, 3), vec![1, 2]));
+    assert!(found.warnings.is_empty());
+}
+
+#[test]
 fn files_with_one_unique_name_all_arrive() {
     let root = tree(&[
         ("dovecot-uidlist", "3 V7 N2\n1 :a\n"),
