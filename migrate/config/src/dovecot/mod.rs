@@ -76,7 +76,7 @@ const ADVICE: &[(&str, &str)] = &[
     ),
     (
         "plugin/quota_rule*",
-        "set the quota with `mailrook quota default`",
+        "set the quota with `mailrook quota set --site`",
     ),
     (
         "*/autoexpunge",
