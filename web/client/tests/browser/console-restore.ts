@@ -49,7 +49,7 @@ export async function restoreTasks(_: TestContext, fixture: ConsoleFixture): Pro
   assert.equal(await messageCount("Taxes"), undefined);
   for (const result of ["Restored 1 message.", "Restored 0 messages."]) {
     const { command } = await fixture.act(restore);
-    assert.match(command, /^mailrook restore account .* --folder Taxes$/);
+    assert.match(command, /^mailrook restore account .* --mailbox Taxes$/);
     await page.getByText(result).waitFor();
     assert.equal(await messageCount("Taxes"), 1);
   }

@@ -130,7 +130,7 @@ const moveAccounts = ({ groups }: ClusterStatus): Action => ({
     const request = { users: form.list("users"), to: form.text("to") };
     return plan({
       effect: `${plural(request.users.length, "account")} will move to ${request.to.replace(":", " ")} while in use, and be pinned there.`,
-      command: ["mailbox", "move", request.users, "--to", request.to],
+      command: ["cluster", "move", request.users, "--to", request.to],
       dryRun: async () => planTable((await call("mailbox-move", { ...request, dry_run: true })).asked),
       run: () => call("mailbox-move", request),
       result: ({ asked }) => <MoveProgress requested={asked} />,
@@ -143,7 +143,7 @@ const rebalance = (): Action => ({
   plan: () =>
     plan({
       effect: "Accounts, including pinned ones, will move while in use to even out the shards' size and load.",
-      command: ["rebalance"],
+      command: ["cluster", "rebalance"],
       dryRun: async () => {
         const { moves, unreached } = await call("rebalance", { plan: true });
         const gaps = unreached.map(
@@ -167,7 +167,7 @@ const setPaused = (paused: boolean): Action => ({
     effect: paused
       ? "All moves, including future ones, will wait until you resume them."
       : "Moves will continue, except those that were paused individually.",
-    command: ["mailbox", "move", paused ? "pause" : "resume"],
+    command: ["cluster", "move", paused ? "pause" : "resume"],
     run: () => call("move-pause", { paused }),
   }),
 });
@@ -176,7 +176,7 @@ const cancel = ({ id, user, from }: AccountMoveInfo): Action => ({
   title: "Cancel move",
   plan: () => ({
     effect: `${user} will stay on shard ${from}, unless the move has already been committed.`,
-    command: ["mailbox", "move", "cancel", id],
+    command: ["cluster", "move", "cancel", id],
     run: () => call("move-cancel", { ids: [id] }),
   }),
 });

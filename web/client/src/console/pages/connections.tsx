@@ -114,7 +114,7 @@ function disconnect({ session, user }: { session?: Connection; user?: string }):
     plan: () =>
       plan({
         effect: `Closes ${user ? `all sessions of ${user}, including browser logins` : `the session ${id} of ${session?.user ?? "a client that has not logged in"}`}. Clients may log in again.`,
-        command: ["session", "kill", id, option("--user", user)],
+        command: ["session", "kill", id, option("--account", user)],
         run: () => call("session-kill", { id, user }),
         result: sessionsClosed,
       }),

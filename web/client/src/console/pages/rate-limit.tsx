@@ -1,7 +1,7 @@
 import { type Action, ActionButton, call, formatSize } from "../kit/index.ts";
 
 const KINDS = {
-  "move-rate": { subject: "moves", command: ["mailbox", "move", "rate"] },
+  "move-rate": { subject: "moves", command: ["cluster", "move", "rate"] },
   "migration-rate": { subject: "migrations", command: ["migrate", "rate"] },
 };
 

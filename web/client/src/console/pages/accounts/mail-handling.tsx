@@ -132,7 +132,7 @@ export function setVacation(address: string, current: VacationInfo): Action {
           address,
           option("--subject", subject),
           option("--text", text),
-          option("--from", from),
+          option("--since", from),
           option("--until", until),
         ],
         run: () => call("vacation-set", { address, vacation: { enabled: true, subject, text, from, until } }),

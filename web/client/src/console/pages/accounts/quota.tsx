@@ -84,7 +84,7 @@ function setQuota(address: string): Action {
       const { bytes, messages, text, options } = readQuota(form);
       return plan({
         effect: `Sets the quota of ${address}: ${text}. An account over its quota cannot receive mail.`,
-        command: ["account", "quota", address, options],
+        command: ["quota", "set", option("--account", address), options],
         run: async () => {
           const current = (await call("account-show", { address })).account.effective_quota;
           return call("account-quota", {

@@ -8,7 +8,6 @@ import {
   call,
   type Field,
   Loaded,
-  option,
   plan,
   plural,
   Secret,
@@ -134,11 +133,16 @@ function addAppPassword(address: string): Action {
     plan: (form) =>
       plan({
         effect: `Generates a password with which one mail client can read and send the mail of ${address}.`,
-        command: ["account", "app-password", "add", address, option("--name", form.text("name"))],
+        command: ["account", "password", "add", address, "--app", nameArgument(form.text("name"))],
         run: () => call("app-password-add", { address, name: form.text("name") }),
         result: (reply) => <Secret label="App password" text={reply.app_password} />,
       }),
   };
+}
+
+/** The name of a password as the last argument of a command. */
+function nameArgument(name: string): string[] {
+  return name.startsWith("-") ? ["--", name] : [name];
 }
 
 function revokeAppPassword(address: string, name: string): Action {
@@ -149,7 +153,7 @@ function revokeAppPassword(address: string, name: string): Action {
     plan: () =>
       plan({
         effect: `Removes the app password “${name}”, and closes its sessions.`,
-        command: ["account", "app-password", "remove", address, option("--name", name)],
+        command: ["account", "password", "remove", address, "--app", nameArgument(name)],
         run: () => call("app-password-remove", { address, name }),
         result: sessionsClosed,
       }),
@@ -164,7 +168,7 @@ function removePassword({ user: address, passwords }: AccountInfo, name: string)
     plan: () =>
       plan({
         effect: `Removes the password “${name}” of ${address}.${passwords === 1 ? " It is the last one, so password logins will fail." : ""}`,
-        command: ["account", "password", "remove", address, name.startsWith("-") && "--", name],
+        command: ["account", "password", "remove", address, nameArgument(name)],
         run: () => call("password-remove", { address, name }),
       }),
   };

@@ -9,6 +9,7 @@ import {
   type Field,
   Loaded,
   navigate,
+  option,
   plan,
   Table,
   useLoad,
@@ -152,7 +153,7 @@ function shareAccount(owner: string): Action {
       const [grantee, read_only] = [form.text("grantee"), form.text("access") === "read"];
       return plan({
         effect: `Lets ${grantee} ${read_only ? "read" : "read, change and delete"} the mail in all present and future mailboxes of ${owner}.`,
-        command: ["account", "share", owner, grantee, form.text("access")],
+        command: ["share", "add", owner, grantee, form.text("access")],
         run: () => call("delegation/share", { owner, grantee, read_only }),
       });
     },
@@ -185,9 +186,7 @@ function revoke(grant: Grant): Action {
     plan: () =>
       plan({
         effect: `Revokes this permission${grant.is_group ? " from the whole group" : ""}: ${grantText(grant)}.`,
-        command: isSendAs
-          ? ["account", "send-as", "remove", grantee, address]
-          : ["account", "unshare", address, grantee],
+        command: isSendAs ? ["account", "send-as", "remove", grantee, address] : ["share", "remove", address, grantee],
         run: () =>
           isSendAs
             ? call("delegation/send-as-remove", { grantee, address })
@@ -207,7 +206,7 @@ function unshareMailbox(owner: string, share: MailboxShare): Action {
     plan: () =>
       plan({
         effect: `Revokes the rights of ${share.with} to the mailbox “${share.mailbox}”.`,
-        command: ["mailbox", "unshare", owner, share.mailbox.startsWith("-") && "--", share.mailbox, share.with],
+        command: ["share", "remove", owner, share.with, option("--mailbox", share.mailbox)],
         run: () => call("mailbox-share", { ...share, owner, rights: "" }),
       }),
   };

@@ -81,7 +81,7 @@ function keyButtons({ domain, selector, state }: DkimKey) {
   return KEY_CHANGES.filter(({ states }) => states.some((known) => known === state)).map(({ verb, label, effect }) => {
     const steps = plan({
       effect,
-      command: ["dkim", verb, domain, selector],
+      command: ["domain", "dkim", verb, domain, selector],
       run: () => call(`dkim-${verb}`, { domain, selector }),
     });
     return (
@@ -119,7 +119,7 @@ function createKeys(domain: string): Action {
     plan: () =>
       plan({
         effect: `Creates an RSA key and an Ed25519 key for ${domain}. Publish their records from the DNS tab.`,
-        command: ["dkim", "create", domain],
+        command: ["domain", "dkim", "create", domain],
         run: () => call("dkim-create", { domain, algorithms: ["rsa", "ed25519"] }),
       }),
   };
@@ -144,7 +144,7 @@ function rotate(domain: string): Action {
       if (times.length === 0) throw new Error("Enter an interval, or start a rotation now.");
       return plan({
         effect: `Creates new keys ${times.join(" and ")}. A new key signs a day after you publish its DNS record; until then the old key signs.`,
-        command: ["dkim", "rotate", domain, option("--every", form.text("every")), now && "--now"],
+        command: ["domain", "dkim", "rotate", domain, option("--every", form.text("every")), now && "--now"],
         run: () => call("dkim-rotation/start", { domain, every_seconds, now }),
       });
     },
@@ -157,7 +157,7 @@ function stopRotation(domain: string): Action {
     plan: () =>
       plan({
         effect: "Ends the schedule and any rotation in progress. The keys stay as they are.",
-        command: ["dkim", "rotate", domain, "--off"],
+        command: ["domain", "dkim", "rotate", domain, "--off"],
         run: () => call("dkim-rotation/off", { domain }),
       }),
   };

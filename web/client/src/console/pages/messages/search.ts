@@ -18,6 +18,9 @@ export const CRITERIA: Field[] = [
   { name: "before", label: "Before" },
 ];
 
+/** Command-line options that are not named after their field. */
+const OPTIONS: Record<string, string> = { from: "--sender", to: "--recipient", before: "--until" };
+
 export const MESSAGE_COLUMNS: Column<FoundMessage>[] = [
   { title: "Account", value: (row) => row.account },
   { title: "Mailbox", value: (row) => row.mailbox },
@@ -51,7 +54,7 @@ export function searchOptions(query: URLSearchParams): Argument[] {
     const text = queryText(query, name);
     // The command would read a date in its own time zone.
     const isDate = (name === "since" || name === "before") && text?.includes("-");
-    return option(`--${name}`, text && isDate ? parseTime(text) : text);
+    return option(OPTIONS[name] ?? `--${name}`, text && isDate ? parseTime(text) : text);
   });
   return [scopeOptions(parseScope(queryText(query, "scope"))), options];
 }

@@ -12,7 +12,7 @@ export function holdAccount(address: string): Action {
       plan({
         effect:
           "Holds queued and new mail to remote recipients until a site administrator releases it. Local recipients still get the account's mail.",
-        command: ["sending", "hold", address, option("--reason", form.text("reason"))],
+        command: ["queue", "hold", option("--account", address), "--ongoing", option("--reason", form.text("reason"))],
         run: async () => {
           await call("sending/hold", { address, reason: form.text("reason") });
           return changeJobs(await selectJobs({ user: address, outbound: true }), "hold");
@@ -32,7 +32,7 @@ export function releaseAccount(address: string): Action {
       const deletes = form.flag("delete");
       return plan({
         effect: `Ends any hold on ${address}, and ${deletes ? "permanently deletes its held mail without a bounce. Mail that it forwarded stays held" : "delivers its held mail"}.`,
-        command: ["sending", "release", address, deletes && "--delete"],
+        command: ["queue", "release", option("--account", address), "--ongoing", deletes && "--delete"],
         dryRun: async () => {
           const { jobs, unreached } = await selectHeld(address, deletes ? false : undefined);
           return (

@@ -118,7 +118,7 @@ function planRelay(form: Form) {
       senderArguments(sender),
       `${host}:${port}`,
       option("--tls", tls),
-      option("--user", user),
+      option("--login", user),
     ],
     run: () => call("sending/relay-set", { sender, host, port, tls, login }),
     result: ({ sending_reply: { warning } }) =>

@@ -17,7 +17,7 @@ import {
 } from "../../kit/index.ts";
 import { countColumn, linkColumn, timeColumn } from "../parts/columns.tsx";
 import { omittedText, Warnings } from "../parts/notices.tsx";
-import { hasRole, parseScope, scopeField, scopeName } from "../parts/scope.ts";
+import { hasRole, parseScope, scopeField, scopeName, scopeOptions } from "../parts/scope.ts";
 import { JobTable } from "../queue/page.tsx";
 import { holdAccount, releaseAccount } from "./holds.tsx";
 
@@ -176,7 +176,7 @@ function planLimits(form: Form) {
     command: [
       "sending",
       "limits",
-      owner,
+      owner === "site" ? "--site" : scopeOptions(scope),
       given.map(({ name }) => option(`--${name.replace("_", "-")}`, form.text(name))),
     ],
     run: () => call("sending/limits", { owner, changes }),

@@ -79,7 +79,7 @@ function setDefaultQuota(): Action {
       const domain = form.optional("domain");
       return plan({
         effect: `Sets the default quota of ${scopeName({ domain })}: ${text}. An account over its quota cannot receive mail.`,
-        command: ["quota", "default", option("--domain", domain), options],
+        command: ["quota", "set", domain ? option("--domain", domain) : "--site", options],
         run: async () => {
           await call("quota/default-set", { domain, bytes, messages });
           // One page covers a small site at once. The server reaches the other accounts by itself.

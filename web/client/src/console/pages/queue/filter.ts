@@ -13,6 +13,9 @@ export const QUEUE_FILTERS: Field[] = [
   { name: "older-than", label: "Older than", placeholder: "4h" },
 ];
 
+/** Command-line options that are not named after their field. */
+const OPTIONS: Record<string, string> = { to: "--recipient", from: "--sender", user: "--account" };
+
 export function queueFilter(query: URLSearchParams): QueueFilter {
   const [to, from, user, stateName, age] = QUEUE_FILTERS.map(({ name }) => queryText(query, name));
   const state = STATES.find((known) => known === stateName);
@@ -21,6 +24,6 @@ export function queueFilter(query: URLSearchParams): QueueFilter {
 }
 
 export function queueOptions(query: URLSearchParams): string[] {
-  const options = QUEUE_FILTERS.flatMap(({ name }) => option(`--${name}`, queryText(query, name)));
+  const options = QUEUE_FILTERS.flatMap(({ name }) => option(OPTIONS[name] ?? `--${name}`, queryText(query, name)));
   return options.length > 0 ? options : ["--all"];
 }
