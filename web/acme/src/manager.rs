@@ -11,6 +11,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use mailrook_net::{CertificatePem, Certificates, TlsChallenges};
+use mailrook_pacing::Backoff;
 use mailrook_types::{Domain, Timestamp};
 use parking_lot::Mutex;
 use rustls::RootCertStore;
@@ -35,9 +36,9 @@ use crate::{
 /// Interval at which all certificate records are reread even without a notification, because a node
 /// may crash between a change and its notification.
 const FULL_READ_INTERVAL: Duration = Duration::from_secs(600);
-/// Initial and maximum backoff for repeating the DNS lookup of a host name that does not resolve to
+/// Backoff for repeating the DNS lookup of a host name that does not resolve to
 /// this server.
-const LOOKUP_PAUSE: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(21_600));
+const LOOKUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(300), Duration::from_secs(21_600));
 /// Maximum concurrent lookups of challenge responses for unauthenticated clients.
 const LOOKUPS_MAX: usize = 16;
 /// Maximum attempts to update a certificate record under contention.
@@ -145,7 +146,7 @@ pub struct CertificateManager {
     host: Arc<dyn CertificateHost>,
     known: Mutex<KnownRecords>,
     /// Next lookup time and current backoff for each name that does not resolve to this server.
-    lookups: Mutex<HashMap<Domain, (Instant, Duration)>>,
+    lookups: Mutex<HashMap<Domain, (Instant, Backoff)>>,
     /// State of the ARI queries by certificate. Lock order: `known` first, then this mutex.
     renewal_queries: Mutex<HashMap<String, RenewalInfoQuery>>,
     started: Instant,
@@ -400,8 +401,9 @@ impl CertificateManager {
         }
         let names = self.host.names_led_here(&wanted.names).await;
         // A name may start resolving to this server later, even if others already do.
-        let pause = next.map_or(LOOKUP_PAUSE.0, |(_, pause)| (pause * 2).min(LOOKUP_PAUSE.1));
-        (self.lookups.lock()).insert(wanted.id.clone(), (now + pause, pause));
+        let mut backoff = next.map_or(LOOKUP_BACKOFF, |(_, backoff)| backoff);
+        let due = now + backoff.next_delay();
+        (self.lookups.lock()).insert(wanted.id.clone(), (due, backoff));
         if !names.is_empty() && self.is_due(record.as_ref(), &names) {
             return names;
         }

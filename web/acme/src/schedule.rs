@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mailrook_pacing::Backoff;
 use mailrook_types::{Domain, Timestamp};
 
 use crate::record::{CertificateRecord, IssuedFacts};
@@ -23,8 +24,8 @@ pub(crate) fn renewal_time(valid_from: Duration, expires: Duration, random: f64)
 /// Exponential backoff after `attempts` consecutive failures (at least one), capped at `max`.
 /// `random`, between 0 and 1, adds up to 25% jitter.
 pub(crate) fn pause(attempts: u32, first: Duration, max: Duration, random: f64) -> Duration {
-    let doubled = first.saturating_mul(1 << attempts.saturating_sub(1).min(20));
-    doubled.min(max).mul_f64(1.0 + random / 4.0)
+    let delay = Backoff::new(first, max).delay(attempts.saturating_sub(1));
+    delay.mul_f64(1.0 + random / 4.0)
 }
 
 /// True if a certificate with these names has to be ordered now.

@@ -12,13 +12,12 @@ use mailrook_jmap::{
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
 use mailrook_store_api::{
-    OperationTracker, StoreError, batch_card_writes,
+    MailstoreCalls, OperationTracker, StoreError, batch_card_writes,
     shard::{
-        AccountOperation, AccountOperationReply, CardId, CardOutcome, CardWrite, CommandRefusal,
-        ContactsOperation, ContactsState, LEVEL_CONTACTS,
+        CardId, CardOutcome, CardWrite, CommandRefusal, ContactsOperation, ContactsState,
+        LEVEL_CONTACTS, account_operation,
         limits::{CARDS_BYTES_MAX, CARDS_MAX},
     },
-    unexpected_reply,
 };
 use serde_json::json;
 use tokio::task::yield_now;
@@ -243,22 +242,19 @@ impl CardSetter<'_> {
         let mut outcomes = Vec::with_capacity(writes.len());
         for writes in batch_card_writes(writes) {
             let count = writes.len();
-            let operation = AccountOperation::Contacts(ContactsOperation {
+            let operation = account_operation::contacts(ContactsOperation {
                 if_in_state: (self.is_conditional && !self.has_changed).then_some(self.state),
                 writes,
             });
-            let reply = store.execute_operation(&mut self.sequence, account, operation);
+            let reply = store.write_account(&mut self.sequence, account, operation);
             let changed = match reply.await {
-                Ok(Ok(AccountOperationReply::Contacts(changed))) => {
-                    changed.ok_or(MethodErrorType::StateMismatch)?
-                }
+                Ok(Ok(changed)) => changed.ok_or(MethodErrorType::StateMismatch)?,
                 Ok(Err(CommandRefusal::NoSuchAccount)) => {
                     return Err(MethodErrorType::AccountNotFound.into());
                 }
                 Ok(Err(refusal)) => {
                     return Err(MethodError::new(MethodErrorType::ServerFail, refusal));
                 }
-                Ok(Ok(other)) => return Err(store_error(unexpected_reply(&other))),
                 // A full disk still lets the call destroy cards.
                 Err(error @ StoreError::Full(_)) => {
                     outcomes.extend(vec![Err(store_set_error(error)); count]);

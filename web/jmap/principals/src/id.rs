@@ -24,6 +24,11 @@ pub fn group_principal_id(address: &Address) -> Id {
     with_digest("g", address)
 }
 
+/// True if an id has the form of a group's principal id.
+pub fn is_group_id(id: &str) -> bool {
+    id.starts_with('g')
+}
+
 /// Finds the account, enabled or not, that has this principal id.
 ///
 /// # Errors

@@ -31,6 +31,7 @@ use mailrook_store_api::{AccountDirectory, Mailstore, StoreError};
 
 pub use id::{
     ANYONE_PRINCIPAL_ID, account_number, account_principal_id, find_account, group_principal_id,
+    is_group_id,
 };
 use listing_cache::ListingCache;
 

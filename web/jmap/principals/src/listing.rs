@@ -4,10 +4,9 @@ use std::collections::HashMap;
 
 use mailrook_jmap::Id;
 use mailrook_store_api::{
-    AccountDirectory, StoreError,
-    meta::{AliasRecord, LIST_MAX, MetaAnswer, MetaQuery, PolicyKind, PolicySubject},
+    AccountDirectory, DirectoryCalls, StoreError,
+    meta::{AliasRecord, PolicyKind, PolicySubject, meta_list},
     policies::{Policy, Stored},
-    unexpected_reply,
 };
 use mailrook_types::Domain;
 use serde::{Deserialize, Serialize};
@@ -73,31 +72,17 @@ impl Listing {
         domain: &Domain,
         links: &LdapLinks,
     ) -> Result<(), StoreError> {
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Accounts {
-                domain: Some(domain.clone()),
-                after: after.take(),
-                limit: LIST_MAX,
-            };
-            let MetaAnswer::Accounts(page) = directory.query(query).await? else {
-                // Do not include the response in the error: it may contain password hashes.
-                return Err(unexpected_reply(&"no accounts"));
-            };
-            for account in page {
-                self.records += 1;
-                if account.enabled {
-                    let link = links.get(&PolicySubject::Account(account.id));
-                    let name = link.and_then(|link| link.name.as_deref());
-                    let principal = Principal::individual(account.id, &account.address);
-                    self.principals.push(principal.named(name));
-                }
-                after = Some(account.address);
-            }
-            if after.is_none() {
-                return Ok(());
+        let mut accounts = directory.list(meta_list::accounts(Some(domain.clone())));
+        while let Some(account) = accounts.next_record().await? {
+            self.records += 1;
+            if account.enabled {
+                let link = links.get(&PolicySubject::Account(account.id));
+                let name = link.and_then(|link| link.name.as_deref());
+                let principal = Principal::individual(account.id, &account.address);
+                self.principals.push(principal.named(name));
             }
         }
+        Ok(())
     }
 
     async fn read_groups(
@@ -106,30 +91,17 @@ impl Listing {
         domain: &Domain,
         links: &LdapLinks,
     ) -> Result<(), StoreError> {
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Aliases {
-                domain: Some(domain.clone()),
-                after: after.take(),
-                limit: LIST_MAX,
-            };
-            let MetaAnswer::Aliases(page) = directory.query(query).await? else {
-                return Err(unexpected_reply(&"no aliases"));
-            };
-            for alias in page {
-                self.records += 1;
-                let link = links.get(&PolicySubject::Alias(alias.address.clone()));
-                if is_group(&alias, link) {
-                    let name = link.and_then(|link| link.name.as_deref());
-                    let principal = Principal::group(&alias.address);
-                    self.principals.push(principal.named(name));
-                }
-                after = Some(alias.address);
-            }
-            if after.is_none() {
-                return Ok(());
+        let mut aliases = directory.list(meta_list::aliases(Some(domain.clone())));
+        while let Some(alias) = aliases.next_record().await? {
+            self.records += 1;
+            let link = links.get(&PolicySubject::Alias(alias.address.clone()));
+            if is_group(&alias, link) {
+                let name = link.and_then(|link| link.name.as_deref());
+                let principal = Principal::group(&alias.address);
+                self.principals.push(principal.named(name));
             }
         }
+        Ok(())
     }
 
     fn indexed(mut self) -> Listing {

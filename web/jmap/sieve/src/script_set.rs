@@ -12,7 +12,10 @@ use mailrook_jmap::{
 use mailrook_sieve_store::{
     ScriptId, ScriptRef, ScriptSelection, SieveChanged, SieveError, SieveSnapshot,
 };
-use mailrook_store_api::{shard::SharedTableOp, table_ids::JMAP_ANSWERS};
+use mailrook_store_api::{
+    shared_state::{Codec, Table},
+    table_ids::JMAP_ANSWERS,
+};
 use mailrook_types::{AccountId, Timestamp};
 use serde_json::{Map, Value, json};
 
@@ -27,6 +30,9 @@ use crate::{
 
 /// Retention of the record of an attempted creation: as long as a request can be retried.
 const ATTEMPT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Empty rows that mark attempts to create a script, by creation key.
+const ATTEMPTS: Table<Vec<u8>> = Table::new(JMAP_ANSWERS, Codec::BYTES);
 
 /// Runs `SieveScript/set`.
 pub(crate) async fn set(
@@ -171,12 +177,10 @@ impl ScriptSetter<'_> {
         let SieveServices { sieve, tables, .. } = self.services;
         let by_name = ScriptRef::Name(name.to_owned());
         if self.before.sieve.script(&by_name).is_none() {
-            let attempt = SharedTableOp::Put {
-                value: Vec::new(),
-                expires: Some(Timestamp::now().saturating_add(ATTEMPT_RETENTION)),
-            };
-            tables
-                .update(vec![(JMAP_ANSWERS, key.to_vec(), attempt)])
+            let expires = Some(Timestamp::now().saturating_add(ATTEMPT_RETENTION));
+            ATTEMPTS
+                .put(&key, &Vec::new(), expires)
+                .apply(&**tables)
                 .await?;
         }
         let existing = match sieve
@@ -191,7 +195,7 @@ impl ScriptSetter<'_> {
             Err(error) => return Err(error.into()),
         };
         let is_retry = !self.is_created(existing)
-            && tables.get(JMAP_ANSWERS, key.to_vec()).await?.is_some()
+            && ATTEMPTS.get(&**tables, &key).await?.is_some()
             && sieve.get(self.account, ScriptRef::Id(existing)).await?.text == text;
         match is_retry {
             true => Ok(existing),

@@ -10,6 +10,7 @@ use mailrook_store_api::{
     StoreError,
     meta::LoginAccount,
     shard::{DeduplicationKey, EmailRecord},
+    shared_state::{Codec, Table},
     table_ids::TRANSMISSIONS,
 };
 use mailrook_types::{AccountId, MessageId, Timestamp};
@@ -72,7 +73,8 @@ impl SubmissionMethods {
         };
         // An earlier attempt may have queued the message, and thereby exhausted a limit or the
         // disk. A client that sees a refusal would send it again.
-        let queued = self.tables.get(TRANSMISSIONS, key.0.to_vec()).await;
+        let transmissions = Table::new(TRANSMISSIONS, Codec::BYTES);
+        let queued = transmissions.get(&*self.tables, &key.0).await;
         let unknown = |error| SetError::new(SetErrorType::ServerUnavailable, error);
         if queued.map_err(unknown)?.is_some() {
             return Err(queued_error(&id, &error));

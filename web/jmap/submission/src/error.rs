@@ -13,10 +13,10 @@ pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) 
             SetError::new(SetErrorType::InvalidRecipients, reply)
                 .with("invalidRecipients", json!(addresses))
         }
-        SubmissionRefusal::Message(reply) if reply.contains(" 5.7.1 ") => {
+        SubmissionRefusal::Message(reply) if enhanced_code(&reply) == Some("5.7.1") => {
             SetError::new(SetErrorType::ForbiddenFrom, reply)
         }
-        SubmissionRefusal::Message(reply) if reply.contains(" 5.3.4 ") => {
+        SubmissionRefusal::Message(reply) if enhanced_code(&reply) == Some("5.3.4") => {
             SetError::new(SetErrorType::TooLarge, reply).with("maxSize", json!(message_bytes_max))
         }
         SubmissionRefusal::Message(reply) => SetError::new(SetErrorType::InvalidEmail, reply),
@@ -25,6 +25,11 @@ pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) 
             SetError::new(SetErrorType::ServerUnavailable, reply)
         }
     }
+}
+
+/// Enhanced status code of an SMTP reply, which follows the reply code (RFC 2034 §4).
+fn enhanced_code(reply: &str) -> Option<&str> {
+    reply.get(4..)?.split(' ').next()
 }
 
 /// Error for a rejected submission that was already queued for some or all recipients

@@ -19,11 +19,15 @@ use futures::FutureExt;
 use mailrook_smtp_server::SubmissionFence;
 use mailrook_store_api::{
     SharedTables, StoreError, StoreFuture,
-    shard::{DeduplicationKey, SharedTableOp, SharedTableReply},
+    shard::DeduplicationKey,
+    shared_state::{Codec, Swap, Table},
     table_ids::HELD_SUBMISSIONS,
 };
 use mailrook_types::Timestamp;
 use serde::{Deserialize, Serialize};
+
+/// States of submissions, by [`KEY_PREFIX`] and idempotency key.
+const STATES: Table<SubmissionState> = Table::new(HELD_SUBMISSIONS, Codec::POSTCARD);
 
 /// Key prefix of the fencing entries in the table. Keys of held submissions start with an account
 /// id, and no account id is large enough to collide with this prefix.
@@ -68,8 +72,7 @@ impl AttemptFence {
 
     /// Refuses the submission, unless another attempt has passed the fence. Returns the resulting state.
     pub(crate) async fn refuse(&self) -> Result<SubmissionState, StoreError> {
-        let stored = self.tables.get(HELD_SUBMISSIONS, self.key.clone()).await?;
-        let mut state = decode(stored)?;
+        let mut state = STATES.get(&*self.tables, &self.key).await?;
         // States only advance, so this ends after a few rounds.
         loop {
             match state {
@@ -86,12 +89,9 @@ impl AttemptFence {
 
     /// Records that the message is stored.
     pub(crate) async fn mark_stored(&self) {
-        let put = SharedTableOp::Put {
-            value: mailrook_kv::encode(&SubmissionState::Stored),
-            expires: Some(Timestamp::now().saturating_add(OUTCOME_RETENTION)),
-        };
-        let changes = vec![(HELD_SUBMISSIONS, self.key.clone(), put)];
-        if let Err(error) = self.tables.update(changes).await {
+        let expires = Some(Timestamp::now().saturating_add(OUTCOME_RETENTION));
+        let put = STATES.put(&self.key, &SubmissionState::Stored, expires);
+        if let Err(error) = put.apply(&*self.tables).await {
             tracing::debug!(%error, "cannot record that a submission is stored");
         }
     }
@@ -106,15 +106,12 @@ impl AttemptFence {
             SubmissionState::Storing | SubmissionState::StoringConcurrently => STORING_TIMEOUT,
             SubmissionState::Stored | SubmissionState::Refused => OUTCOME_RETENTION,
         };
-        let change = SharedTableOp::CompareAndPut {
-            expected: expected.map(|state| mailrook_kv::encode(&state)),
-            value: mailrook_kv::encode(&new),
-            expires: Some(Timestamp::now().saturating_add(lifetime)),
-        };
-        let changes = vec![(HELD_SUBMISSIONS, self.key.clone(), change)];
-        match self.tables.update(changes).await.map(|mut all| all.pop()) {
-            Ok(Some(SharedTableReply::Mismatch(found))) => Ok(Err(decode(found)?)),
-            Ok(_) | Err(StoreError::Full(_)) => Ok(Ok(())),
+        let expected = expected.map(|state| STATES.encode(&state));
+        let expires = Some(Timestamp::now().saturating_add(lifetime));
+        let change = STATES.compare_and_put(&self.key, expected, &new, expires);
+        match change.apply(&*self.tables).await {
+            Ok(Swap::Conflict(found)) => Ok(Err(STATES.decode(found.as_deref())?)),
+            Ok(Swap::Written) | Err(StoreError::Full(_)) => Ok(Ok(())),
             Err(error) => Err(error),
         }
     }
@@ -149,14 +146,9 @@ impl fmt::Debug for AttemptFence {
     }
 }
 
-fn decode(value: Option<Vec<u8>>) -> Result<Option<SubmissionState>, StoreError> {
-    let state = value.as_deref().map(mailrook_kv::decode).transpose();
-    state.map_err(|error| StoreError::Internal(error.to_string()))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{SubmissionState::*, decode};
+    use super::{STATES, SubmissionState::*};
 
     #[test]
     fn stored_states_stay_readable() {
@@ -166,7 +158,7 @@ mod tests {
             (2, Stored),
             (3, Refused),
         ] {
-            assert_eq!(decode(Some(vec![byte])).unwrap(), Some(state));
+            assert_eq!(STATES.decode(Some(&[byte])).unwrap(), Some(state));
         }
     }
 }

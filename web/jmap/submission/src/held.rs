@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mailrook_jmap::Id;
 use mailrook_store_api::{
     MailQueue, SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Swap, Table},
     table_ids::HELD_SUBMISSIONS,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -20,11 +20,9 @@ const RETENTION: Duration = Duration::from_secs(86_400);
 /// Maximum number of delayed messages listed.
 const LISTED_MAX: u32 = 1_000;
 
-/// Versioned table record of a delayed submission.
-#[derive(Serialize, Deserialize)]
-enum StoredSubmission {
-    V1(HeldSubmission),
-}
+/// Delayed submissions, by account and id. A record of a later version reads as absent.
+const HELD: Table<HeldSubmission> =
+    Table::new(HELD_SUBMISSIONS, Codec::VERSIONED).discarding_undecodable();
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct HeldSubmission {
@@ -36,23 +34,11 @@ pub(crate) struct HeldSubmission {
     pub(crate) is_canceled: bool,
 }
 
-impl StoredSubmission {
-    /// Decodes a record. Returns `None` for one written by a newer version.
-    fn decode(value: &[u8]) -> Option<StoredSubmission> {
-        mailrook_kv::decode(value).ok()
-    }
-
-    fn held(&self) -> &HeldSubmission {
-        let StoredSubmission::V1(held) = self;
-        held
-    }
-
-    fn expires(&self) -> Option<Timestamp> {
-        Some(self.held().send_at.saturating_add(RETENTION))
-    }
-}
-
 impl HeldSubmission {
+    fn expires(&self) -> Option<Timestamp> {
+        Some(self.send_at.saturating_add(RETENTION))
+    }
+
     pub(crate) fn undo_status(&self) -> &'static str {
         match self.is_canceled {
             true => "canceled",
@@ -77,20 +63,17 @@ pub(crate) struct HeldSubmissions<'a> {
 
 impl HeldSubmissions<'_> {
     pub(crate) async fn list(&self) -> Result<BTreeMap<Id, HeldSubmission>, StoreError> {
-        let prefix = self.account.0.to_be_bytes().to_vec();
-        let found = self.tables.scan(HELD_SUBMISSIONS, prefix, LISTED_MAX);
-        let read = |(key, value): (Vec<u8>, Vec<u8>)| {
+        let prefix = self.account.0.to_be_bytes();
+        let found = HELD.scan(self.tables, &prefix, LISTED_MAX).await?;
+        let read = |(key, held): (Vec<u8>, HeldSubmission)| {
             let id = std::str::from_utf8(key.get(8..)?).ok()?;
-            let stored = StoredSubmission::decode(&value)?;
-            Some((Id::parse(id).ok()?, stored.held().clone()))
+            Some((Id::parse(id).ok()?, held))
         };
-        Ok(found.await?.into_iter().filter_map(read).collect())
+        Ok(found.rows.into_iter().filter_map(read).collect())
     }
 
     pub(crate) async fn get(&self, id: &Id) -> Result<Option<HeldSubmission>, StoreError> {
-        let value = self.tables.get(HELD_SUBMISSIONS, self.key(id)).await?;
-        let stored = value.as_deref().and_then(StoredSubmission::decode);
-        Ok(stored.map(|stored| stored.held().clone()))
+        HELD.get(self.tables, &self.key(id)).await
     }
 
     /// Records a submission before it is queued. Returns the record of an earlier attempt if there
@@ -100,22 +83,16 @@ impl HeldSubmissions<'_> {
         id: &Id,
         held: HeldSubmission,
     ) -> Result<HeldSubmission, StoreError> {
-        let new = StoredSubmission::V1(held);
-        let put = SharedTableOp::CompareAndPut {
-            expected: None,
-            value: mailrook_kv::encode(&new),
-            expires: new.expires(),
-        };
-        let earlier = match self.update(id, put).await? {
-            Some(SharedTableReply::Mismatch(Some(earlier))) => StoredSubmission::decode(&earlier),
-            _ => None,
-        };
-        Ok(earlier.unwrap_or(new).held().clone())
+        let put = HELD.compare_and_put(&self.key(id), None, &held, held.expires());
+        Ok(match put.apply(self.tables).await? {
+            Swap::Written => held,
+            Swap::Conflict(earlier) => HELD.decode(earlier.as_deref())?.unwrap_or(held),
+        })
     }
 
     pub(crate) async fn remove(&self, id: &Id) -> Result<(), StoreError> {
         if self.get(id).await?.is_some() {
-            self.update(id, SharedTableOp::Delete).await?;
+            HELD.delete(&self.key(id)).apply(self.tables).await?;
         }
         Ok(())
     }
@@ -144,28 +121,30 @@ impl HeldSubmissions<'_> {
     /// Marks the record as canceled. A conflict is ignored, because the only other writer is
     /// another cancellation.
     async fn mark_canceled(&self, id: &Id, held: HeldSubmission) -> Result<(), StoreError> {
-        let canceled = StoredSubmission::V1(HeldSubmission {
+        let expected = Some(HELD.encode(&held));
+        let canceled = HeldSubmission {
             is_canceled: true,
-            ..held.clone()
-        });
-        let put = SharedTableOp::CompareAndPut {
-            expected: Some(mailrook_kv::encode(&StoredSubmission::V1(held))),
-            value: mailrook_kv::encode(&canceled),
-            expires: canceled.expires(),
+            ..held
         };
-        self.update(id, put).await.map(drop)
+        let put = HELD.compare_and_put(&self.key(id), expected, &canceled, canceled.expires());
+        put.apply(self.tables).await.map(drop)
     }
 
     fn key(&self, id: &Id) -> Vec<u8> {
         [&self.account.0.to_be_bytes(), id.as_str().as_bytes()].concat()
     }
+}
 
-    async fn update(
-        &self,
-        id: &Id,
-        change: SharedTableOp,
-    ) -> Result<Option<SharedTableReply>, StoreError> {
-        let changes = vec![(HELD_SUBMISSIONS, self.key(id), change)];
-        Ok(self.tables.update(changes).await?.pop())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_submission_v1_stays_readable() {
+        let sample = b"\0\x02{}\x01q\x02\x01";
+        let held = HELD.decode(Some(sample)).unwrap().unwrap();
+        assert_eq!((&*held.properties, &*held.log_id), ("{}", "q"));
+        assert!(held.is_canceled);
+        assert_eq!(HELD.encode(&held), sample);
     }
 }

@@ -11,7 +11,10 @@ use mailrook_jmap::{
     collection::{changes_response, digest_state, get_response},
 };
 use mailrook_jmap_mail::store_error;
-use mailrook_store_api::shard::{AccountOperation, AnnotationUpdate, SERVER_MAILBOX_ID};
+use mailrook_store_api::{
+    MailstoreCalls,
+    shard::{AnnotationUpdate, SERVER_MAILBOX_ID, account_operation},
+};
 use mailrook_types::{AccountId, Address};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -226,17 +229,15 @@ impl SubmissionMethods {
         identities: &Identities,
     ) -> Result<(), MethodError> {
         let value = serde_json::to_vec(&identities.all).unwrap_or_default();
-        let annotate = AccountOperation::Annotate {
-            mailbox: SERVER_MAILBOX_ID,
-            annotations: vec![AnnotationUpdate {
-                entry: ENTRY.to_owned(),
-                value: Some(value),
-            }],
+        let update = AnnotationUpdate {
+            entry: ENTRY.to_owned(),
+            value: Some(value),
         };
+        let annotate = account_operation::annotate(SERVER_MAILBOX_ID, vec![update]);
         let written = async {
             let mut sequence = self.mailstore.open_operation_sequence().await?;
             self.mailstore
-                .execute_operation(&mut sequence, account, annotate)
+                .write_account(&mut sequence, account, annotate)
                 .await
         };
         match written.await {

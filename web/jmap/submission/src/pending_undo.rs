@@ -8,12 +8,17 @@ use std::time::Duration;
 
 use mailrook_jmap::Id;
 use mailrook_store_api::{
-    MailQueue, SharedTables, StoreError, shard::SharedTableOp, table_ids::HELD_SUBMISSIONS,
+    MailQueue, SharedTables, StoreError,
+    shared_state::{Change, Codec, Table},
+    table_ids::HELD_SUBMISSIONS,
 };
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::timeout;
 
 use crate::held::{HeldSubmission, HeldSubmissions};
+
+/// Pending-undo records, which are empty.
+const NOTES: Table<Vec<u8>> = Table::new(HELD_SUBMISSIONS, Codec::BYTES);
 
 /// Key prefix of the pending-undo records in the table. Keys of held submissions start with an
 /// account id, and no account id is large enough to collide with this prefix.
@@ -38,9 +43,9 @@ pub async fn complete_interrupted_undos(
     tables: &dyn SharedTables,
     queue: &dyn MailQueue,
 ) -> Result<(), StoreError> {
-    let notes = tables.scan(HELD_SUBMISSIONS, KEY_PREFIX.to_vec(), BATCH_MAX);
+    let notes = NOTES.scan(tables, KEY_PREFIX, BATCH_MAX);
     let mut result = Ok(());
-    for (key, _) in notes.await? {
+    for (key, _) in notes.await?.rows {
         let Some((account, id)) = parse_key(&key) else {
             continue;
         };
@@ -57,13 +62,11 @@ pub async fn complete_interrupted_undos(
 impl HeldSubmissions<'_> {
     /// Cancels a delayed submission. Returns false if it is too late to cancel.
     pub(crate) async fn undo(&self, id: &Id, held: HeldSubmission) -> Result<bool, StoreError> {
-        let note = SharedTableOp::Put {
-            value: Vec::new(),
-            expires: Some(Timestamp::now().saturating_add(NOTE_LIFETIME)),
-        };
-        self.update_note(id, note).await;
+        let expires = Some(Timestamp::now().saturating_add(NOTE_LIFETIME));
+        let note = NOTES.put(&self.note_key(id), &Vec::new(), expires);
+        self.update_note(note).await;
         let is_canceled = self.take_back(id, held).await?;
-        self.update_note(id, SharedTableOp::Delete).await;
+        self.update_note(NOTES.delete(&self.note_key(id))).await;
         Ok(is_canceled)
     }
 
@@ -71,17 +74,20 @@ impl HeldSubmissions<'_> {
         if let Some(held) = self.get(id).await? {
             self.take_back(id, held).await?;
         }
-        self.update_note(id, SharedTableOp::Delete).await;
+        self.update_note(NOTES.delete(&self.note_key(id))).await;
         Ok(())
+    }
+
+    fn note_key(&self, id: &Id) -> Vec<u8> {
+        let account = self.account.0.to_be_bytes();
+        [&KEY_PREFIX[..], &account, id.as_str().as_bytes()].concat()
     }
 
     /// Writes or removes a pending-undo record. A failure does not stop the undo send, which must
     /// also work on a full disk.
-    async fn update_note(&self, id: &Id, change: SharedTableOp) {
-        let account = self.account.0.to_be_bytes();
-        let key = [&KEY_PREFIX[..], &account, id.as_str().as_bytes()].concat();
-        let update = self.tables.update(vec![(HELD_SUBMISSIONS, key, change)]);
-        if !matches!(timeout(NOTE_TIMEOUT, update).await, Ok(Ok(_))) {
+    async fn update_note(&self, change: Change<()>) {
+        let update = change.apply(self.tables);
+        if !matches!(timeout(NOTE_TIMEOUT, update).await, Ok(Ok(()))) {
             tracing::debug!("cannot update the pending undo record");
         }
     }

@@ -8,8 +8,8 @@ use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings, SessionRe
 use mailrook_sasl::{FakeSaltKey, PasswordCache};
 use mailrook_smtp_server::{OutgoingMailDependencies, SmtpServerDependencies, SmtpServerSettings};
 use mailrook_store_api::{
-    AppendRequest, PreparedMessage,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    AppendRequest, DirectoryCalls, PreparedMessage,
+    meta::{MetaCommand, NewAccount, meta_command},
     shard::MailboxRef,
 };
 use mailrook_store_memory::MemoryCluster;
@@ -66,8 +66,11 @@ impl Rig {
             MetaCommand::AddAccount(account),
             alias,
         ] {
-            let reply = cluster.command(command).await.unwrap();
-            assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+            cluster
+                .write(meta_command::any(command))
+                .await
+                .unwrap()
+                .unwrap();
         }
         let record = cluster.account_by_address(&address("u@a.test")).await;
         let record = record.unwrap().unwrap();

@@ -8,8 +8,8 @@ use mailrook_auth::LoginServices;
 use mailrook_net::{BlockingPool, LoginThrottle, LoginThrottleSettings};
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
-    AccountDirectory,
-    meta::{Credential, MetaCommand, MetaReply, NewAccount},
+    DirectoryCalls,
+    meta::{Credential, MetaCommand, NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{Address, Domain, Timestamp};
@@ -38,8 +38,11 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
         MetaCommand::AddAccount(account),
     ] {
-        let reply = cluster.command(command).await.unwrap();
-        assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+        cluster
+            .write(meta_command::any(command))
+            .await
+            .unwrap()
+            .unwrap();
     }
     let services = LoginServices {
         cache: Arc::new(PasswordCache::new(10, Duration::from_secs(60)).unwrap()),

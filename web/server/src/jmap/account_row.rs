@@ -1,16 +1,12 @@
 //! Entries of the cluster-wide tables that hold a short list for one account, and change atomically.
 
-use mailrook_kv::Versioned;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableId, SharedTableOp, SharedTableReply},
-    unexpected_reply,
+    shard::SharedTableId,
+    shared_state::{Codec, Edit, Table},
 };
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Serialize, de::DeserializeOwned};
-
-/// Maximum attempts to change a row. Each failure means that another change has succeeded.
-const ATTEMPTS_MAX: usize = 64;
 
 /// Per-account value in a cluster-wide table. A missing entry reads as the default value.
 pub(super) trait AccountRow: Default + Serialize + DeserializeOwned + Send {
@@ -36,10 +32,8 @@ pub(super) async fn read<R: AccountRow>(
     tables: &dyn SharedTables,
     account: AccountId,
 ) -> Result<R, StoreError> {
-    let stored = tables
-        .get(R::TABLE, account_key(R::PREFIX, account))
-        .await?;
-    decode(stored.as_deref())
+    let key = account_key(R::PREFIX, account);
+    Ok(pruned(table().get(tables, &key).await?))
 }
 
 /// Changes an account's row, and returns the result of `change`, which may run several times.
@@ -49,32 +43,17 @@ pub(super) async fn update<R: AccountRow, T>(
     mut change: impl FnMut(&mut R) -> T,
 ) -> Result<T, StoreError> {
     let key = account_key(R::PREFIX, account);
-    let mut stored = tables.get(R::TABLE, key.clone()).await?;
-    for _ in 0..ATTEMPTS_MAX {
-        let mut row: R = decode(stored.as_deref())?;
+    let edit = |stored| {
+        let mut row: R = pruned(stored);
         let before = encode(&row);
         let result = change(&mut row);
-        let value = encode(&row);
-        if value == before {
-            return Ok(result);
+        if encode(&row) == before {
+            return (Edit::Keep, result);
         }
-        let put = SharedTableOp::CompareAndPut {
-            expected: stored,
-            value,
-            expires: Some(row.expires().unwrap_or_else(Timestamp::now)),
-        };
-        match tables
-            .update(vec![(R::TABLE, key.clone(), put)])
-            .await?
-            .pop()
-        {
-            Some(SharedTableReply::Done(_)) => return Ok(result),
-            Some(SharedTableReply::Mismatch(found)) => stored = found,
-            other => return Err(unexpected_reply(&other)),
-        }
-    }
-    let text = "too many concurrent changes of one table entry";
-    Err(StoreError::Unavailable(text.to_owned()))
+        let expires = row.expires().unwrap_or_else(Timestamp::now);
+        (Edit::Put(row, Some(expires)), result)
+    };
+    table().update(tables, &key, edit).await
 }
 
 /// Returns random bytes for a secret.
@@ -86,16 +65,15 @@ pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N], StoreError> {
 }
 
 pub(super) fn encode<R: AccountRow>(row: &R) -> Vec<u8> {
-    mailrook_kv::encode(&Versioned::V1(row))
+    table().encode(row)
 }
 
-fn decode<R: AccountRow>(stored: Option<&[u8]>) -> Result<R, StoreError> {
-    let Some(stored) = stored else {
-        return Ok(R::default());
-    };
-    let decoded = mailrook_kv::decode::<Versioned<R>>(stored);
-    let Versioned::V1(mut row) =
-        decoded.map_err(|error| StoreError::Internal(error.to_string()))?;
+fn table<R: AccountRow>() -> Table<R> {
+    Table::new(R::TABLE, Codec::VERSIONED)
+}
+
+fn pruned<R: AccountRow>(stored: Option<R>) -> R {
+    let mut row = stored.unwrap_or_default();
     row.prune(Timestamp::now());
-    Ok(row)
+    row
 }

@@ -13,11 +13,18 @@ use std::{sync::Arc, time::Duration};
 use mailrook_jmap::Invocation;
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply, limits::TABLE_ENTRY_BYTES_MAX},
+    shard::limits::TABLE_ENTRY_BYTES_MAX,
+    shared_state::{Change, Codec, Swap, Table},
     table_ids::JMAP_ANSWERS,
 };
 use mailrook_types::{AccountId, Timestamp};
 use serde::{Deserialize, Serialize};
+
+/// Encoded [`StoredRequest`]s, by digest. An attempt keeps the bytes for its next compare-and-swap.
+const REQUESTS: Table<Vec<u8>> = Table::new(JMAP_ANSWERS, Codec::BYTES);
+
+/// Responses to method calls, by call key.
+const CALLS: Table<StoredCall> = Table::new(JMAP_ANSWERS, Codec::POSTCARD);
 
 /// Retention of the record of a request with an `Idempotency-Key`: as long as the store
 /// deduplicates its deliveries.
@@ -133,20 +140,14 @@ impl AnswerStore {
             entry: None,
         };
         let earlier = if identity.has_idempotency_key {
-            self.tables
-                .get(JMAP_ANSWERS, identity.digest.to_vec())
-                .await?
+            REQUESTS.get(&*self.tables, &identity.digest).await?
         } else {
             getrandom::fill(&mut attempt.key).map_err(|error| {
                 StoreError::Internal(format!("the random number generator failed: {error}"))
             })?;
-            let entry = attempt.encode(None);
-            match self
-                .replace(&attempt, entry.clone(), identity.expires())
-                .await
-            {
-                Ok(SharedTableReply::Mismatch(earlier)) => earlier,
-                Ok(_) => Some(entry),
+            match Self::replacement(&attempt, None).apply(&*self.tables).await {
+                Ok(Swap::Conflict(earlier)) => earlier,
+                Ok(Swap::Written) => Some(attempt.encode(None)),
                 // Run the request anyway: it may free space, or else must report the full disk to
                 // the client.
                 Err(StoreError::Full(_)) => None,
@@ -164,14 +165,8 @@ impl AnswerStore {
         attempt: &RequestAttempt,
         response: &[u8],
     ) -> Result<(), StoreError> {
-        let entry = attempt.encode(Some(response));
-        match self
-            .replace(attempt, entry, attempt.identity.expires())
-            .await
-        {
-            Ok(_) | Err(StoreError::Full(_)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        let change = Self::replacement(attempt, Some(response));
+        self.update(change.ignore_result()).await
     }
 
     /// Ends a request just before its response is sent, so that identical bytes count as a new
@@ -179,10 +174,10 @@ impl AnswerStore {
     /// clients were waiting and this was not a retry.
     pub(super) async fn end(&self, attempt: &mut RequestAttempt) -> Result<bool, StoreError> {
         // A request that started on a full disk has no entry.
-        while attempt.entry.is_some() {
-            // An already expired entry is not written, so this is a conditional delete.
-            let result = self.replace(attempt, Vec::new(), Timestamp(0)).await;
-            if let Ok(SharedTableReply::Mismatch(found)) = result {
+        while let Some(entry) = attempt.entry.clone() {
+            let delete = REQUESTS.compare_and_delete(&attempt.identity.digest, entry);
+            let result = delete.apply(&*self.tables).await;
+            if let Ok(Swap::Conflict(found)) = result {
                 let found = found.map(|entry| RequestAttempt::from_entry(attempt.identity, entry));
                 match found.transpose()? {
                     // An attempt whose client disconnected has stored its response.
@@ -193,34 +188,20 @@ impl AnswerStore {
             }
             attempt.entry = None;
             if let Err(StoreError::Full(_)) = result {
-                self.update(attempt.identity.digest, SharedTableOp::Delete)
+                self.update(REQUESTS.delete(&attempt.identity.digest))
                     .await?;
             } else {
-                result?;
+                result.map(drop)?;
             }
         }
         Ok(true)
     }
 
-    /// Compare-and-swap on the request's entry, against the value that the attempt last saw.
-    async fn replace(
-        &self,
-        attempt: &RequestAttempt,
-        value: Vec<u8>,
-        expires: Timestamp,
-    ) -> Result<SharedTableReply, StoreError> {
-        let change = SharedTableOp::CompareAndPut {
-            expected: attempt.entry.clone(),
-            value,
-            expires: Some(expires),
-        };
-        let changes = vec![(JMAP_ANSWERS, attempt.identity.digest.to_vec(), change)];
-        let reply = self.tables.update(changes).await?.pop();
-        reply.ok_or_else(|| {
-            StoreError::Internal(
-                "the store returned no result for a cluster-wide table update".to_owned(),
-            )
-        })
+    /// Builds a compare-and-swap on the request's entry, against the value that the attempt last saw.
+    fn replacement(attempt: &RequestAttempt, response: Option<&[u8]>) -> Change<Swap> {
+        let (identity, expected) = (attempt.identity, attempt.entry.clone());
+        let entry = attempt.encode(response);
+        REQUESTS.compare_and_put(&identity.digest, expected, &entry, Some(identity.expires()))
     }
 
     /// Returns the stored responses of a method call from an earlier run of its request. `key` is
@@ -229,13 +210,11 @@ impl AnswerStore {
         &self,
         key: [u8; 32],
     ) -> Result<Option<Vec<Invocation>>, StoreError> {
-        let Some(stored) = self.tables.get(JMAP_ANSWERS, key.to_vec()).await? else {
+        let Some(StoredCall::V1(json)) = CALLS.get(&*self.tables, &key).await? else {
             return Ok(None);
         };
-        let damaged = |error: &dyn std::fmt::Display| StoreError::Internal(error.to_string());
-        let StoredCall::V1(json) = mailrook_kv::decode(&stored).map_err(|error| damaged(&error))?;
-        let responses: Vec<(String, _)> =
-            serde_json::from_slice(&json).map_err(|error| damaged(&error))?;
+        let responses: Vec<(String, _)> = serde_json::from_slice(&json)
+            .map_err(|error| StoreError::Internal(error.to_string()))?;
         let response = |(name, arguments)| Invocation {
             name,
             arguments,
@@ -259,19 +238,16 @@ impl AnswerStore {
         if json.len() > ANSWER_BYTES_MAX {
             return Ok(());
         }
-        let change = SharedTableOp::Put {
-            value: mailrook_kv::encode(&StoredCall::V1(json)),
-            expires: Some(Timestamp::now().saturating_add(RETENTION)),
-        };
-        self.update(key, change).await
+        let expires = Some(Timestamp::now().saturating_add(RETENTION));
+        self.update(CALLS.put(&key, &StoredCall::V1(json), expires))
+            .await
     }
 
-    async fn update(&self, key: [u8; 32], change: SharedTableOp) -> Result<(), StoreError> {
-        let change = (JMAP_ANSWERS, key.to_vec(), change);
-        match self.tables.update(vec![change]).await {
+    async fn update(&self, change: Change<()>) -> Result<(), StoreError> {
+        match change.apply(&*self.tables).await {
             // On a full disk the response is recomputed, like an oversized one. The client must
             // learn of the full disk.
-            Ok(_) | Err(StoreError::Full(_)) => Ok(()),
+            Ok(()) | Err(StoreError::Full(_)) => Ok(()),
             Err(error) => Err(error),
         }
     }

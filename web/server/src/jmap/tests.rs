@@ -25,8 +25,8 @@ use mailrook_net::{
 };
 use mailrook_sasl::{FakeSaltKey, Password, PasswordCache, PasswordSalt, PasswordVerifier};
 use mailrook_store_api::{
-    AccountDirectory, AppendRequest, PreparedMessage,
-    meta::{Credential, MetaCommand, MetaReply, NewAccount},
+    AccountDirectory, AppendRequest, DirectoryCalls, PreparedMessage,
+    meta::{Credential, MetaCommand, NewAccount, meta_command},
     shard::{AccountOperation, MailboxRef, NewMailbox},
 };
 use mailrook_store_memory::MemoryCluster;
@@ -146,8 +146,11 @@ impl Site {
             MetaCommand::AddDomain(Domain::parse("a.test").unwrap()),
             MetaCommand::AddAccount(account),
         ] {
-            let reply = cluster.command(command).await.unwrap();
-            assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+            cluster
+                .write(meta_command::any(command))
+                .await
+                .unwrap()
+                .unwrap();
         }
         let record = cluster.account_by_address(&address).await.unwrap().unwrap();
         cluster.create_account(&record).unwrap();

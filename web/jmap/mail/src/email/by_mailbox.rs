@@ -6,13 +6,13 @@
 
 use mailrook_jmap::{MethodError, SetError, SetErrorType};
 use mailrook_store_api::{
-    StoreError,
+    Mailstore, MailstoreCalls, OperationTracker, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, EmailLocation, EmailRecord, EmailUpdate,
-        MailboxRef, MailboxesUpdate,
+        CommandRefusal, EmailLocation, EmailRecord, EmailUpdate, MailboxRef, MailboxesUpdate,
+        account_operation,
     },
 };
-use mailrook_types::{FlagUpdate, Flags, MailboxId, Uid, UidSet};
+use mailrook_types::{AccountId, FlagUpdate, Flags, MailboxId, Uid, UidSet};
 
 use crate::{
     account::MailAccount,
@@ -53,16 +53,13 @@ pub(super) async fn update_by_mailbox(
         if batch.messages.is_empty() {
             continue;
         }
-        let reply = store.execute_operation(&mut sequence, account.id, batch.to_operation());
-        let error = match reply.await {
-            Ok(Ok(AccountOperationReply::Copied(copied))) => {
+        let error = match batch.execute(store, &mut sequence, account.id).await {
+            Ok(Ok(Some(copied))) => {
                 // These were removed concurrently. Their other copies must stay.
-                batch
-                    .messages
-                    .retain(|(_, uid)| !copied.from.contains(*uid));
+                batch.messages.retain(|(_, uid)| !copied.contains(*uid));
                 SetError::from(SetErrorType::NotFound)
             }
-            Ok(Ok(_)) => continue,
+            Ok(Ok(None)) => continue,
             Ok(Err(refusal)) => refusal_error(&refusal),
             Err(error @ StoreError::Full(_)) => store_set_error(error),
             Err(error) => return Err(store_error(error)),
@@ -136,24 +133,33 @@ fn actions<'e>(email: &'e EmailRecord, update: &EmailUpdate) -> Vec<(&'e EmailLo
 }
 
 impl Batch {
-    fn to_operation(&self) -> AccountOperation {
+    /// Executes the operation. For a copy or move, returns the UIDs of the originals that it found.
+    async fn execute(
+        &self,
+        store: &dyn Mailstore,
+        sequence: &mut OperationTracker,
+        account: AccountId,
+    ) -> Result<Result<Option<UidSet>, CommandRefusal>, StoreError> {
         let mailbox = self.mailbox;
         let uids: UidSet = self.messages.iter().map(|(_, uid)| *uid).collect();
-        match &self.action {
-            Action::Store(update, flags) => AccountOperation::StoreFlags {
-                mailbox,
-                uids,
-                unchanged_since: None,
-                update: *update,
-                flags: flags.clone(),
-            },
-            Action::Copy(to) | Action::Move(to) => AccountOperation::Copy {
-                mailbox,
-                uids,
-                to: MailboxRef::Id(*to),
-                remove_originals: matches!(self.action, Action::Move(_)),
-            },
-            Action::Remove => AccountOperation::Remove { mailbox, uids },
-        }
+        Ok(match &self.action {
+            Action::Store(update, flags) => {
+                let call =
+                    account_operation::store_flags(mailbox, uids, None, *update, flags.clone());
+                let stored = store.write_account(sequence, account, call).await?;
+                stored.map(|_| None)
+            }
+            Action::Copy(to) | Action::Move(to) => {
+                let is_move = matches!(self.action, Action::Move(_));
+                let call = account_operation::copy(mailbox, uids, MailboxRef::Id(*to), is_move);
+                let copied = store.write_account(sequence, account, call).await?;
+                copied.map(|copied| Some(copied.from))
+            }
+            Action::Remove => {
+                let call = account_operation::remove(mailbox, uids);
+                let removed = store.write_account(sequence, account, call).await?;
+                removed.map(|_| None)
+            }
+        })
     }
 }

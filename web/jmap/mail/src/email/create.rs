@@ -5,13 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mailrook_jmap::{Id, SetError, SetErrorType};
 use mailrook_store_api::{
-    DeliveryRequest, MailboxRecipient, Mailstore, MessageLocation, OperationTracker,
-    PreparedMessage, StoreError,
+    DeliveryRequest, MailboxRecipient, Mailstore, MailstoreCalls, MessageLocation,
+    OperationTracker, PreparedMessage, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, CommandRefusal, DeduplicationKey, DeliveryOutcome,
-        EmailRecord, EmailUpdate, MailboxesUpdate,
+        CommandRefusal, DeduplicationKey, DeliveryOutcome, EmailRecord, EmailUpdate,
+        MailboxesUpdate, account_operation,
     },
-    unexpected_reply,
 };
 use mailrook_types::{
     AccountId, Flags, MailboxId, MailboxName, MessageId, Rights, Timestamp, UidSet,
@@ -175,19 +174,14 @@ async fn change_mailboxes(
     message: MessageId,
     mailboxes: MailboxesUpdate,
 ) -> Result<Result<(), CommandRefusal>, SetError> {
-    let update = AccountOperation::UpdateEmails(vec![EmailUpdate {
+    let update = account_operation::update_emails(vec![EmailUpdate {
         message,
         flags: None,
         mailboxes: Some(mailboxes),
     }]);
-    let reply = store.execute_operation(sequence, account, update).await;
-    match reply.map_err(store_set_error)? {
-        Ok(AccountOperationReply::EmailsUpdated(updated)) => {
-            Ok(updated.outcomes.into_iter().collect())
-        }
-        Ok(other) => Err(store_set_error(unexpected_reply(&other))),
-        Err(refusal) => Ok(Err(refusal)),
-    }
+    let reply = store.write_account(sequence, account, update).await;
+    let updated = reply.map_err(store_set_error)?;
+    Ok(updated.and_then(|updated| updated.outcomes.into_iter().collect()))
 }
 
 async fn prepare(raw: Vec<u8>) -> Result<PreparedMessage, StoreError> {

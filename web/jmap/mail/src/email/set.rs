@@ -7,8 +7,8 @@ use mailrook_jmap::{
     SetArguments, SetError, SetErrorType, SetResponse, UtcDate,
 };
 use mailrook_store_api::{
-    StoreError,
-    shard::{AccountOperation, AccountOperationReply, EmailRecord, EmailUpdate, MailboxesUpdate},
+    MailstoreCalls, StoreError,
+    shard::{EmailRecord, EmailUpdate, MailboxesUpdate, account_operation},
 };
 use mailrook_types::{MessageId, Timestamp};
 use serde_json::{Map, Value};
@@ -341,19 +341,16 @@ impl EmailSetter<'_> {
         while updates.peek().is_some() {
             let page = updates.by_ref().take(UPDATES_PER_OPERATION);
             let (changes, page): (Vec<Change>, Vec<EmailUpdate>) = page.unzip();
-            let operation = AccountOperation::UpdateEmails(page);
+            let operation = account_operation::update_emails(page);
             let reply = store
-                .execute_operation(&mut sequence, self.account.id, operation)
+                .write_account(&mut sequence, self.account.id, operation)
                 .await;
             let outcomes = match reply {
-                Ok(Ok(AccountOperationReply::EmailsUpdated(updated))) => {
+                Ok(Ok(updated)) => {
                     let outcomes = updated.outcomes.into_iter();
                     outcomes
                         .map(|outcome| outcome.map_err(|refusal| refusal_error(&refusal)))
                         .collect()
-                }
-                Ok(Ok(other)) => {
-                    return Err(store_error(mailrook_store_api::unexpected_reply(&other)));
                 }
                 Ok(Err(refusal)) => vec![Err(refusal_error(&refusal)); changes.len()],
                 // A prompt retry would not help, and would delay the deletions that free space.

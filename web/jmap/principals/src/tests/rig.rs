@@ -10,10 +10,10 @@ use mailrook_jmap::{
     AccessibleAccount, CallContext, Id, Invocation, Limits, MethodErrorType, Methods, SharedAccount,
 };
 use mailrook_store_api::{
-    AccountDirectory, StoreFuture,
+    AccountDirectory, DirectoryCalls, StoreFuture,
     meta::{
         AccountRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount, PolicyChange,
-        PolicySubject,
+        PolicySubject, meta_command,
     },
     policies,
 };
@@ -201,8 +201,11 @@ impl Rig {
 }
 
 async fn execute(store: &MemoryCluster, command: MetaCommand) {
-    let reply = store.command(command).await.unwrap();
-    assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+    store
+        .write(meta_command::any(command))
+        .await
+        .unwrap()
+        .unwrap();
 }
 
 async fn add_account(store: &MemoryCluster, text: &str) -> AccountRecord {

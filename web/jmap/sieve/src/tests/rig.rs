@@ -11,8 +11,8 @@ use mailrook_jmap::{
 use mailrook_jmap_mail::{BlobMethods, MailMethods, UploadSource};
 use mailrook_sieve_store::{SieveConfig, SieveStore};
 use mailrook_store_api::{
-    AccountDirectory, StoreFuture, UploadError,
-    meta::{MetaCommand, MetaReply, NewAccount},
+    AccountDirectory, DirectoryCalls, StoreFuture, UploadError,
+    meta::{MetaCommand, NewAccount, meta_command},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{AccountId, Address, Domain};
@@ -157,8 +157,11 @@ async fn add_account(cluster: &MemoryCluster, address: &str) -> AccountId {
         quota_storage_bytes: None,
         quota_messages: None,
     });
-    let reply = cluster.command(add).await.unwrap();
-    assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+    cluster
+        .write(meta_command::any(add))
+        .await
+        .unwrap()
+        .unwrap();
     let record = cluster.account_by_address(&address).await.unwrap().unwrap();
     cluster.create_account(&record).unwrap();
     record.id

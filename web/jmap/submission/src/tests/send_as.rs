@@ -14,11 +14,8 @@ async fn a_granted_address_is_an_identity_until_it_is_revoked() {
     let mut keys = Vec::new();
     for name in ["ceo", "cfo", "cto", "press"] {
         let alias = address(&format!("{name}@a.test"));
-        let command = MetaCommand::AddAlias {
-            address: alias.clone(),
-            targets: vec![address("far@b.test")],
-        };
-        assert_eq!(rig.cluster.command(command).await.unwrap(), MetaReply::Done);
+        let add = meta_command::add_alias(alias.clone(), vec![address("far@b.test")]);
+        rig.cluster.write(add).await.unwrap().unwrap();
         let (alias, user) = (
             PolicySubject::Alias(alias),
             PolicySubject::Account(rig.account),

@@ -39,6 +39,7 @@ use std::{
 use mailrook_jmap::CORE_CAPABILITY;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{Mailstore, SharedTables, StoreError, meta::LEVEL_REVOCATIONS};
+use mailrook_supervisor::supervise;
 use serde_json::{Value, json};
 use tokio::{
     sync::{OnceCell, Semaphore},
@@ -145,12 +146,13 @@ impl WebPush {
     /// Starts the task that sends changes whenever this node holds the lease.
     pub(super) fn start(self: &Arc<WebPush>, server: &Arc<JmapServer>) {
         let mut shutdown = self.services.shutdown.clone();
-        let sending = sender::run(Arc::clone(server), Arc::clone(self));
+        let (server, push) = (Arc::clone(server), Arc::clone(self));
         tokio::spawn(async move {
+            let send = || sender::run(Arc::clone(&server), Arc::clone(&push));
             tokio::select! {
                 biased;
                 () = shutdown.wait_for_request() => {}
-                () = sending => {}
+                () = supervise("web-push", send) => {}
             }
         });
     }

@@ -8,7 +8,9 @@ use std::{
 
 use futures::{StreamExt, stream};
 use mailrook_store_api::{
-    ClusterBroadcast, SharedTables, StoreError, shard::SharedTableOp, table_ids::PUSH,
+    ClusterBroadcast, SharedTables, StoreError,
+    shared_state::{Codec, Table},
+    table_ids::PUSH,
 };
 use mailrook_types::{AccountId, Timestamp};
 use tokio::{
@@ -27,7 +29,10 @@ use crate::jmap::{
     account_row::{self, account_key},
 };
 
-/// First byte of the keys that list the accounts with subscriptions.
+/// Empty rows that list the accounts with subscriptions.
+const INDEX: Table<Vec<u8>> = Table::new(PUSH, Codec::BYTES);
+
+/// First byte of the keys of [`INDEX`].
 const INDEX_PREFIX: u8 = b'i';
 
 /// Maximum number of accounts with subscriptions that a new sender lists; they take about 3 MB.
@@ -55,13 +60,10 @@ pub(super) async fn announce(
     account: AccountId,
 ) -> Result<(), StoreError> {
     let expires = Timestamp::now().saturating_add(LIFETIME_MAX);
-    let mark = SharedTableOp::Put {
-        value: Vec::new(),
-        expires: Some(expires),
-    };
     let key = account_key(INDEX_PREFIX, account);
+    let mark = INDEX.put(&key, &Vec::new(), Some(expires));
     // In this order, a scan that follows a read of the request finds the account.
-    tables.update(vec![(PUSH, key.clone(), mark)]).await?;
+    mark.apply(&**tables).await?;
     SenderRequest::renew(&**tables, expires).await?;
     announcements(tables).publish(key).await
 }
@@ -156,11 +158,10 @@ impl Sender {
 
     async fn scan(&mut self) -> Result<(), StoreError> {
         let request = SenderRequest::read(&*self.push.tables).await?;
-        let index = self
-            .push
-            .tables
-            .scan(PUSH, vec![INDEX_PREFIX], ACCOUNTS_MAX)
-            .await?;
+        let index = INDEX
+            .scan(&*self.push.tables, &[INDEX_PREFIX], ACCOUNTS_MAX)
+            .await?
+            .rows;
         if index.len() >= ACCOUNTS_MAX as usize {
             tracing::error!(
                 "more than {ACCOUNTS_MAX} accounts have push subscriptions: some get no messages"

@@ -8,7 +8,12 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use mailrook_auth::RequestUser;
-use mailrook_store_api::{StoreError, shard::SharedTableOp, table_ids::PUSH};
+use mailrook_pacing::Backoff;
+use mailrook_store_api::{
+    StoreError,
+    shared_state::{Codec, Table},
+    table_ids::PUSH,
+};
 use mailrook_types::{AccountId, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -29,11 +34,14 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of messages that may follow the first in a burst, ignoring [`MESSAGE_INTERVAL`].
 const BURST: u32 = 10;
 
-/// Initial backoff after a failed push. It doubles with each consecutive failure.
-const BACKOFF_MIN: Duration = Duration::from_secs(2);
-
 /// Maximum delay after a failure, even if the push service asks for more.
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+/// Backoff after failed pushes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), BACKOFF_MAX);
+
+/// Push state after the last message of each subscription.
+const STATES: Table<Vec<u8>> = Table::new(PUSH, Codec::BYTES);
 
 /// Sends the changes of one subscription.
 pub(super) struct SubscriptionTask {
@@ -41,7 +49,7 @@ pub(super) struct SubscriptionTask {
     push: Arc<WebPush>,
     account: AccountId,
     id: String,
-    backoff: Duration,
+    backoff: Backoff,
     /// Rate limiter state: when the messages so far would have been sent at the average interval.
     paced_until: Instant,
 }
@@ -75,7 +83,7 @@ impl SubscriptionTask {
             push: Arc::clone(push),
             account,
             id,
-            backoff: BACKOFF_MIN,
+            backoff: BACKOFF,
             paced_until: Instant::now(),
         }
     }
@@ -87,23 +95,18 @@ impl SubscriptionTask {
             let delay = match interruption {
                 Interruption::Ended if self.remove().await.is_ok() => return self.account,
                 Interruption::Store => MESSAGE_INTERVAL,
-                Interruption::Ended => self.next_backoff(),
-                Interruption::Service(asked) => asked.clamp(self.next_backoff(), BACKOFF_MAX),
+                Interruption::Ended => self.backoff.next_delay(),
+                Interruption::Service(asked) => asked.clamp(self.backoff.next_delay(), BACKOFF_MAX),
             };
             sleep(delay).await;
         }
-    }
-
-    fn next_backoff(&mut self) -> Duration {
-        let next = (self.backoff * 2).min(BACKOFF_MAX);
-        std::mem::replace(&mut self.backoff, next)
     }
 
     async fn follow(&mut self) -> Result<Infallible, Interruption> {
         // Subscribe before the first check, so that no revocation is missed in between.
         let mut logins = self.server.logins.watch_logins(self.account);
         let (mut subscription, user) = self.current().await?;
-        let state = match self.push.tables.get(PUSH, self.state_key()).await? {
+        let state = match STATES.get(&*self.push.tables, &self.state_key()).await? {
             Some(stored) => String::from_utf8_lossy(&stored).into_owned(),
             None => subscription.first_state.to_string(),
         };
@@ -149,18 +152,11 @@ impl SubscriptionTask {
                 SendOutcome::Failed(delay) => return Err(Interruption::Service(delay)),
             }
         }
-        self.backoff = BACKOFF_MIN;
-        let put = SharedTableOp::Put {
-            value: state,
-            expires: Some(Timestamp::now().saturating_add(LIFETIME_MAX)),
-        };
+        self.backoff.reset();
+        let expires = Some(Timestamp::now().saturating_add(LIFETIME_MAX));
+        let put = STATES.put(&self.state_key(), &state, expires);
         // Without the state, the worst case is that a later sender repeats this message.
-        if let Err(error) = self
-            .push
-            .tables
-            .update(vec![(PUSH, self.state_key(), put)])
-            .await
-        {
+        if let Err(error) = put.apply(&*self.push.tables).await {
             tracing::debug!(%error, "cannot store the state of a push subscription");
         }
         let now = Instant::now();
@@ -176,10 +172,7 @@ impl SubscriptionTask {
                 .retain(|known| known.id != self.id || !known.is_verified);
         };
         account_row::update(tables, self.account, remove).await?;
-        tables
-            .update(vec![(PUSH, self.state_key(), SharedTableOp::Delete)])
-            .await?;
-        Ok(())
+        STATES.delete(&self.state_key()).apply(tables).await
     }
 
     fn state_key(&self) -> Vec<u8> {

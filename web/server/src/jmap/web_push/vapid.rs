@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shard::{SharedTableOp, SharedTableReply},
+    shared_state::{Codec, Swap, Table},
     table_ids::PUSH,
 };
 use mailrook_types::Timestamp;
@@ -17,7 +17,10 @@ use ring::{
 };
 use serde_json::json;
 
-/// Key of the table entry, whose value is a PKCS #8 document.
+/// The signing key as a PKCS #8 document.
+const KEYS: Table<Vec<u8>> = Table::new(PUSH, Codec::BYTES);
+
+/// Key of the only row of [`KEYS`].
 const ENTRY: &[u8] = b"k";
 
 /// Lifetime of a token: half of the maximum (RFC 8292 §2), which tolerates clock skew.
@@ -29,7 +32,7 @@ pub(super) struct VapidKey(EcdsaKeyPair);
 impl VapidKey {
     /// Reads the key. The first node that needs it creates it.
     pub(super) async fn load(tables: &dyn SharedTables) -> Result<VapidKey, StoreError> {
-        let document = match tables.get(PUSH, ENTRY.to_vec()).await? {
+        let document = match KEYS.get(tables, ENTRY).await? {
             Some(document) => document,
             None => create(tables).await?,
         };
@@ -66,19 +69,11 @@ async fn create(tables: &dyn SharedTables) -> Result<Vec<u8>, StoreError> {
         EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
             .map(|document| document.as_ref().to_vec())
             .map_err(|_| StoreError::Internal("cannot generate a VAPID key".to_owned()))?;
-    let put = SharedTableOp::CompareAndPut {
-        expected: None,
-        value: document.clone(),
-        expires: None,
-    };
-    match tables
-        .update(vec![(PUSH, ENTRY.to_vec(), put)])
-        .await?
-        .pop()
-    {
-        Some(SharedTableReply::Done(_)) => Ok(document),
-        Some(SharedTableReply::Mismatch(Some(earlier))) => Ok(earlier),
-        _ => Err(StoreError::Internal(
+    let put = KEYS.compare_and_put(ENTRY, None, &document, None);
+    match put.apply(tables).await? {
+        Swap::Written => Ok(document),
+        Swap::Conflict(Some(earlier)) => Ok(earlier),
+        Swap::Conflict(None) => Err(StoreError::Internal(
             "cannot store the VAPID key".to_owned(),
         )),
     }
