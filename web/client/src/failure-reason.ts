@@ -1,6 +1,7 @@
 /** User-facing description of an error. The server's descriptions are English protocol text, and are not shown. */
 import { MethodError } from "./jmap/connection.ts";
 import { RequestRefused } from "./jmap/http.ts";
+import type { RefusalDetails } from "./jmap/types.ts";
 import { RuleRefused } from "./mail/filters.ts";
 import type { Texts } from "./texts/en.ts";
 import { t } from "./texts/index.ts";
@@ -9,6 +10,8 @@ import { t } from "./texts/index.ts";
 const BY_TYPE: Record<string, keyof Texts> = {
   overQuota: "storageFull",
   tooLarge: "limitReached",
+  requestTooLarge: "limitReached",
+  "urn:ietf:params:jmap:error:limit": "limitReached",
   tooManyKeywords: "limitReached",
   tooManyMailboxes: "limitReached",
   notFound: "contactGone",
@@ -25,8 +28,16 @@ const BY_TYPE: Record<string, keyof Texts> = {
   originalGone: "originalGone",
 };
 
+/** Texts by the `reason` of a refusal, which takes precedence over its type. */
+export const BY_REASON: Record<string, keyof Texts> = {
+  limitReached: "limitReached",
+  overQuota: "storageFull",
+  internalError: "unexpectedError",
+  mailboxNotFound: "folderMissing",
+};
+
 /**
- * Texts for refusals that share a type and differ only in their description. The first match counts. A unit test
+ * Texts for refusals of credentials and forwarding, which have no `reason`. The first match counts. A unit test
  * checks that the server's source still has these phrases.
  */
 export const BY_PHRASE: Record<string, keyof Texts> = {
@@ -40,13 +51,8 @@ export const BY_PHRASE: Record<string, keyof Texts> = {
   "forwarding to remote addresses": "localTargetsOnly",
   "does not allow forwarding": "forwardingDisabled",
   "account's own address": "ownAddress",
-  "over its quota": "storageFull",
-  "internal server error": "unexpectedError",
-  "a limit is reached": "limitReached",
-  "scripts would exceed": "limitReached",
   "too many": "limitReached",
   "at most": "limitReached",
-  "maximum number": "limitReached",
 };
 
 export function failureReason(error: unknown): string {
@@ -57,16 +63,23 @@ export function failureReason(error: unknown): string {
   // These are the client's own types, whose description holds file names.
   if (error.type === "attachmentsGone") return t("attachmentsGone", { names: error.message });
   if (error.type === "fileNotCopied") return t("fileNotCopied", { name: error.message });
+  if (error instanceof MethodError && error.details.reason) return reasonText(error.details, BY_TYPE[error.type]);
   return describedReason(error.message, BY_TYPE[error.type]);
 }
 
+/** The text for the reason of a refusal, or else the fallback. */
+export function reasonText(
+  { reason = "", name = "" }: RefusalDetails,
+  fallback: keyof Texts = "unexpectedError",
+): string {
+  return t(BY_REASON[reason] ?? fallback, { name });
+}
+
 /** The text for a description from the server, or else the fallback. */
-export function describedReason(description: string, fallback: keyof Texts = "unexpectedError"): string {
+function describedReason(description: string, fallback: keyof Texts = "unexpectedError"): string {
   const addresses = /the address (\S+) does not exist/.exec(description)?.[1];
   if (addresses) return t("recipientUnknown", { addresses });
   const address = /the domain of (\S+) is incomplete/.exec(description)?.[1];
   if (address) return t("invalidAddress", { address });
-  const name = /the mailbox "(.+?)" does not exist/.exec(description)?.[1];
-  if (name) return t("folderMissing", { name });
   return t(Object.entries(BY_PHRASE).find(([phrase]) => description.includes(phrase))?.[1] ?? fallback);
 }

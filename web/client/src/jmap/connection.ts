@@ -1,7 +1,7 @@
 /** JMAP API client: method calls made in the same tick are batched into one request. */
 import { fetchAnswer, isTransient, untilAnswered, whenUnanswered } from "./http.ts";
 import { postCalls } from "./post-calls.ts";
-import type { CoreCapability, Id, Session, Upload } from "./types.ts";
+import type { CoreCapability, Id, RefusalDetails, Session, SetError, Upload } from "./types.ts";
 
 export const MAIL = "urn:ietf:params:jmap:mail";
 
@@ -37,8 +37,14 @@ export class MethodError extends Error {
   constructor(
     readonly type: string,
     description?: string,
+    readonly details: RefusalDetails = {},
   ) {
     super(description ?? type);
+  }
+
+  /** Error for a refused change to one record. */
+  static of(refusal: SetError): MethodError {
+    return new MethodError(refusal.type, refusal.description ?? undefined, refusal);
   }
 }
 

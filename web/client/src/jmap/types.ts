@@ -185,6 +185,7 @@ export interface ApplyResponse {
   flagged: number;
   failed: number;
   firstFailure: string | null;
+  firstFailureReason?: RefusalDetails | null;
   remaining: number;
 }
 
@@ -208,7 +209,16 @@ export interface QueryResponse {
   limit?: number;
 }
 
-export interface SetError {
+/** Mailrook's additions to an error, for causes that its type does not identify. */
+export interface RefusalDetails {
+  reason?: string;
+  /** Mailbox that the reason concerns. */
+  name?: string;
+  /** Line of a script's first error. */
+  line?: number;
+}
+
+export interface SetError extends RefusalDetails {
   type: string;
   description?: string | null;
   properties?: string[];

@@ -38,9 +38,9 @@ export class EditConflict extends Error {}
 export class RuleRefused extends Error {
   constructor(
     readonly ruleName: string,
-    reason: string,
+    readonly refusal: MethodError,
   ) {
-    super(reason);
+    super(refusal.message);
   }
 }
 
@@ -237,6 +237,7 @@ export class Filters {
         flagged: total.flagged + page.flagged,
         failed: total.failed + page.failed,
         firstFailure: total.firstFailure ?? page.firstFailure,
+        firstFailureReason: (total.firstFailure ? total : page).firstFailureReason,
         remaining: page.remaining,
       };
       onProgress(total);
@@ -388,16 +389,15 @@ export class Filters {
   private async set(type: string, args: Arguments): Promise<void> {
     const response = await this.call<SetResponse<unknown>>(`${type}/set`, { ifInState: this.states[type], ...args });
     const [refusal] = Object.values({ ...response.notCreated, ...response.notUpdated });
-    if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
+    if (refusal) throw MethodError.of(refusal);
   }
 }
 
 /** Rethrows an error. If it names a line of the script, which the user never sees, it names the rule instead. */
 function throwByRule(error: unknown, ruleSet: RuleSet): never {
-  const [, line, reason = ""] =
-    (error instanceof MethodError && /\bline (\d+)(?:, column \d+)?: (.*)/.exec(error.message)) || [];
-  const rule = ruleAtLine(ruleSet, Number(line));
-  throw rule ? new RuleRefused(rule.name, reason) : error;
+  if (!(error instanceof MethodError && error.details.line)) throw error;
+  const rule = ruleAtLine(ruleSet, error.details.line);
+  throw rule ? new RuleRefused(rule.name, error) : error;
 }
 
 function unusedName(scripts: SieveScript[]): string {

@@ -14,7 +14,7 @@ export interface Principal {
 export const LEVELS = ["read", "write", "full"] as const;
 export type Level = (typeof LEVELS)[number];
 
-/** The lowest level that has each right. The levels are those of `mailrook mailbox share`. */
+/** The lowest level that has each right. The levels are those of `mailrook share add`. */
 const LEVEL_OF_RIGHT: Record<keyof MailboxRights, Level> = {
   mayReadItems: "read",
   maySetSeen: "read",
@@ -49,7 +49,7 @@ export async function setGrant(store: MailStore, { id }: Mailbox, principalId: I
   const [response] = await store.outbox.send((batch) => batch.call("Mailbox/set", { update }));
   await store.refreshGrants();
   const refusal = (response?.[1] as Partial<SetResponse<Mailbox>> | undefined)?.notUpdated?.[id];
-  if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
+  if (refusal) throw MethodError.of(refusal);
 }
 
 export async function readPrincipals(connection: Connection, all: Id[]): Promise<Principal[]> {

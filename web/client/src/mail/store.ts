@@ -376,7 +376,7 @@ export class MailStore {
       });
       // An email that is gone needs no change.
       const refusal = errors.find((error) => error.type !== "notFound");
-      if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
+      if (refusal) throw MethodError.of(refusal);
     } catch (error) {
       this.pending.delete(changes);
       this.showChanges(new Map([...inverse].filter(([id]) => changes.has(id))));

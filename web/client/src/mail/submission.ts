@@ -33,7 +33,7 @@ export function missingBlobs(responses: Invocation[], creationId: string): Id[] 
 /** The server has refused to create an object. */
 export class CreationRefused extends MethodError {
   constructor(readonly refusal: SetError & { invalidRecipients?: string[] }) {
-    super(refusal.type, refusal.description ?? undefined);
+    super(refusal.type, refusal.description ?? undefined, refusal);
   }
 }
 
@@ -114,6 +114,6 @@ export async function cancelSubmission(outbox: Outbox, id: Id, onSuccess: Argume
   const args = { update: { [id]: { undoStatus: "canceled" } }, ...onSuccess };
   const responses = await outbox.send((batch) => batch.call("EmailSubmission/set", args));
   const refusal = setResponse(responses, "EmailSubmission/set").notUpdated?.[id];
-  if (refusal && refusal.type !== "cannotUnsend") throw new MethodError(refusal.type, refusal.description ?? undefined);
+  if (refusal && refusal.type !== "cannotUnsend") throw MethodError.of(refusal);
   return !refusal;
 }

@@ -1,7 +1,7 @@
 /** Dialog that applies rules to the mail that is already in a folder. */
 import { useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { describedReason } from "../failure-reason.ts";
+import { reasonText } from "../failure-reason.ts";
 import type { ApplyProgress } from "../mail/filters.ts";
 import type { Rule } from "../mail/rule-script.ts";
 import { formatCount, t } from "../texts/index.ts";
@@ -11,7 +11,7 @@ import { FolderSelect } from "./folder-select.tsx";
 import { saveFailure } from "./setting-form.tsx";
 
 function Counts({
-  progress: { examined, remaining, filed, flagged, failed, firstFailure },
+  progress: { examined, remaining, filed, flagged, failed, firstFailureReason },
 }: {
   progress: ApplyProgress;
 }) {
@@ -21,7 +21,7 @@ function Counts({
       <p>{t("applyCounts", { filed: formatCount(filed), flagged: formatCount(flagged) })}</p>
       {failed > 0 && (
         <p class="warning">
-          {t("applyFailed", { count: formatCount(failed), reason: describedReason(firstFailure ?? "") })}
+          {t("applyFailed", { count: formatCount(failed), reason: reasonText(firstFailureReason ?? {}) })}
         </p>
       )}
     </>

@@ -34,7 +34,7 @@ export function IdentityForm({ identity }: { identity: Identity }) {
     const update = { [identity.id]: change };
     const response = await app.connection.call<SetResponse<Identity>>("Identity/set", { update });
     const refusal = response.notUpdated?.[identity.id];
-    if (refusal) throw new MethodError(refusal.type, refusal.description ?? undefined);
+    if (refusal) throw MethodError.of(refusal);
     app.identities.value = app.identities.value.map((own) => (own.id === identity.id ? { ...own, ...change } : own));
     isChanged.value = name.value !== savedName || signature.current !== savedSignature;
   }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { BY_PHRASE, failureReason } from "../../src/failure-reason.ts";
+import { BY_PHRASE, BY_REASON, failureReason, reasonText } from "../../src/failure-reason.ts";
 import { MethodError } from "../../src/jmap/connection.ts";
 import { RequestRefused } from "../../src/jmap/http.ts";
 import { RuleRefused } from "../../src/mail/filters.ts";
@@ -15,9 +15,6 @@ const SERVER_FILES = [
   "filter/sieve-store/src/error.rs",
   "filter/sieve-store/src/redirects.rs",
   "filter/sieve-store/src/settings.rs",
-  "store/shard/src/reply.rs",
-  "web/jmap/mail/src/error.rs",
-  "web/jmap/sieve/src/apply/filing.rs",
 ];
 
 test("an error is explained by its type, without protocol text", () => {
@@ -32,23 +29,38 @@ test("refusals of one type are told apart by their description", () => {
   assert.equal(refused("the current password is incorrect"), en.wrongPassword);
   assert.equal(refused("too many incorrect codes: try again in an hour"), en.tooManyCodes);
   assert.equal(refused("a new reason"), en.forbidden);
-  const sharing = new MethodError("overQuota", "too many accounts already share mailboxes with this user");
+  const sharing = MethodError.of({ type: "overQuota", reason: "limitReached" });
   assert.equal(failureReason(sharing), en.limitReached);
 });
 
 test("an error names the rule, address or file that it concerns", () => {
   assert.equal(
-    failureReason(new RuleRefused("Bills", "the address bne@example.org does not exist")),
+    failureReason(
+      new RuleRefused("Bills", new MethodError("invalidSieve", "the address bne@example.org does not exist")),
+    ),
     "Rule “Bills”: There is no mailbox for bne@example.org. Check the spelling.",
   );
-  assert.match(failureReason(new RuleRefused("A", 'the mailbox "Bills" does not exist')), /folder “Bills” does not/);
-  assert.match(failureReason(new RuleRefused("A", "the domain of bob@gmail is incomplete")), /bob@gmail is not an/);
+  assert.match(reasonText({ reason: "mailboxNotFound", name: "Bills" }), /folder “Bills” does not/);
+  assert.match(
+    failureReason(new RuleRefused("A", new MethodError("invalidSieve", "the domain of bob@gmail is incomplete"))),
+    /bob@gmail is not an/,
+  );
   assert.match(failureReason(new MethodError("fileNotCopied", "too many.txt")), /^too many\.txt could not be copied/);
 });
 
 test("the server still has the phrases that the client recognizes", () => {
   const root = join(process.env.MAILROOK_CLIENT_SOURCE ?? "src", "../../..");
   const source = SERVER_FILES.map((path) => readFileSync(join(root, path), "utf8")).join("");
-  const withNames = ["the address {target} does not exist", "of {target} is incomplete", "mailbox {:?} does not exist"];
+  const withNames = ["the address {target} does not exist", "of {target} is incomplete"];
   for (const phrase of [...Object.keys(BY_PHRASE), ...withNames]) assert.ok(source.includes(phrase), phrase);
+});
+
+test("every reason that the server can send has a text", () => {
+  const root = join(process.env.MAILROOK_CLIENT_SOURCE ?? "src", "../..");
+  const source = readFileSync(join(root, "jmap/core/src/refusal_reason.rs"), "utf8");
+  const variants = Array.from(
+    source.matchAll(/^ {4}([A-Z])(\w+)/gm),
+    ([, first, rest]) => `${first?.toLowerCase()}${rest}`,
+  );
+  assert.deepEqual(variants.sort(), Object.keys(BY_REASON).sort());
 });

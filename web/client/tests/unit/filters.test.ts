@@ -36,7 +36,7 @@ class Server {
   private refusal(text: string, stored = "") {
     const isNew = (line: string) => /^\s*redirect .*@remote/.test(line) && !stored.includes(line);
     const line = this.mayForwardToRemote ? 0 : text.split("\r\n").findIndex(isNew) + 1;
-    return line ? { type: "invalidSieve", description: `line ${line}, column 1: not allowed` } : null;
+    return line ? { type: "invalidSieve", description: `line ${line}, column 1: not allowed`, line } : null;
   }
 
   private execute(name: string, args: Arguments): object {
@@ -51,7 +51,12 @@ class Server {
       assert.doesNotMatch(String(args.blobId), /redirect/);
       const page = Number(args.cursor) + 1;
       const counts = { examined: 10, filed: 2, flagged: 3, failed: 1, remaining: 30 - page * 10 };
-      return { ...counts, cursor: page < 3 ? `${page}` : null, firstFailure: `failure ${page}` };
+      return {
+        ...counts,
+        cursor: page < 3 ? `${page}` : null,
+        firstFailure: `failure ${page}`,
+        firstFailureReason: { name: `${page}` },
+      };
     }
     this.state += 1;
     for (const [id, script] of Object.entries(args.create ?? {}))
@@ -230,7 +235,7 @@ test("rules that forward to a blocked address are marked, and can still be chang
   await tab.restoreRule(b, 1);
   assert.deepEqual([server.ruleNames(), tab.enabledRules.value], [["a", "b", "local"], [local]]);
   assert.equal(tab.needsAttention.value, false);
-  await assert.rejects(tab.enableRules(["b"], true), { ruleName: "b", message: "not allowed" });
+  await assert.rejects(tab.enableRules(["b"], true), { ruleName: "b", message: "line 8, column 1: not allowed" });
 });
 
 test("applying rules sums the pages, and stops on request", async () => {
@@ -242,7 +247,15 @@ test("applying rules sums the pages, and stops on request", async () => {
     seen.map(({ remaining }) => remaining),
     [20, 10, 0],
   );
-  assert.deepEqual(seen[2], { examined: 30, filed: 6, flagged: 9, failed: 3, firstFailure: "failure 1", remaining: 0 });
+  assert.deepEqual(seen[2], {
+    examined: 30,
+    filed: 6,
+    flagged: 9,
+    failed: 3,
+    firstFailure: "failure 1",
+    firstFailureReason: { name: "1" },
+    remaining: 0,
+  });
   stop.abort();
   await tab.apply([rule("a")], "M1", (total) => seen.push(total), stop.signal);
   assert.equal(seen.length, 4);

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::RefusalReason;
 use crate::method_error::shorten;
 
 /// Type of a record's error, with the RFC's name.
@@ -84,6 +85,15 @@ impl SetError {
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> SetError {
         self.details.insert(name.to_owned(), value);
+        self
+    }
+
+    /// Adds the property `reason`, and the fields of that reason.
+    #[must_use]
+    pub fn with_reason(mut self, reason: RefusalReason) -> SetError {
+        if let Ok(Value::Object(fields)) = serde_json::to_value(reason) {
+            self.details.extend(fields);
+        }
         self
     }
 }

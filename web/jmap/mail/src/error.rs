@@ -1,6 +1,8 @@
 //! Mapping of store errors to JMAP errors.
 
-use mailrook_jmap::{MethodError, MethodErrorType, SetError, SetErrorType};
+use std::fmt::Display;
+
+use mailrook_jmap::{MethodError, MethodErrorType, RefusalReason, SetError, SetErrorType};
 use mailrook_store_api::{StoreError, shard::CommandRefusal};
 
 /// Converts a store error into a method error.
@@ -25,6 +27,7 @@ pub fn store_set_error(error: StoreError) -> SetError {
         StoreError::Damaged(_) | StoreError::Internal(_) => {
             tracing::error!(%error, "JMAP method failed");
             SetError::new(SetErrorType::Forbidden, "internal server error")
+                .with_reason(RefusalReason::InternalError)
         }
     }
 }
@@ -38,7 +41,7 @@ pub(crate) fn refusal_error(refusal: &CommandRefusal) -> SetError {
         CommandRefusal::AccountMigrating => SetErrorType::ServerUnavailable,
         _ if refusal.is_keyword_limit() => SetErrorType::TooManyKeywords,
         // RFC 8620 §5.3: also for limits on the number of objects.
-        CommandRefusal::Limit(_) => SetErrorType::OverQuota,
+        CommandRefusal::Limit(_) => return limit_error(refusal),
         CommandRefusal::NoSuchMailbox => {
             return SetError::invalid_properties(["mailboxIds"], refusal);
         }
@@ -48,6 +51,11 @@ pub(crate) fn refusal_error(refusal: &CommandRefusal) -> SetError {
         _ => SetErrorType::Forbidden,
     };
     SetError::new(kind, refusal)
+}
+
+/// Error for a limit on the number or size of objects, as opposed to the account's quota.
+pub fn limit_error(description: impl Display) -> SetError {
+    SetError::new(SetErrorType::OverQuota, description).with_reason(RefusalReason::LimitReached)
 }
 
 /// The account was removed since the request began.

@@ -45,7 +45,7 @@ pub use crate::{
     blob::{Blob, UploadSource},
     blob_id::{BlobId, BlobSource},
     blob_methods::{BLOB_CAPABILITY, BlobMethods},
-    error::{store_error, store_set_error},
+    error::{limit_error, store_error, store_set_error},
     query::parse_words,
     sharing::{MAIL_SHARE_CAPABILITY, SharedMailAccounts},
     stored_body::read_range,

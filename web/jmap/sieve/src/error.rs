@@ -1,7 +1,7 @@
 //! Mapping of Sieve errors to JMAP errors.
 
 use mailrook_jmap::{MethodError, MethodErrorType, SetError, SetErrorType};
-use mailrook_jmap_mail::{store_error, store_set_error};
+use mailrook_jmap_mail::{limit_error, store_error, store_set_error};
 use mailrook_sieve_store::SieveError;
 use mailrook_store_api::StoreError;
 use serde_json::json;
@@ -68,9 +68,12 @@ impl From<SieveError> for Failure {
                 new(SetErrorType::AlreadyExists).with("existingId", json!(script_id(*id)))
             }
             SieveError::TooLarge(_) => new(SetErrorType::TooLarge),
-            SieveError::TooManyScripts | SieveError::NoSpace => new(SetErrorType::OverQuota),
+            SieveError::TooManyScripts | SieveError::NoSpace => limit_error(&error),
             SieveError::InvalidName(_) => SetError::invalid_properties(["name"], &error),
-            SieveError::InvalidScript(_) => new(SetErrorType::InvalidSieve),
+            SieveError::InvalidScript(errors) => {
+                let line = errors.0.first().map(|first| first.line);
+                new(SetErrorType::InvalidSieve).with("line", json!(line))
+            }
             SieveError::InvalidSetting { property, .. } => {
                 SetError::invalid_properties([*property], &error)
             }

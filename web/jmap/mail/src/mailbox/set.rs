@@ -13,9 +13,9 @@ use mailrook_jmap::{
     SetErrorType, SetResponse, sort_creations,
 };
 use mailrook_store_api::{
-    OperationTracker,
+    MailstoreCalls, OperationTracker,
     guest_access::owner_prefix,
-    shard::{AccountOperation, AccountOperationReply, LEVEL_SPECIAL_USE},
+    shard::{AccountOperationCall, LEVEL_SPECIAL_USE, account_operation},
 };
 use mailrook_types::{AccountId, MailboxId, MailboxName, Rights, SpecialUse};
 use serde_json::{Map, Value, json};
@@ -128,24 +128,19 @@ struct MailboxSetter<'a> {
 type Outcome<T> = Result<Result<T, SetError>, MethodError>;
 
 impl MailboxSetter<'_> {
-    async fn execute(&mut self, operation: AccountOperation) -> Outcome<AccountOperationReply> {
-        self.execute_in(self.account.id, operation).await
+    async fn execute<T>(&mut self, call: AccountOperationCall<T>) -> Outcome<T> {
+        self.execute_in(self.account.id, call).await
     }
 
-    async fn execute_in(
+    async fn execute_in<T>(
         &mut self,
         account: AccountId,
-        operation: AccountOperation,
-    ) -> Outcome<AccountOperationReply> {
-        let is_annotation = matches!(operation, AccountOperation::Annotate { .. });
+        call: AccountOperationCall<T>,
+    ) -> Outcome<T> {
         let store = &*self.methods.store;
-        let reply = store
-            .execute_operation(&mut self.sequence, account, operation)
-            .await;
-        match reply {
+        match store.write_account(&mut self.sequence, account, call).await {
             Ok(Ok(reply)) => {
-                let is_unchanged = is_annotation && reply == AccountOperationReply::Done;
-                self.steps += u64::from(!is_unchanged);
+                self.steps += 1;
                 Ok(Ok(reply))
             }
             Ok(Err(refusal)) => Ok(Err(refusal_error(&refusal))),
@@ -204,11 +199,11 @@ impl MailboxSetter<'_> {
     }
 
     async fn set_sort_order(&mut self, mailbox: MailboxId, order: Option<u32>) -> Outcome<()> {
-        let annotate = AccountOperation::Annotate {
-            mailbox,
-            annotations: vec![sort_order_update(order)],
-        };
-        Ok(self.execute(annotate).await?.map(|_| ()))
+        let annotate = account_operation::annotate(mailbox, vec![sort_order_update(order)]);
+        let modseq = self.execute(annotate).await?;
+        // An unchanged annotation takes no MODSEQ.
+        self.steps -= u64::from(matches!(modseq, Ok(None)));
+        Ok(modseq.map(drop))
     }
 
     /// Changes a subscription. A guest's subscription is kept in the guest's own account, as in
@@ -225,8 +220,8 @@ impl MailboxSetter<'_> {
             Ok(name) => name,
             Err(error) => return Ok(Err(SetError::invalid_properties(["isSubscribed"], error))),
         };
-        let subscribe = AccountOperation::Subscribe { name, subscribed };
-        Ok(self.execute_in(account, subscribe).await?.map(|_| ()))
+        let subscribe = account_operation::subscribe(name, subscribed);
+        self.execute_in(account, subscribe).await
     }
 
     async fn update(
@@ -357,10 +352,7 @@ impl MailboxSetter<'_> {
         mailbox: MailboxId,
         special_use: Option<SpecialUse>,
     ) -> Outcome<()> {
-        let operation = AccountOperation::SetSpecialUse {
-            mailbox,
-            special_use,
-        };
+        let operation = account_operation::set_special_use(mailbox, special_use);
         if let Err(error) = self.execute(operation).await? {
             return Ok(Err(error));
         }
@@ -378,10 +370,7 @@ impl MailboxSetter<'_> {
     /// Renames a mailbox. Subscriptions are by name, so those of the mailbox and its children are
     /// renamed too.
     async fn rename(&mut self, from: &MailboxName, to: &MailboxName) -> Outcome<()> {
-        let rename = AccountOperation::RenameMailbox {
-            from: from.clone(),
-            to: to.clone(),
-        };
+        let rename = account_operation::rename_mailbox(from.clone(), to.clone());
         if let Err(error) = self.execute(rename).await? {
             return Ok(Err(error));
         }
@@ -433,11 +422,7 @@ impl MailboxSetter<'_> {
             return Ok(Err(SetErrorType::MailboxHasChild.into()));
         }
         let name = node.info.name.clone();
-        let destroy = AccountOperation::DestroyMailbox {
-            name: name.clone(),
-            mailbox: node.id(),
-            removes_messages: removes_emails,
-        };
+        let destroy = account_operation::destroy_mailbox(name.clone(), node.id(), removes_emails);
         if let Err(error) = self.execute(destroy).await? {
             return Ok(Err(error));
         }

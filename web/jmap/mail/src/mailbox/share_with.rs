@@ -9,6 +9,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use mailrook_jmap::{Id, PatchObject, SetError, SetErrorType};
 use mailrook_jmap_principals::{
     ANYONE_PRINCIPAL_ID, account_number, account_principal_id, find_account, group_principal_id,
+    is_group_id,
 };
 use mailrook_store_api::{
     AccountDirectory, ShareAudience, SharingOwners, StoreError,
@@ -21,7 +22,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     account::MailAccount,
-    error::store_set_error,
+    error::{limit_error, store_set_error},
     sharing::{RIGHTS, Sharing, rights_object},
 };
 
@@ -108,7 +109,7 @@ impl MailAccount<'_> {
             let recorded = SharingOwners::record_owner(&*sharing.tables, &audience, self.id).await;
             if !recorded.map_err(store_set_error)? {
                 let text = "too many accounts already share mailboxes with this user";
-                return Err(SetError::new(SetErrorType::OverQuota, text));
+                return Err(limit_error(text));
             }
         }
         Ok(changes)
@@ -189,8 +190,20 @@ impl ShareList {
         Some(path.replacen(id, current, 1))
     }
 
+    /// True if the path of a patch names a group that has no entry. A group's id changes with its
+    /// address and cannot be mapped to the new one, so a removal by the former id must not succeed.
+    fn names_unlisted_group(&self, path: &str) -> bool {
+        let id = path.split('/').nth(1);
+        id.is_some_and(|id| is_group_id(id) && !self.0.contains_key(id))
+    }
+
     /// Applies patches to the `shareWith` property, and returns the resulting entries.
     fn patched(&self, patch: Map<String, Value>) -> Result<Map<String, Value>, SetError> {
+        if (patch.iter()).any(|(path, value)| value.is_null() && self.names_unlisted_group(path)) {
+            return Err(invalid(
+                "the mailbox is not shared with this group; it may have been renamed",
+            ));
+        }
         let mut object = Map::from_iter([(SHARE_WITH.to_owned(), self.to_object())]);
         let current =
             |(path, value): (String, Value)| (self.current_path(&path).unwrap_or(path), value);
@@ -204,7 +217,7 @@ impl ShareList {
         wanted.retain(|_, rights| !rights.is_null());
         if wanted.len() > ACCESS_ENTRIES_MAX.max(self.0.len()) {
             let text = format!("a mailbox can be shared with at most {ACCESS_ENTRIES_MAX} users");
-            return Err(SetError::new(SetErrorType::OverQuota, text));
+            return Err(limit_error(text));
         }
         Ok(wanted)
     }

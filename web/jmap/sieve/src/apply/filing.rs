@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use mailrook_jmap::RefusalReason;
 use mailrook_sieve::Store;
 use mailrook_store_api::{
-    Mailstore, OperationTracker, StoreError,
+    Mailstore, MailstoreCalls, OperationTracker, StoreError,
     shard::{
-        AccountOperation, AccountOperationReply, CommandRefusal, EmailLocation, EmailRecord,
-        EmailUpdate, MailboxesUpdate, NewMailbox,
+        CommandRefusal, EmailLocation, EmailRecord, EmailUpdate, MailboxesUpdate, NewMailbox,
+        account_operation,
     },
-    unexpected_reply,
 };
 use mailrook_types::{
     AccountId, FlagUpdate, Flags, Keyword, MailboxId, MailboxName, SpecialUse, SystemFlags, Uid,
 };
 
 use super::{
-    Counts,
+    Counts, FilingFailure,
     evaluate::{Decision, Verdict},
 };
 
@@ -77,7 +77,7 @@ struct Change {
 }
 
 /// Result for one email. The inner error is the reason why the email stays as it is.
-type Outcome<T> = Result<Result<T, String>, StoreError>;
+type Outcome<T> = Result<Result<T, FilingFailure>, StoreError>;
 
 impl<'a> Filer<'a> {
     pub(super) async fn new(
@@ -111,7 +111,7 @@ impl<'a> Filer<'a> {
         for Verdict { uid, decision } in verdicts {
             let planned = match decision {
                 None => Ok(None),
-                Some(Err(reason)) => Err(reason),
+                Some(Err(text)) => Err(text.into()),
                 Some(Ok(decision)) => self.plan(decision).await?,
             };
             match planned {
@@ -135,7 +135,7 @@ impl<'a> Filer<'a> {
                 }
                 // The email was destroyed meanwhile.
                 Err(CommandRefusal::NoSuchMessage) => {}
-                Err(refusal) => counts.add_failure(refusal.to_string()),
+                Err(refusal) => counts.add_failure(refusal.into()),
             }
         }
         Ok((counts, last))
@@ -153,7 +153,7 @@ impl<'a> Filer<'a> {
         if is_discard {
             match self.mailboxes.by_use(SpecialUse::Trash) {
                 Some(trash) => targets.insert(trash),
-                None => return Ok(Err("the account has no Trash mailbox".to_owned())),
+                None => return Ok(Err("the account has no Trash mailbox".to_owned().into())),
             };
         } else if targets.is_empty() {
             // The script only redirects or rejects.
@@ -174,25 +174,33 @@ impl<'a> Filer<'a> {
         if let Some(found) = by_use.or_else(|| self.mailboxes.by_name(&store.mailbox)) {
             return Ok(Ok(found));
         }
-        let missing = format!("the mailbox {:?} does not exist", store.mailbox);
+        let missing = |cause: &str| FilingFailure {
+            text: format!("the mailbox {:?} does not exist{cause}", store.mailbox),
+            reason: Some(RefusalReason::MailboxNotFound {
+                name: store.mailbox.clone(),
+            }),
+        };
         let name = match MailboxName::parse(&store.mailbox) {
             Ok(name) if store.create => name,
-            Ok(_) => return Ok(Err(missing)),
-            Err(error) => return Ok(Err(format!("{missing}: {error}"))),
+            Ok(_) => return Ok(Err(missing(""))),
+            Err(error) => return Ok(Err(missing(&format!(": {error}")))),
         };
         self.creations += 1;
-        let create = AccountOperation::CreateMailbox(NewMailbox {
+        let create = account_operation::create_mailbox(NewMailbox {
             name,
             special_use,
             subscribed: true,
         });
-        let created = (self.store).execute_operation(&mut self.sequence, self.account, create);
+        let created = (self.store).write_account(&mut self.sequence, self.account, create);
         match created.await? {
             Ok(_) | Err(CommandRefusal::MailboxExists) => {}
-            Err(refusal) => return Ok(Err(format!("{missing} and cannot be created: {refusal}"))),
+            Err(refusal) => return Ok(Err(missing(&format!(" and cannot be created: {refusal}")))),
         }
         self.mailboxes = Mailboxes::read(self.store, self.account).await?;
-        Ok(self.mailboxes.by_name(&store.mailbox).ok_or(missing))
+        Ok(self
+            .mailboxes
+            .by_name(&store.mailbox)
+            .ok_or_else(|| missing("")))
     }
 
     /// Makes the changes in one operation, and returns the outcome of each.
@@ -204,11 +212,10 @@ impl<'a> Filer<'a> {
             return Ok(Vec::new());
         }
         let updates = changes.iter().map(|change| change.update.clone());
-        let update = AccountOperation::UpdateEmails(updates.collect());
-        let updated = (self.store).execute_operation(&mut self.sequence, self.account, update);
+        let update = account_operation::update_emails(updates.collect());
+        let updated = (self.store).write_account(&mut self.sequence, self.account, update);
         match updated.await? {
-            Ok(AccountOperationReply::EmailsUpdated(updated)) => Ok(updated.outcomes),
-            Ok(other) => Err(unexpected_reply(&other)),
+            Ok(updated) => Ok(updated.outcomes),
             Err(refusal) => Ok(vec![Err(refusal); changes.len()]),
         }
     }

@@ -11,10 +11,12 @@ mod page;
 
 use std::sync::Arc;
 
-use mailrook_jmap::{Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType};
+use mailrook_jmap::{
+    Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType, RefusalReason,
+};
 use mailrook_jmap_mail::store_error;
 use mailrook_sieve_store::{LEVEL_SIEVE, SieveError};
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{StoreError, shard::CommandRefusal};
 use mailrook_types::{MailboxId, Uid, UidSet};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -43,12 +45,40 @@ struct Counts {
     trashed: usize,
     failed: usize,
     first_failure: Option<String>,
+    first_failure_reason: Option<RefusalReason>,
+}
+
+/// Explanation of why an email stays as it is.
+struct FilingFailure {
+    text: String,
+    reason: Option<RefusalReason>,
+}
+
+impl From<String> for FilingFailure {
+    fn from(text: String) -> FilingFailure {
+        FilingFailure { text, reason: None }
+    }
+}
+
+impl From<CommandRefusal> for FilingFailure {
+    fn from(refusal: CommandRefusal) -> FilingFailure {
+        let text = refusal.to_string();
+        let reason = match refusal {
+            CommandRefusal::OverQuota => Some(RefusalReason::OverQuota),
+            CommandRefusal::Limit(_) => Some(RefusalReason::LimitReached),
+            _ => None,
+        };
+        FilingFailure { text, reason }
+    }
 }
 
 impl Counts {
-    fn add_failure(&mut self, reason: String) {
+    fn add_failure(&mut self, failure: FilingFailure) {
         self.failed += 1;
-        self.first_failure.get_or_insert(reason);
+        if self.first_failure.is_none() {
+            self.first_failure = Some(failure.text);
+            self.first_failure_reason = failure.reason;
+        }
     }
 }
 

@@ -203,6 +203,8 @@ async fn failure_leaves_its_email_and_does_not_stop_the_others() {
         response["firstFailure"],
         "the mailbox \"Nowhere\" does not exist"
     );
+    let reason = json!({"reason": "mailboxNotFound", "name": "Nowhere"});
+    assert_eq!(response["firstFailureReason"], reason);
     assert_eq!(rig.contents("INBOX").await, ["error", "missing"]);
     assert_eq!(rig.contents("Archive").await, ["good"]);
 }

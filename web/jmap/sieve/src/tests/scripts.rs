@@ -174,6 +174,7 @@ async fn bad_scripts_are_refused_with_the_errors_of_the_rfc() {
         let error = &response["notCreated"]["new"];
         assert_eq!(error["type"], expected, "{script}: {response}");
         assert_eq!(error["existingId"] == id, expected == "alreadyExists");
+        assert_eq!(error["reason"] == "limitReached", expected == "overQuota");
         assert_eq!(response["oldState"], response["newState"]);
     }
     for (patch, expected) in [
@@ -199,6 +200,7 @@ async fn validate_names_the_line() {
     let broken = json!({"blobId": rig.upload(BROKEN).await});
     let error = rig.call("SieveScript/validate", broken).await["error"].take();
     assert_eq!(error["type"], "invalidSieve");
+    assert_eq!(error["line"], 2);
     assert!(
         error["description"].as_str().unwrap().starts_with("line 2"),
         "{error}"

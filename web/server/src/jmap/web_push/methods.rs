@@ -8,7 +8,8 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_auth::StoredLogin;
 use mailrook_jmap::{
     Arguments, CallContext, GetArguments, Id, IdReference, Invocation, MethodError,
-    MethodErrorType, Methods, SetArguments, SetError, SetErrorType, SetResponse, UtcDate,
+    MethodErrorType, Methods, RefusalReason, SetArguments, SetError, SetErrorType, SetResponse,
+    UtcDate,
 };
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, ModSeq, Timestamp};
@@ -281,7 +282,8 @@ impl SetCall<'_> {
         if earlier.is_none() && row.list.len() >= SUBSCRIPTIONS_MAX {
             let text =
                 format!("an account can have at most {SUBSCRIPTIONS_MAX} push subscriptions");
-            return Err(SetError::new(SetErrorType::OverQuota, text));
+            let error = SetError::new(SetErrorType::OverQuota, text);
+            return Err(error.with_reason(RefusalReason::LimitReached));
         }
         if row.verifications.len() >= VERIFICATIONS_MAX {
             let text =

@@ -1,8 +1,8 @@
 //! Creation of mailboxes in `Mailbox/set`.
 
 use mailrook_jmap::{CallContext, Id, MethodError, SetError, SetErrorType};
-use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, MailboxRef, NewMailbox};
-use mailrook_types::MailboxName;
+use mailrook_store_api::shard::{MailboxRef, NewMailbox, account_operation};
+use mailrook_types::{MailboxId, MailboxName};
 use serde_json::{Map, Value, json};
 
 use super::{MailboxSetter, Outcome, special_use};
@@ -34,7 +34,7 @@ impl MailboxSetter<'_> {
             // The sort order is the owner's. The guest is told the default.
             properties.remove("sortOrder");
         }
-        let sent = properties.clone();
+        let mut sent = properties.clone();
         let (input, mut new) = match self.new_mailbox(properties, context) {
             Ok(new) => new,
             Err(error) => return Ok(Err(error)),
@@ -45,23 +45,25 @@ impl MailboxSetter<'_> {
             Err(error) => return Ok(Err(error)),
         };
         let guest_subscribes = self.account.guest.is_some() && std::mem::take(&mut new.subscribed);
-        let create = AccountOperation::CreateMailbox(new.clone());
+        let create = account_operation::create_mailbox(new.clone());
         let id = match self.execute(create).await? {
-            Ok(AccountOperationReply::Created(id)) => id,
-            Ok(other) => return Err(store_error(mailrook_store_api::unexpected_reply(&other))),
+            Ok(id) => id,
             Err(error) => return self.explain_refusal(new.name, error).await.map(Err),
         };
         self.created.insert(id, (new.name.clone(), rights));
         if guest_subscribes {
-            new.subscribed = self.subscribe(new.name, true).await?.is_ok();
+            new.subscribed = self.subscribe(new.name.clone(), true).await?.is_ok();
         }
-        if let Err(error) = self.share(id, shares).await? {
-            return Ok(Err(error));
+        let mut outcome = self.share(id, shares).await?;
+        if let (Ok(()), Some(order)) = (&outcome, input.sort_order) {
+            outcome = self.set_sort_order(id, order).await?;
         }
-        if let Some(order) = input.sort_order
-            && let Err(error) = self.set_sort_order(id, order).await?
-        {
-            return Ok(Err(error));
+        if let Err(error) = outcome {
+            if self.undo_create(id, &new).await?.is_ok() {
+                return Ok(Err(error));
+            }
+            // The mailbox stays, so report it with the sort order and the shares that it has.
+            sent.remove("sortOrder");
         }
         told.insert("id".to_owned(), json!(mailbox_id(id)));
         let rights = my_rights(rights, (true, true), context.uses(MAIL_SHARE_CAPABILITY));
@@ -82,6 +84,20 @@ impl MailboxSetter<'_> {
             }
         }
         Ok(Ok((mailbox_id(id), told)))
+    }
+
+    /// Destroys a mailbox that this call has created. Refused if mail has arrived in it.
+    async fn undo_create(&mut self, id: MailboxId, new: &NewMailbox) -> Outcome<()> {
+        let destroy = account_operation::destroy_mailbox(new.name.clone(), id, false);
+        if let Err(error) = self.execute(destroy).await? {
+            return Ok(Err(error));
+        }
+        self.created.remove(&id);
+        if new.subscribed {
+            // The mailbox is already deleted, so ignore a refused unsubscription.
+            let _ = self.subscribe(new.name.clone(), false).await?;
+        }
+        Ok(Ok(()))
     }
 
     fn new_mailbox(

@@ -1,7 +1,7 @@
 //! The parts of `Mailbox/set` that concern sharing: a guest's rights, and changes of `shareWith`.
 
 use mailrook_jmap::{CallContext, MethodError, SetError, SetErrorType};
-use mailrook_store_api::shard::{AccountOperation, AclGrantee, MailboxRef};
+use mailrook_store_api::shard::{AclGrantee, MailboxRef, account_operation};
 use mailrook_types::{MailboxId, MailboxName, Rights};
 use serde_json::{Map, Value};
 
@@ -83,7 +83,7 @@ impl MailboxSetter<'_> {
             };
             for (name, subscribed) in [(new, true), (old, false)] {
                 // The mailbox is already renamed, so ignore a refusal.
-                let subscribe = AccountOperation::Subscribe { name, subscribed };
+                let subscribe = account_operation::subscribe(name, subscribed);
                 let _ = self.execute(subscribe).await?;
             }
         }
@@ -134,12 +134,12 @@ impl MailboxSetter<'_> {
         changes: Vec<AclChange>,
     ) -> Outcome<()> {
         for change in changes {
-            let operation = AccountOperation::SetAcl {
-                mailbox: MailboxRef::Id(mailbox),
-                grantee: change.grantee,
-                update: change.update,
-                rights: change.rights,
-            };
+            let operation = account_operation::set_acl(
+                MailboxRef::Id(mailbox),
+                change.grantee,
+                change.update,
+                change.rights,
+            );
             if let Err(error) = self.execute(operation).await? {
                 return Ok(Err(error));
             }

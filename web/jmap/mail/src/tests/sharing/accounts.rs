@@ -6,7 +6,7 @@ use futures::FutureExt;
 use mailrook_jmap::SharedAccountSource;
 use mailrook_store_api::{
     SharedTables, StoreError, StoreFuture,
-    meta::{MetaAnswer, MetaQuery},
+    meta::{MetaAnswer, MetaQuery, MetaReply},
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
 use parking_lot::Mutex;

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use mailrook_jmap_principals::account_principal_id;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, ShareAudience, SharingOwners,
+    AccountDirectory, DirectoryCalls, Mailstore, MailstoreCalls, ShareAudience, SharingOwners,
     delegation::{Share, grant_key},
-    meta::{MetaCommand, MetaReply, NewAccount, PolicyKind, PolicySubject},
+    meta::{MetaCommand, NewAccount, PolicyKind, PolicySubject, meta_command},
     policies,
-    shard::{AccountOperation, AccountOperationReply, AclGrantee, MailboxRef, NewMailbox},
+    shard::{AccountOperation, AclGrantee, MailboxRef, NewMailbox, account_operation},
 };
 use mailrook_store_memory::MemoryCluster;
 use mailrook_types::{
@@ -58,15 +58,13 @@ impl Rig {
             store.command(add).await.unwrap();
         }
         for (id, address) in [ALICE, BOB, CAROL].into_iter().zip(ADDRESSES) {
-            let add = MetaCommand::AddAccount(NewAccount {
+            let add = meta_command::add_account(NewAccount {
                 address: Address::parse(address).unwrap(),
                 credential: None,
                 quota_storage_bytes: None,
                 quota_messages: None,
             });
-            let MetaReply::Account(record) = store.command(add).await.unwrap() else {
-                panic!("cannot add {address}");
-            };
+            let record = store.write(add).await.unwrap().unwrap();
             assert_eq!(record.id, id);
             store.create_account(&record).unwrap();
         }
@@ -117,15 +115,15 @@ impl Rig {
         if let Some(status) = known.await.unwrap() {
             return status.id;
         }
-        let create = AccountOperation::CreateMailbox(NewMailbox {
+        let create = account_operation::create_mailbox(NewMailbox {
             name: name(path),
             special_use: None,
             subscribed: false,
         });
-        match self.operate(create).await {
-            AccountOperationReply::Created(id) => id,
-            other => panic!("{other:?}"),
-        }
+        let store = self.mailstore();
+        let mut sequence = store.open_operation_sequence().await.unwrap();
+        let created = store.write_account(&mut sequence, ALICE, create).await;
+        created.unwrap().unwrap()
     }
 
     /// Sets rights to one of Alice's mailboxes as IMAP does; returns the mailbox's id.

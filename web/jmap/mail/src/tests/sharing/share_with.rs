@@ -2,7 +2,11 @@
 
 use mailrook_jmap::SharedAccountSource;
 use mailrook_jmap_principals::group_principal_id;
-use mailrook_store_api::delegation::acl_group_key;
+use mailrook_store_api::{
+    delegation::acl_group_key,
+    meta::{DirectoryEdit, Transaction},
+    shard::limits::ACCESS_ENTRIES_MAX,
+};
 
 use super::*;
 
@@ -166,4 +170,61 @@ async fn a_groups_rights_follow_its_members_and_can_only_be_reduced() {
     assert_eq!(rights(CAROL).await, "ReadItems");
     assert_eq!(share(&rig, ALICE, &group, Value::Null).await, "ok");
     assert!(rig.shared_accounts().read(CAROL).await.is_empty());
+}
+
+#[tokio::test]
+async fn revoking_by_a_renamed_groups_former_id_is_refused() {
+    let rig = Rig::with_users().await;
+    let [from, to, bob] =
+        ["sales@a.test", "trade@a.test", ADDRESSES[1]].map(|text| Address::parse(text).unwrap());
+    let add = MetaCommand::AddAlias {
+        address: from.clone(),
+        targets: vec![bob],
+    };
+    rig.store.command(add).await.unwrap();
+    let key = acl_group_key(ALICE, &PolicySubject::Alias(from.clone()));
+    let put = vec![policies::put(key, &Share::AclGroup(7))];
+    policies::change(&rig.store, put).await.unwrap().unwrap();
+    let inbox = rig.grant("INBOX", AclGrantee::Group(7), "lrs").await;
+    let [former, current] = [&from, &to].map(|group| String::from(group_principal_id(group)));
+    let rename = Transaction(vec![DirectoryEdit::RenameAlias { from, to }]);
+    let outcomes = rig
+        .store
+        .write(meta_command::transact(0, vec![rename]))
+        .await;
+    outcomes.unwrap().unwrap().remove(0).unwrap();
+
+    assert_eq!(
+        share(&rig, ALICE, &former, Value::Null).await,
+        "invalidProperties"
+    );
+    assert_eq!(share(&rig, ALICE, &current, Value::Null).await, "ok");
+    assert_eq!(rig.seen_by(ALICE, &inbox).await["shareWith"], Value::Null);
+}
+
+#[tokio::test]
+async fn refused_share_leaves_no_new_mailbox() {
+    let rig = Rig::with_users().await;
+    // A child inherits its parent's ACL, which is full.
+    let mut parent = String::new();
+    for user in (100..).take(ACCESS_ENTRIES_MAX) {
+        parent = rig
+            .grant("Full", AclGrantee::Account(AccountId(user)), "l")
+            .await;
+    }
+    let shares = json!({principal(BOB): {"mayReadItems": true}});
+    let new = json!({"name": "Child", "parentId": parent, "shareWith": shares});
+    let response = rig
+        .ask(ALICE, "Mailbox/set", json!({"create": {"new": new}}))
+        .await;
+    let error = &response["notCreated"]["new"];
+    assert_eq!(error["type"], "overQuota", "{response}");
+    assert_eq!(error["reason"], "limitReached");
+
+    let list = rig.mailstore().mailboxes_by_prefix(ALICE, "Full/").await;
+    assert!(list.unwrap().unwrap().subscriptions.is_empty());
+    let child = rig
+        .mailstore()
+        .status(ALICE, MailboxRef::Name(name("Full/Child")));
+    assert!(child.await.unwrap().is_none());
 }

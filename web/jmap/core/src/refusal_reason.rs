@@ -1,0 +1,21 @@
+//! Machine-readable causes of refusals, an extension of `SetError`.
+
+use serde::Serialize;
+
+/// Cause of a refusal that its error type does not identify. Clients choose their own text by it, so
+/// the serialized names never change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "reason", rename_all = "camelCase")]
+pub enum RefusalReason {
+    /// A limit other than the account's quota is reached.
+    LimitReached,
+    /// The account is over its quota.
+    OverQuota,
+    /// The server is at fault.
+    InternalError,
+    /// A script files into a mailbox that does not exist.
+    MailboxNotFound {
+        /// Name of the mailbox in the script.
+        name: String,
+    },
+}
