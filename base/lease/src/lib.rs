@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Maximum attempts to release a lease. A conflict comes from a renewal that was still in flight.
 const RELEASE_ATTEMPTS_MAX: usize = 4;
@@ -36,7 +36,7 @@ pub struct Lease<S, F> {
 pub struct LeaseTerms {
     /// Time without a renewal after which another node may take the lease.
     pub duration: Duration,
-    /// Pause between renewals.
+    /// Time from the start of one renewal to the start of the next.
     pub renew_interval: Duration,
     /// Time without a renewal after which the holder stops; less than `duration`. `None` is for
     /// fenced work, which continues through an outage until another holder is seen.
@@ -157,10 +157,13 @@ impl<S: LeaseStore, F: LeaseFormat> Lease<S, F> {
     /// Renews an acquired lease until it is lost or the deadline passes. The caller runs its work
     /// concurrently, and cancels it when this returns.
     pub async fn hold(&mut self) {
+        let mut renew_at = Instant::now() + self.terms.renew_interval;
         while self.holder() == LeaseHolder::ThisNode {
             let deadline = self.deadline();
             let renewal = async {
-                sleep(self.terms.renew_interval).await;
+                sleep_until(renew_at).await;
+                // A renewal that fails slowly must leave time for another attempt.
+                renew_at = Instant::now() + self.terms.renew_interval;
                 // The next round retries after an error, and after the conflict that follows a lost
                 // reply.
                 let _ = self.renew().await;

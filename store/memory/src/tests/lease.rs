@@ -147,3 +147,18 @@ async fn lost_reply_does_not_end_the_lease() {
     store.set_loses_replies(false);
     assert!(timeout(DURATION * 3, lease.hold()).await.is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn slowly_failing_renewal_is_retried_before_the_deadline() {
+    let store = Arc::new(MemoryCluster::new());
+    let mut lease = Lease::new(SlowRow(row(&store), SECOND * 11), Node(1), OBSERVED);
+    assert!(lease.try_acquire().await.unwrap());
+    // The first renewal fails at 32 s. The second must begin at once to end before 45 s.
+    store.set_reachable(false);
+    let outage = async {
+        sleep(SECOND * 15).await;
+        store.set_reachable(true);
+    };
+    let (held, ()) = tokio::join!(timeout(DURATION * 3, lease.hold()), outage);
+    assert!(held.is_err());
+}
