@@ -2,9 +2,9 @@
 
 use futures::FutureExt;
 use mailrook_meta::{
-    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_DOMAIN_ALIASES,
-    LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, LEVEL_TRANSACTIONS, MetaAnswer, MetaCommand,
-    MetaQuery, MetaReply, RecipientResolution, meta_command,
+    IdempotentMetaCommand, LEVEL_APP_PASSWORDS, LEVEL_BACKENDS, LEVEL_CONDITIONAL_SETTINGS,
+    LEVEL_DOMAIN_ALIASES, LEVEL_FOREIGN_PASSWORDS, LEVEL_POLICIES, LEVEL_TRANSACTIONS, MetaAnswer,
+    MetaCommand, MetaQuery, MetaReply, RecipientResolution, meta_command,
 };
 use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::ShardId;
@@ -71,6 +71,13 @@ impl StoreClient {
         {
             return Err(StoreError::Unacceptable(format!(
                 "the LDAP sync needs feature level {LEVEL_TRANSACTIONS}, which the cluster has once all nodes run this version"
+            )));
+        }
+        if matches!(command, MetaCommand::CompareAndPutSetting { .. })
+            && !self.is_at_level(LEVEL_CONDITIONAL_SETTINGS).await?
+        {
+            return Err(StoreError::Unacceptable(format!(
+                "conditional settings need feature level {LEVEL_CONDITIONAL_SETTINGS}, which the cluster has once all nodes run this version"
             )));
         }
         let mut sequence = self.borrow_operation_sequence().await?;

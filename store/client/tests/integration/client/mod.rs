@@ -17,5 +17,6 @@ mod queue;
 mod quota;
 mod reads;
 pub mod rig;
+mod settings;
 mod table_ranges;
 mod unknown_account;
