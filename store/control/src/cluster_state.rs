@@ -9,13 +9,12 @@ use std::{
 use futures::future::join_all;
 use mailrook_cluster::{GroupStatus, Node, RaftRole};
 use mailrook_meta::{
-    ClusterSettings, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
+    ClusterSettings, LIST_MAX, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
 };
 use mailrook_placement::{
     LeaderPreference, MaskedFaults, NodePlacementState as PlanState, PlacementGroup,
     PlacementInput, PlacementLearner, PlacementNode,
 };
-
 use mailrook_store_api::{AccountDirectory, DirectoryCalls, StoreError};
 use mailrook_transport::ClusterNetwork;
 use mailrook_types::{NodeId, SHARDS_MAX, ShardId};
@@ -252,7 +251,17 @@ fn allows_replica(record: &ShardPlacement, node: NodeId) -> bool {
 pub(crate) async fn node_records(
     directory: &dyn AccountDirectory,
 ) -> Result<Vec<NodeRecord>, StoreError> {
-    directory.list(meta_list::nodes()).all().await
+    let (mut pages, mut records) = (directory.list(meta_list::nodes()), Vec::new());
+    while let Some(page) = pages.next_page().await? {
+        // Pages of nodes are limited only by count. Stopping here saves the controller a read
+        // barrier in every pass.
+        let is_last = page.len() < LIST_MAX as usize;
+        records.extend(page);
+        if is_last {
+            break;
+        }
+    }
+    Ok(records)
 }
 
 async fn report(

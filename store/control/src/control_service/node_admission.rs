@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_meta::{ClusterCaRecord, MetaRefusal, meta_command, meta_query};
 use mailrook_store_api::DirectoryCalls;
-
 use mailrook_transport::{
     ClusterCa, JoinRequestHandler, JoinToken, NODE_VALIDITY, NodeRequestError,
 };
@@ -70,7 +69,6 @@ impl ControlService {
             return Err(MetaRefusal::NoSuchJoinToken.into());
         }
         let context = self.context()?;
-
         if request.front.is_some() {
             // Older versions cannot apply this command.
             let settings = cluster_state::cluster_settings(&*context.directory).await?;

@@ -86,8 +86,8 @@ impl ReplicaSteps {
         let busy = Arc::clone(&self.groups_with_step);
         self.tasks.spawn(async move {
             match tokio::time::timeout(STEP_MAX, catch_panic("placement-step", step)).await {
-Ok(Some(Ok(())) | None) => {}
-Ok(Some(Err(cause))) => {
+                Ok(Some(Ok(())) | None) => {}
+                Ok(Some(Err(cause))) => {
                     tracing::warn!(%shard, cause = cause.to_string(), "a placement action failed; replanning")
                 }
                 Err(_) => tracing::warn!(%shard, "a placement action timed out; replanning"),
