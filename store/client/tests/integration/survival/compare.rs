@@ -2,12 +2,13 @@
 
 use crate::survival::{
     actions::{Action, Effect},
+    failure::Failure,
     play::{Outcome, RunResult},
     view::is_news,
 };
 
 /// Returns the first difference that RFC 9051 does not allow.
-pub fn compare(without_faults: &RunResult, with_faults: &RunResult) -> Result<(), String> {
+pub fn compare(without_faults: &RunResult, with_faults: &RunResult) -> Result<(), Failure> {
     let both = without_faults.outcomes.iter().zip(&with_faults.outcomes);
     for (number, (action, (expected, faulty))) in
         without_faults.actions.iter().zip(both).enumerate()
@@ -24,17 +25,17 @@ pub fn compare(without_faults: &RunResult, with_faults: &RunResult) -> Result<()
                     .iter()
                     .map(shown)
                     .collect();
-                format!(
+                Failure::Safety(format!(
                     "act {number} after {} faults in all: {what}\n{}",
                     with_faults.faults,
                     before.join("\n")
-                )
+                ))
             })?;
     }
     Ok(())
 }
 
-fn same_state(expected: &Outcome, faulty: &Outcome) -> Result<(), String> {
+fn same_state(expected: &Outcome, faulty: &Outcome) -> Result<(), Failure> {
     if expected.state == faulty.state {
         return Ok(());
     }
@@ -44,9 +45,9 @@ fn same_state(expected: &Outcome, faulty: &Outcome) -> Result<(), String> {
         .count();
     let [expected, faulty] =
         [expected, faulty].map(|one| shorten(&one.state.as_bytes()[same.saturating_sub(150)..]));
-    Err(format!(
+    Err(Failure::Safety(format!(
         "the mailboxes differ:\n  {faulty}\nin place of\n  {expected}"
-    ))
+    )))
 }
 
 fn same_answer(
@@ -54,7 +55,7 @@ fn same_answer(
     expected: &Outcome,
     faulty: &Outcome,
     is_long: bool,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let again = faulty.exchange.again;
     let [expected_lines, faulty_lines] = [expected, faulty].map(|one| {
         let lines = one.exchange.lines.iter();
@@ -67,11 +68,11 @@ fn same_answer(
             let lines = lines.iter().map(|line| format!("  {}", shorten(line)));
             lines.collect::<Vec<_>>().join("\n")
         };
-        Err(format!(
+        Err(Failure::Safety(format!(
             "it is told\n{}\nin place of\n{}",
             show(&faulty_lines),
             show(&expected_lines)
-        ))
+        )))
     };
     let without_news = |lines: &[&Vec<u8>]| {
         let lines = lines.iter().filter(|line| !is_news(line));

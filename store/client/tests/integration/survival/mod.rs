@@ -21,6 +21,7 @@ mod compare;
 #[path = "../../../../control/tests/integration/simulation/chance.rs"]
 mod dice;
 mod directory_leases;
+mod failure;
 mod fault_profile;
 mod front;
 mod generate;
@@ -39,6 +40,7 @@ use std::{
 use crate::survival::{
     compare::compare,
     dice::Chance,
+    failure::Failure,
     fault_profile::{FaultProfile, InjectedBug},
     generate::Generator,
     play::{RunResult, Script, play},
@@ -55,9 +57,11 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Runs one seed twice, each time on a new runtime, and compares the results.
-fn try_seed(seed: u64, fault_profile: FaultProfile) -> Result<(), String> {
-    let said = |what: String| {
-        format!("repeat with MAILROOK_SURVIVAL_SEED={seed} ({fault_profile:?}): {what}")
+fn try_seed(seed: u64, fault_profile: FaultProfile) -> Result<(), Failure> {
+    let said = |failure: Failure| {
+        failure.during(format!(
+            "repeat with MAILROOK_SURVIVAL_SEED={seed} ({fault_profile:?})"
+        ))
     };
     let generator = Generator::new(Chance::of(seed, 1), fault_profile.is_long());
     let without_faults =
@@ -68,7 +72,11 @@ fn try_seed(seed: u64, fault_profile: FaultProfile) -> Result<(), String> {
     compare(&without_faults, &with_faults).map_err(said)
 }
 
-fn on_its_own(seed: u64, fault_profile: FaultProfile, script: Script) -> Result<RunResult, String> {
+fn on_its_own(
+    seed: u64,
+    fault_profile: FaultProfile,
+    script: Script,
+) -> Result<RunResult, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
@@ -79,8 +87,9 @@ fn on_its_own(seed: u64, fault_profile: FaultProfile, script: Script) -> Result<
 
 /// Runs seeds on all cores, and returns all failures in no order.
 fn try_seeds(fault_profile: FaultProfile) -> Vec<String> {
+    let failure = |seed| Some(try_seed(seed, fault_profile).err()?.to_string());
     if let Some(seed) = number("MAILROOK_SURVIVAL_SEED") {
-        return try_seed(seed, fault_profile).err().into_iter().collect();
+        return failure(seed).into_iter().collect();
     }
     let seeds = number("MAILROOK_SURVIVAL_SEEDS").unwrap_or(SEEDS);
     let (next, begun) = (AtomicU64::new(1), Instant::now());
@@ -93,7 +102,7 @@ fn try_seeds(fault_profile: FaultProfile) -> Vec<String> {
                 if seed > seeds {
                     return broken;
                 }
-                broken.extend(try_seed(seed, fault_profile).err());
+                broken.extend(failure(seed));
             }
         };
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();

@@ -6,6 +6,7 @@ use crate::survival::{
     actions::{Action, Command},
     cluster::Cluster,
     dice::Chance,
+    failure::Failure,
     fault_profile::FaultProfile,
     front::FrontEnd,
     generate::Generator,
@@ -50,7 +51,7 @@ pub async fn play(
     seed: u64,
     fault_profile: FaultProfile,
     script: Script,
-) -> Result<RunResult, String> {
+) -> Result<RunResult, Failure> {
     let cluster = Cluster::new(Chance::of(seed, 2));
     let front = FrontEnd::new(Arc::clone(&cluster), Chance::of(seed, 3).percent(50)).await;
     for number in 0..4 {
@@ -68,7 +69,7 @@ async fn play_at(
     front: &FrontEnd,
     fault_profile: FaultProfile,
     mut script: Script,
-) -> Result<RunResult, String> {
+) -> Result<RunResult, Failure> {
     let mut sessions = Vec::new();
     for _ in 0..SESSIONS {
         sessions.push(Session::open(front).await?);
@@ -79,7 +80,7 @@ async fn play_at(
             Script::Made(generator) => generator.next(&sessions),
             Script::Given(given) => given[number].clone(),
         };
-        let said = |what: String| format!("act {number}, {action:?}: {what}");
+        let said = |failure: Failure| failure.during(format!("act {number}, {action:?}"));
         let outcome = play_one(front, &mut sessions, &action)
             .await
             .map_err(said)?;
@@ -106,7 +107,7 @@ async fn play_one(
     front: &FrontEnd,
     sessions: &mut [Session],
     action: &Action,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, Failure> {
     let mut known = Vec::new();
     let exchange = match action {
         Action::Command { session, command } => {

@@ -8,6 +8,7 @@ use tokio::{
 };
 
 use crate::survival::{
+    failure::Failure,
     front::{AGAIN_AFTER, FrontEnd, PASSWORD, USER},
     session::Exchange,
 };
@@ -16,7 +17,11 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const TRIES_MAX: usize = 40;
 
 /// Repeats the visit until it succeeds. After a temporary failure the messages are identified by their unique ids.
-pub async fn visit(front: &FrontEnd, take: &[usize], remove: &[usize]) -> Result<Exchange, String> {
+pub async fn visit(
+    front: &FrontEnd,
+    take: &[usize],
+    remove: &[usize],
+) -> Result<Exchange, Failure> {
     let mut wanted = None;
     for attempt in 0..TRIES_MAX {
         let mut visit = Visit {
@@ -31,10 +36,12 @@ pub async fn visit(front: &FrontEnd, take: &[usize], remove: &[usize]) -> Result
                 return Ok(Exchange { lines, again });
             }
             Err(Failed::Later) => sleep(AGAIN_AFTER).await,
-            Err(Failed::Wrong(what)) => return Err(what),
+            Err(Failed::Wrong(what)) => return Err(Failure::Safety(what)),
         }
     }
-    Err("a POP3 client is put off for ever".to_owned())
+    Err(Failure::Liveness(
+        "a POP3 client is put off for ever".to_owned(),
+    ))
 }
 
 enum Failed {

@@ -10,6 +10,7 @@ use tokio::{
 
 use crate::survival::{
     actions::{Command, Effect},
+    failure::Failure,
     front::{AGAIN_AFTER, FrontEnd, PASSWORD, USER},
     view::{Known, View},
 };
@@ -55,7 +56,7 @@ impl Exchange {
 
 impl Session {
     /// Connects and logs in.
-    pub async fn open(front: &FrontEnd) -> Result<Session, String> {
+    pub async fn open(front: &FrontEnd) -> Result<Session, Failure> {
         let mut session = Session {
             stream: front.connect(false),
             read: Vec::new(),
@@ -71,7 +72,7 @@ impl Session {
         let answered = session.carry_out(&login).await?;
         match answered.end().starts_with("OK") {
             true => Ok(session),
-            false => Err(answered.end()),
+            false => Err(Failure::Safety(answered.end())),
         }
     }
 
@@ -81,7 +82,7 @@ impl Session {
     }
 
     /// Sends a command, and repeats it after temporary failures.
-    pub async fn carry_out(&mut self, command: &Command) -> Result<Exchange, String> {
+    pub async fn carry_out(&mut self, command: &Command) -> Result<Exchange, Failure> {
         for attempt in 0..TRIES_MAX {
             if matches!(command.effect, Effect::Selects { .. }) {
                 self.view = View::default();
@@ -97,10 +98,10 @@ impl Session {
             }
             sleep(AGAIN_AFTER).await;
         }
-        Err(format!("never answered: {command:?}"))
+        Err(Failure::Liveness(format!("never answered: {command:?}")))
     }
 
-    async fn once(&mut self, command: &Command) -> Result<Vec<Vec<u8>>, String> {
+    async fn once(&mut self, command: &Command) -> Result<Vec<Vec<u8>>, Failure> {
         self.tags += 1;
         let tag = format!("t{}", self.tags);
         self.send(format!("{tag} ").as_bytes()).await;
@@ -121,7 +122,7 @@ impl Session {
         &mut self,
         tag: &str,
         lines: &mut Vec<Vec<u8>>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Failure> {
         loop {
             let line = self.line().await?;
             let is_continuation = line.starts_with(b"+");
@@ -134,7 +135,7 @@ impl Session {
         }
     }
 
-    async fn until_tagged(&mut self, tag: &str, lines: &mut Vec<Vec<u8>>) -> Result<(), String> {
+    async fn until_tagged(&mut self, tag: &str, lines: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
         loop {
             let line = self.line().await?;
             if self.take(tag, line, lines)? {
@@ -144,13 +145,18 @@ impl Session {
     }
 
     /// Takes one line of the answer. Returns true if it ends the command.
-    fn take(&mut self, tag: &str, line: Vec<u8>, lines: &mut Vec<Vec<u8>>) -> Result<bool, String> {
+    fn take(
+        &mut self,
+        tag: &str,
+        line: Vec<u8>,
+        lines: &mut Vec<Vec<u8>>,
+    ) -> Result<bool, Failure> {
         if let Some(end) = line.strip_prefix(format!("{tag} ").as_bytes()) {
             lines.push(end.to_vec());
             return Ok(true);
         }
         if line.starts_with(b"* BYE") {
-            return Err(String::from_utf8_lossy(&line).into_owned());
+            return Err(Failure::Safety(String::from_utf8_lossy(&line).into_owned()));
         }
         self.view.hear(&line)?;
         // Heartbeat during IDLE.
@@ -192,7 +198,7 @@ impl Session {
         }
     }
 
-    pub async fn idle_begin(&mut self) -> Result<Exchange, String> {
+    pub async fn idle_begin(&mut self) -> Result<Exchange, Failure> {
         self.tags += 1;
         let tag = format!("t{}", self.tags);
         self.send(format!("{tag} IDLE\r\n").as_bytes()).await;
@@ -206,11 +212,14 @@ impl Session {
             sleep(AGAIN_AFTER).await;
             self.send(format!("{tag} IDLE\r\n").as_bytes()).await;
         }
-        Err("never idles".to_owned())
+        Err(Failure::Liveness("never idles".to_owned()))
     }
 
-    pub async fn idle_end(&mut self) -> Result<Exchange, String> {
-        let tag = self.idle.take().ok_or("it does not idle")?;
+    pub async fn idle_end(&mut self) -> Result<Exchange, Failure> {
+        let tag = self
+            .idle
+            .take()
+            .ok_or_else(|| Failure::Safety("it does not idle".to_owned()))?;
         self.send(b"DONE\r\n").await;
         let mut lines = Vec::new();
         self.until_tagged(&tag, &mut lines).await?;
@@ -219,7 +228,7 @@ impl Session {
     }
 
     /// Polls until the client knows the true state of its mailbox.
-    pub async fn sync(&mut self, front: &FrontEnd) -> Result<(), String> {
+    pub async fn sync(&mut self, front: &FrontEnd) -> Result<(), Failure> {
         let Some(mailbox) = self.selected.clone() else {
             return Ok(());
         };
@@ -236,9 +245,9 @@ impl Session {
             }
             if begun.elapsed() > NEWS_WITHIN {
                 let known = &self.view.messages;
-                return Err(format!(
+                return Err(Failure::Safety(format!(
                     "{mailbox} is {truth:?}, and the client knows {known:?}"
-                ));
+                )));
             }
             sleep(NEWS_EVERY).await;
         }
@@ -250,7 +259,7 @@ impl Session {
     }
 
     /// Reads a response with its literals.
-    async fn line(&mut self) -> Result<Vec<u8>, String> {
+    async fn line(&mut self) -> Result<Vec<u8>, Failure> {
         let mut line: Vec<u8> = Vec::new();
         loop {
             let from = line.len();
@@ -266,7 +275,7 @@ impl Session {
         }
     }
 
-    async fn up_to_line_end(&mut self) -> Result<Vec<u8>, String> {
+    async fn up_to_line_end(&mut self) -> Result<Vec<u8>, Failure> {
         loop {
             if let Some(end) = self.read.windows(2).position(|two| two == b"\r\n") {
                 return Ok(self.read.drain(..end + 2).collect());
@@ -275,11 +284,13 @@ impl Session {
         }
     }
 
-    async fn fill(&mut self) -> Result<(), String> {
+    async fn fill(&mut self) -> Result<(), Failure> {
         match timeout(PATIENCE, self.stream.read_buf(&mut self.read)).await {
             Ok(Ok(1..)) => Ok(()),
-            Ok(_) => Err("the server has closed the connection".to_owned()),
-            Err(_) => Err("the server says nothing".to_owned()),
+            Ok(_) => Err(Failure::Safety(
+                "the server has closed the connection".to_owned(),
+            )),
+            Err(_) => Err(Failure::Liveness("the server says nothing".to_owned())),
         }
     }
 }

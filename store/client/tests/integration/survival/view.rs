@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use crate::survival::failure::Failure;
+
 /// Message as a client knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
@@ -39,10 +41,10 @@ impl View {
     ///
     /// # Errors
     /// It contradicts earlier ones.
-    pub fn hear(&mut self, line: &[u8]) -> Result<(), String> {
+    pub fn hear(&mut self, line: &[u8]) -> Result<(), Failure> {
         let text = String::from_utf8_lossy(line);
         let taken = self.take_in(line, &text);
-        taken.ok_or_else(|| format!("{text:?} does not fit {:?}", self.messages))
+        taken.ok_or_else(|| Failure::Safety(format!("{text:?} does not fit {:?}", self.messages)))
     }
 
     fn take_in(&mut self, line: &[u8], text: &str) -> Option<()> {
