@@ -5,7 +5,7 @@ use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     reader::TomlValue,
     value::{
         self, TimeSpan, ascii_address, boolean, hostname, number, parsed_string, span, string_list,
@@ -43,6 +43,12 @@ settings! {
         /// Networks of [load balancers](balancers.md), whose connections must begin with a PROXY
         /// protocol header, version 1 or 2.
         proxies: Vec<NetworkSetting> = [], networks;
+    }
+}
+
+impl Default for ConnectionsConfig {
+    fn default() -> ConnectionsConfig {
+        defaults(ConnectionsConfig::read)
     }
 }
 

@@ -4,11 +4,11 @@
 use std::{path::Path, sync::LazyLock};
 
 use mailrook_types::NodeRole;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
 use crate::{
     Config,
-    reader::{TableReader, TomlValue},
+    reader::{ConfigReader, TableReader, TomlValue},
     value::ValueParser,
 };
 
@@ -285,6 +285,12 @@ macro_rules! settings {
 }
 
 pub(crate) use settings;
+
+/// Reads an empty table, so that every key has its declared default.
+pub(crate) fn defaults<T>(read: fn(&TableReader<'_, '_>) -> T) -> T {
+    let reader = ConfigReader::new("", Path::new("/"));
+    read(&reader.root(&DeTable::default()))
+}
 
 pub(crate) fn new_setting(key: &'static str, help: &'static str) -> Setting {
     Setting {

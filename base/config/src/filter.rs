@@ -9,7 +9,7 @@ use toml::de::DeValue;
 use super::{
     NetworkSetting,
     connections::networks,
-    declaration::settings,
+    declaration::{defaults, settings},
     reader::TableReader,
     value::{Bounded, TimeSpan, boolean, choice, parsed_string, span, string_list},
 };
@@ -29,6 +29,7 @@ settings! {
         enabled: bool = true, boolean, agree(Front);
         /// Networks whose mail bypasses the filter, such as your own servers or a gateway MTA.
         trusted: Vec<NetworkSetting> = ["127.0.0.0/8", "::1/128"], networks, agree(Front);
+        // SpamAssassin's default. No single rule reaches it, except a trained classifier.
         /// Score at which a message is filed into Junk.
         spam_threshold: SpamScoreConfig = 5.0, parse_score(1), agree(Front);
         /// Score at which a message is rejected; at least `spam_threshold`. Without it, no message
@@ -49,22 +50,32 @@ settings! {
         /// Mail to greylist. `"suspicious"` means a score of at least 2, unless the domain has a
         /// good reputation; `"all"` means every unknown sender.
         greylist: GreylistScopeConfig = "suspicious", choice(GREYLISTED), agree(Front);
+        // MTAs retry after 5 to 30 minutes, so less would not help.
         /// Minimum time for which greylisted mail is deferred.
         greylist_delay: TimeSpan = "5m", span("1s", "1h"), agree(Front);
+        // Covers a server that is down over a weekend.
         /// Time within which a greylisted sender must retry.
         greylist_retry_within: TimeSpan = "2d", span("2h", "7d"), agree(Front);
+        // Covers monthly mail.
         /// Time for which a sender that passed greylisting stays exempt.
         greylist_keep: TimeSpan = "36d", span("1d", "365d"), agree(Front);
+        // Exim refuses them by default (`smtp_enforce_sync`), so no real MTA talks early.
         /// Handling of clients that send data before the greeting, or before the reply to HELO or
         /// EHLO: `"refuse"` disconnects them, `"score"` adds to their score.
         early_talkers: EarlyTalkerConfig = "refuse", choice(EARLY), agree(Front);
-        // The server waits 30 seconds for the filter at this step.
+        // The server waits 30 seconds for the filter at this step. Postscreen pauses for 6.
         /// Delay of the SMTP greeting for suspicious clients.
         greeting_pause: TimeSpan = "5s", span("0s", "20s"), agree(Front);
     }
     tables {
         /// DNS blocklists and allowlists.
         list: Vec<DnsListConfig> = read_lists;
+    }
+}
+
+impl Default for SpamFilterConfig {
+    fn default() -> SpamFilterConfig {
+        defaults(SpamFilterConfig::read)
     }
 }
 

@@ -1,6 +1,10 @@
 //! Tables `[[hook]]`: external filters, in the order in which they run.
 
-use std::{fmt, net::Ipv6Addr, path::PathBuf};
+use std::{
+    fmt,
+    net::{Ipv6Addr, SocketAddr},
+    path::PathBuf,
+};
 
 use serde::{Serialize, Serializer};
 
@@ -134,6 +138,15 @@ impl HookAddressConfig {
                 port,
             }),
             _ => Err(wrong()),
+        }
+    }
+}
+
+impl From<SocketAddr> for HookAddressConfig {
+    fn from(address: SocketAddr) -> HookAddressConfig {
+        HookAddressConfig::Tcp {
+            host: address.ip().to_string(),
+            port: address.port(),
         }
     }
 }

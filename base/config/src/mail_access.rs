@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     value::{ByteSize, TimeSpan, single_line, size, span},
 };
 
@@ -30,11 +30,23 @@ settings! {
     }
 }
 
+impl Default for ImapConfig {
+    fn default() -> ImapConfig {
+        defaults(ImapConfig::read)
+    }
+}
+
 settings! {
     /// Settings of POP3.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
     pub struct Pop3Config for Plain("pop3") {
         /// Inactivity timeout. RFC 1939 §3 requires at least 10 minutes.
         idle_timeout: TimeSpan = "10m", span("10m", "1d");
+    }
+}
+
+impl Default for Pop3Config {
+    fn default() -> Pop3Config {
+        defaults(Pop3Config::read)
     }
 }

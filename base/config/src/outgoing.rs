@@ -6,7 +6,7 @@ use mailrook_dns::DnsName;
 use serde::{Serialize, Serializer};
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     reader::TableReader,
     value::{
         TimeSpan, boolean, choice, number, parsed_string, path, single_line, span, string_list,
@@ -74,6 +74,12 @@ settings! {
         /// Routes that override the MX lookup.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         route: Vec<MailRouteConfig> = read_routes;
+    }
+}
+
+impl Default for OutgoingConfig {
+    fn default() -> OutgoingConfig {
+        defaults(OutgoingConfig::read)
     }
 }
 

@@ -4,7 +4,7 @@ use mailrook_types::Address;
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     value::{ascii_address, boolean, parsed_string, single_line},
 };
 
@@ -24,6 +24,12 @@ settings! {
             example("Example");
         /// Sends DMARC aggregate reports.
         dmarc: bool = true, boolean, agree(Front);
+    }
+}
+
+impl Default for ReportsConfig {
+    fn default() -> ReportsConfig {
+        defaults(ReportsConfig::read)
     }
 }
 

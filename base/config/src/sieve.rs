@@ -1,13 +1,9 @@
 //! Table `[sieve]`: limits of Sieve scripts, vacation and forwarding.
 
-use std::path::Path;
-
 use serde::Serialize;
-use toml::de::DeTable;
 
 use super::{
-    declaration::settings,
-    reader::ConfigReader,
+    declaration::{defaults, settings},
     value::{ByteSize, boolean, number, size},
 };
 
@@ -37,7 +33,6 @@ settings! {
 
 impl Default for SieveConfig {
     fn default() -> SieveConfig {
-        let reader = ConfigReader::new("", Path::new("/"));
-        SieveConfig::read(&reader.root(&DeTable::default()))
+        defaults(SieveConfig::read)
     }
 }

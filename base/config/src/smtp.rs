@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{
     ConnectionsConfig,
-    declaration::settings,
+    declaration::{defaults, settings},
     value::{ByteSize, choice, number, size},
 };
 
@@ -40,6 +40,12 @@ settings! {
         /// Maximum total recipients per client and minute on port 25, cluster-wide; 0 means no
         /// limit.
         client_recipients_per_minute: u64 = 0, number(0, 10_000_000), agree(Front);
+    }
+}
+
+impl Default for SmtpConfig {
+    fn default() -> SmtpConfig {
+        defaults(|section| SmtpConfig::read(section, &ConnectionsConfig::default()))
     }
 }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     value::{choice, number},
 };
 
@@ -14,12 +14,19 @@ settings! {
         /// Addresses that users may put in the From and Sender headers: only their `"own"`, or
         /// `"any"`. The envelope sender must always belong to the user.
         authors: AuthorPolicyConfig = "own", choice(AUTHORS), reloadable, agree(Front);
+        // More than a person writes and enough for an online shop; spam runs send tens of thousands.
         /// Maximum messages per user and hour, cluster-wide; 0 means no limit. The rate limits cap
         /// the spam that can be sent with a stolen password; raise them for applications that send
         /// in bulk. [`mailrook sending limits`](incidents.md#limits) overrides them.
         messages_per_hour: u64 = 1000, number(0, 1_000_000_000), reloadable, agree(Front);
         /// Maximum total recipients per user and hour, cluster-wide; 0 means no limit.
         recipients_per_hour: u64 = 10000, number(0, 1_000_000_000), reloadable, agree(Front);
+    }
+}
+
+impl Default for SubmissionConfig {
+    fn default() -> SubmissionConfig {
+        defaults(SubmissionConfig::read)
     }
 }
 
