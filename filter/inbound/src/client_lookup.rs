@@ -3,10 +3,11 @@
 use std::{net::IpAddr, time::Duration};
 
 use futures::future::join_all;
+use mailrook_config::{DnsListConfig, DnsListSubjectConfig, SpamFilterConfig};
 use mailrook_dns::{
     DnsName, Resolve,
     dns_list::{
-        DnsListError, DnsListStatus, ReverseDnsStatus, check_address, check_domain,
+        DnsList, DnsListError, DnsListStatus, ReverseDnsStatus, check_address, check_domain,
         check_reverse_dns,
     },
     resolve::LookupError,
@@ -16,8 +17,8 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::{
-    DnsListSubject, ReputationRecord, ReputationStore, ReputationSubject, SpamFilterSettings,
-    SpamScore, rule::authentication::NamedDomain,
+    ReputationRecord, ReputationStore, ReputationSubject, SpamScore,
+    rule::authentication::NamedDomain,
 };
 
 /// Results of the connection-time lookups for a client.
@@ -51,7 +52,7 @@ impl ClientLookup {
     /// Runs all lookups concurrently.
     pub(crate) async fn look_up(
         address: IpAddr,
-        settings: &SpamFilterSettings,
+        settings: &SpamFilterConfig,
         dns: &dyn Resolve,
         time_limit: Duration,
         reputation: &ReputationStore,
@@ -115,23 +116,23 @@ pub(crate) enum DnsListQuery<'a> {
 
 /// Queries all DNS lists for this kind of subject concurrently. A list that does not answer does not affect the others.
 pub(crate) async fn query_dns_lists(
-    settings: &SpamFilterSettings,
+    settings: &SpamFilterConfig,
     dns: &dyn Resolve,
     time_limit: Duration,
     subject: DnsListQuery<'_>,
 ) -> Vec<DnsListResult> {
     let of = match subject {
-        DnsListQuery::Address(_) => DnsListSubject::Address,
-        DnsListQuery::Domains(_) => DnsListSubject::Domain,
+        DnsListQuery::Address(_) => DnsListSubjectConfig::Address,
+        DnsListQuery::Domains(_) => DnsListSubjectConfig::Domain,
     };
     let is_known_outside = match subject {
         DnsListQuery::Address(address) => is_public_address(address),
         DnsListQuery::Domains(_) => true,
     };
-    let lists = settings.dns_lists.iter();
-    let concerned = lists.filter(|list| list.subject == of && is_known_outside);
+    let lists = settings.list.iter();
+    let concerned = lists.filter(|list| list.of == of && is_known_outside);
     let asked = concerned.map(async |list| {
-        let zone = &list.dns.zone;
+        let (zone, dns_list) = (&list.zone, &to_dns_list(list));
         let read = |answer: Result<_, _>| {
             to_score(
                 zone,
@@ -140,13 +141,13 @@ pub(crate) async fn query_dns_lists(
         };
         let answer = match subject {
             DnsListQuery::Address(address) => {
-                read(timeout(time_limit, check_address(dns, &list.dns, address)).await)
+                read(timeout(time_limit, check_address(dns, dns_list, address)).await)
             }
             DnsListQuery::Domains(domains) => {
                 let ask = |named: &NamedDomain| {
                     let (domain, vouches) = (named.domain.clone(), named.vouches);
                     async move {
-                        let asked = check_domain(dns, &list.dns, &domain);
+                        let asked = check_domain(dns, dns_list, &domain);
                         match read(timeout(time_limit, asked).await) {
                             // An allowlist entry applies only to an authenticated domain.
                             DnsListScore::Listed(points)
@@ -170,6 +171,15 @@ pub(crate) async fn query_dns_lists(
         }
     });
     join_all(asked).await
+}
+
+fn to_dns_list(list: &DnsListConfig) -> DnsList {
+    let codes = list.codes.iter();
+    DnsList {
+        zone: list.zone.clone(),
+        weights: codes.map(|(code, score)| (*code, score.0)).collect(),
+        default_weight: list.points.map(|score| score.0),
+    }
 }
 
 fn status_rank(answer: &DnsListScore) -> (bool, SpamScore) {
@@ -199,32 +209,28 @@ fn to_score(zone: &DnsName, answer: Result<DnsListStatus, DnsListError>) -> DnsL
 mod tests {
     use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
-    use mailrook_dns::{
-        dns_list::DnsList,
-        resolve::{QueryType, RecordData},
-    };
+    use mailrook_config::SpamScoreConfig;
+    use mailrook_dns::resolve::{QueryType, RecordData};
     use mailrook_store_memory::MemoryCluster;
     use mailrook_test_dns::FakeResolver;
 
     use super::*;
-    use crate::{DnsListSettings, monitored_resolver::LOOKUP_TIMEOUT, tests::rig::Quiet};
+    use crate::{monitored_resolver::LOOKUP_TIMEOUT, tests::rig::Quiet};
 
-    fn list(zone: &str, points: i32) -> DnsListSettings {
-        DnsListSettings {
-            dns: DnsList {
-                zone: DnsName::parse(zone).unwrap(),
-                weights: BTreeMap::new(),
-                default_weight: Some(points),
-            },
-            subject: DnsListSubject::Address,
+    fn list(zone: &str, points: i32) -> DnsListConfig {
+        DnsListConfig {
+            zone: DnsName::parse(zone).unwrap(),
+            codes: BTreeMap::new(),
+            points: Some(SpamScoreConfig(points)),
+            of: DnsListSubjectConfig::Address,
             refuse: points > 0,
         }
     }
 
     async fn look(dns: &dyn Resolve) -> ClientLookup {
-        let settings = SpamFilterSettings {
-            dns_lists: vec![list("bl.test", 30), list("ok.test", -20)],
-            ..SpamFilterSettings::default()
+        let settings = SpamFilterConfig {
+            list: vec![list("bl.test", 30), list("ok.test", -20)],
+            ..SpamFilterConfig::default()
         };
         let reputation = ReputationStore::new(Arc::new(MemoryCluster::new()));
         let address = Ipv4Addr::new(192, 0, 2, 7).into();
@@ -263,10 +269,10 @@ mod tests {
         let dns = FakeResolver::new();
         dns.add("bank.test.ok.test", RecordData::A([127, 0, 0, 2].into()));
         let mut good = list("ok.test", -20);
-        good.subject = DnsListSubject::Domain;
-        let settings = SpamFilterSettings {
-            dns_lists: vec![good],
-            ..SpamFilterSettings::default()
+        good.of = DnsListSubjectConfig::Domain;
+        let settings = SpamFilterConfig {
+            list: vec![good],
+            ..SpamFilterConfig::default()
         };
         for (vouches, expected) in [
             (true, DnsListScore::Listed(SpamScore(-20))),
@@ -288,9 +294,9 @@ mod tests {
     #[tokio::test]
     async fn nobody_outside_is_asked_for_an_address_behind_this_network() {
         let dns = FakeResolver::new();
-        let settings = SpamFilterSettings {
-            dns_lists: vec![list("bl.test", 30)],
-            ..SpamFilterSettings::default()
+        let settings = SpamFilterConfig {
+            list: vec![list("bl.test", 30)],
+            ..SpamFilterConfig::default()
         };
         for (address, asked) in [("10.0.0.7", 0), ("fd00::7", 0), ("192.0.2.7", 1)] {
             let subject = DnsListQuery::Address(address.parse().unwrap());

@@ -1,10 +1,11 @@
 //! Records results for DMARC reports to domain owners (RFC 9990).
 
+use mailrook_config::DmarcEnforcementConfig;
 use mailrook_mailauth::{AuthenticationResults, DmarcPolicyAction, DmarcResult};
 use mailrook_reports::{DmarcDisposition, PolicyOverride};
 use mailrook_types::Timestamp;
 
-use crate::{DmarcEnforcement, filter::FilterState, rule::dmarc::DmarcConsequence};
+use crate::{filter::FilterState, rule::dmarc::DmarcConsequence};
 
 /// Records a message and its disposition for the DMARC report to its From domain. A deferred
 /// message is recorded when it is retried. `by_list` is true for mailing list traffic.
@@ -16,8 +17,7 @@ pub(crate) fn record_dmarc_result(
     at: Timestamp,
 ) {
     if let Some(reports) = &state.reports {
-        let (disposition, reason) =
-            disposition(verdict, followed, by_list, state.settings.dmarc_policy);
+        let (disposition, reason) = disposition(verdict, followed, by_list, state.settings.dmarc);
         reports.add_message(verdict, disposition, reason, at);
     }
 }
@@ -27,7 +27,7 @@ fn disposition(
     verdict: &AuthenticationResults,
     followed: &DmarcConsequence,
     by_list: bool,
-    policy: DmarcEnforcement,
+    policy: DmarcEnforcementConfig,
 ) -> (DmarcDisposition, Option<PolicyOverride>) {
     let dmarc = &verdict.dmarc;
     let (disposition, done) = match followed {
@@ -43,9 +43,9 @@ fn disposition(
         // The message goes to Junk instead of being rejected.
         _ if done == DmarcPolicyAction::Quarantine && by_list => Some(PolicyOverride::MailingList),
         _ if done == DmarcPolicyAction::Quarantine => Some(PolicyOverride::LocalPolicy),
-        DmarcEnforcement::Score => Some(PolicyOverride::LocalPolicy),
+        DmarcEnforcementConfig::Score => Some(PolicyOverride::LocalPolicy),
         // With these settings, no other reason is possible.
-        DmarcEnforcement::Honour | DmarcEnforcement::Refuse => {
+        DmarcEnforcementConfig::Honour | DmarcEnforcementConfig::Refuse => {
             Some(PolicyOverride::TrustedForwarder)
         }
     };
@@ -69,7 +69,7 @@ mod tests {
         verdict.dmarc.author_domain = Some(domain.clone());
         verdict.dmarc.record = Some((domain, record));
         verdict.dmarc.requested_policy = DmarcPolicyAction::Quarantine;
-        let honour = DmarcEnforcement::Honour;
+        let honour = DmarcEnforcementConfig::Honour;
         assert_eq!(
             disposition(&verdict, &DmarcConsequence::Junk, false, honour),
             (DmarcDisposition::Quarantine, None)
@@ -85,7 +85,7 @@ mod tests {
             )
         );
         assert_eq!(
-            let_pass(&verdict, DmarcEnforcement::Score),
+            let_pass(&verdict, DmarcEnforcementConfig::Score),
             (DmarcDisposition::None, Some(PolicyOverride::LocalPolicy))
         );
         verdict.dmarc.requested_policy = DmarcPolicyAction::Reject;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_bayes::JunkClassifier;
+use mailrook_config::SpamFilterConfig;
 use mailrook_dns::{DnsName, DnsNameError, Resolve};
 use mailrook_filter_api::{self as mail_filter, SmtpConnectionInfo, SmtpFilter};
 use mailrook_hooks::Hooks;
@@ -14,8 +15,8 @@ use mailrook_store_api::SharedTables;
 use mailrook_types::Domain;
 
 use crate::{
-    Greylist, ReputationStore, SpamFilterMetrics, SpamFilterSettings,
-    monitored_resolver::MonitoredResolver, session::SpamFilterSession,
+    Greylist, ReputationStore, SpamFilterMetrics, SpamScore, monitored_resolver::MonitoredResolver,
+    session::SpamFilterSession,
 };
 
 /// Node services that the spam filter depends on.
@@ -39,7 +40,7 @@ pub struct SpamFilter(Arc<FilterState>);
 
 /// State that all sessions share.
 pub(crate) struct FilterState {
-    pub(crate) settings: SpamFilterSettings,
+    pub(crate) settings: SpamFilterConfig,
     pub(crate) dns: Arc<MonitoredResolver>,
     pub(crate) authenticator: MessageAuthenticator,
     pub(crate) greylist: Greylist,
@@ -51,13 +52,20 @@ pub(crate) struct FilterState {
     pub(crate) metrics: Arc<SpamFilterMetrics>,
 }
 
+impl FilterState {
+    /// Returns the score at which a message goes to Junk.
+    pub(crate) fn spam_threshold(&self) -> SpamScore {
+        SpamScore(self.settings.spam_threshold.0)
+    }
+}
+
 impl SpamFilter {
     /// Creates a filter for the server with this host name.
     ///
     /// # Errors
     /// Fails if the host name is not a valid DNS name.
     pub fn new(
-        settings: SpamFilterSettings,
+        settings: SpamFilterConfig,
         hostname: &Domain,
         services: SpamFilterDependencies,
     ) -> Result<SpamFilter, DnsNameError> {
@@ -73,7 +81,7 @@ impl SpamFilter {
         let dns = Arc::new(MonitoredResolver::new(dns));
         Ok(SpamFilter(Arc::new(FilterState {
             authenticator: MessageAuthenticator::new(Arc::clone(&dns) as _, host),
-            greylist: Greylist::new(Arc::clone(&shared), settings.greylist),
+            greylist: Greylist::new(Arc::clone(&shared), settings.clone()),
             reputation: ReputationStore::new(shared),
             dns,
             classifier: words,
@@ -112,8 +120,8 @@ impl SmtpFilter for SpamFilter {
         let visit = match client.service {
             SmtpServiceKind::Mx => {
                 let address = client.ip?;
-                let trusted = state.settings.trusted_networks.iter();
-                if trusted.clone().any(|network| network.contains(address)) {
+                let trusted = state.settings.trusted.iter();
+                if trusted.clone().any(|network| network.0.contains(address)) {
                     return None;
                 }
                 if state.settings.enabled {

@@ -6,7 +6,7 @@
 //! origin has two entries with hashed keys:
 //!
 //! - `t` records that the client was deferred, until the retry window closes, and after a retry
-//!   that it *passed*, for [`GreylistSettings::keep`];
+//!   that it *passed*, for [`SpamFilterConfig::greylist_keep`];
 //! - `w` exists while the client must still *wait*.
 //!
 //! An attempt creates the missing entries for all recipients in one call. A client that was
@@ -15,6 +15,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_config::SpamFilterConfig;
 use mailrook_store_api::{
     SharedTables, StoreError,
     shared_state::{Change, Codec, Swap, Table},
@@ -41,46 +42,6 @@ const DEFERRED: &[u8] = b"t";
 /// Value of a triplet's `w` entry, which exists while the client must still wait.
 const WAITING: &[u8] = b"w";
 
-/// Settings of greylisting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GreylistSettings {
-    /// Mail that greylisting applies to.
-    pub scope: GreylistScope,
-    /// Minimum delay. Defaults to 5 minutes; MTAs retry after 5 to 30 minutes, so less would not
-    /// help.
-    pub delay: Duration,
-    /// Retry window. Defaults to 2 days, to cover a server that is down over a weekend.
-    pub retry_within: Duration,
-    /// Time for which a client stays allowlisted after its last message. Defaults to 36 days, to
-    /// cover monthly mail.
-    pub keep: Duration,
-}
-
-/// Mail that greylisting applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GreylistScope {
-    /// No mail is greylisted.
-    Never,
-    /// Mail with a high spam score that no reputable domain authenticates. Ordinary mail is
-    /// authenticated, and password resets and login codes must not wait, so delaying all mail would
-    /// annoy users more than spam does.
-    Suspicious,
-    /// All mail, except from senders with a good reputation.
-    All,
-}
-
-impl Default for GreylistSettings {
-    fn default() -> GreylistSettings {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
-        GreylistSettings {
-            scope: GreylistScope::Suspicious,
-            delay: Duration::from_secs(300),
-            retry_within: 2 * DAY,
-            keep: 36 * DAY,
-        }
-    }
-}
-
 /// Greylisting decision. Later variants are stronger evidence for acceptance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GreylistDecision {
@@ -95,12 +56,12 @@ pub enum GreylistDecision {
 /// Greylist in the cluster's tables.
 pub struct Greylist {
     shared: Arc<dyn SharedTables>,
-    settings: GreylistSettings,
+    settings: SpamFilterConfig,
 }
 
 impl Greylist {
     /// Creates a greylist in the cluster's tables.
-    pub fn new(shared: Arc<dyn SharedTables>, settings: GreylistSettings) -> Greylist {
+    pub fn new(shared: Arc<dyn SharedTables>, settings: SpamFilterConfig) -> Greylist {
         Greylist { shared, settings }
     }
 
@@ -138,8 +99,8 @@ impl Greylist {
             ENTRIES.compare_and_put(&entry(kind, key), None, value, expires)
         };
         let (deferred, waiting) = (DEFERRED.to_vec(), WAITING.to_vec());
-        let told = |key| put(b't', key, &deferred, settings.retry_within);
-        let waits = |key| put(b'w', key, &waiting, settings.delay);
+        let told = |key| put(b't', key, &deferred, settings.greylist_retry_within.0);
+        let waits = |key| put(b'w', key, &waiting, settings.greylist_delay.0);
         let changes = keys.iter().flat_map(|key| [told(key), waits(key)]);
         let swaps = Change::apply_all(&*self.shared, changes.collect()).await?;
         let (pairs, _) = swaps.as_chunks::<2>();
@@ -157,7 +118,10 @@ impl Greylist {
 
     /// Marks the triplets as passed.
     async fn remember_accepted(&self, keys: &[[u8; 16]], now: Timestamp) -> Result<(), StoreError> {
-        let (passed, expires) = (PASSED.to_vec(), now.saturating_add(self.settings.keep));
+        let (passed, expires) = (
+            PASSED.to_vec(),
+            now.saturating_add(self.settings.greylist_keep.0),
+        );
         let put = |key| ENTRIES.put(&entry(b't', key), &passed, Some(expires));
         Change::apply_all(&*self.shared, keys.iter().map(put).collect()).await?;
         Ok(())
@@ -195,7 +159,7 @@ mod tests {
     async fn try_at(twin: &MemoryCluster, origin: &str, recipients: &[&str]) -> GreylistDecision {
         // Another front end each time.
         let shared = Arc::new(twin.connect_process());
-        let greylist = Greylist::new(shared, GreylistSettings::default());
+        let greylist = Greylist::new(shared, SpamFilterConfig::default());
         let origin = ReputationSubject::network_of(origin.parse().unwrap());
         let recipients: Vec<String> = recipients.iter().map(ToString::to_string).collect();
         let checked = greylist.check(&origin, "a@a.test", &recipients).await;
@@ -254,7 +218,7 @@ mod tests {
     async fn a_table_that_is_away_is_an_error() {
         let twin = MemoryCluster::new();
         twin.set_reachable(false);
-        let greylist = Greylist::new(Arc::new(twin), GreylistSettings::default());
+        let greylist = Greylist::new(Arc::new(twin), SpamFilterConfig::default());
         let origin = ReputationSubject::network_of([192, 0, 2, 7].into());
         let checked = greylist.check(&origin, "", &["u@b.test".to_owned()]).await;
         assert!(matches!(checked, Err(StoreError::Unavailable(_))));

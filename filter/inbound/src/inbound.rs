@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mailrook_config::GreylistScopeConfig;
 use mailrook_dns::{dns_list::ReverseDnsStatus, resolve::LookupError};
 use mailrook_filter_api::{FilterResult, MessageVerdict, ReceivedMessage, SenderAuthentication};
 use mailrook_mailauth::{AuthenticationResults, SpfIdentity, SpfOutcome, SpfResult, remove_fields};
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::{
-    GreylistDecision, GreylistScope, ReputationRecord, ReputationSubject, SpamScore,
+    GreylistDecision, ReputationRecord, ReputationSubject, SpamScore,
     assessment::{MessageAssessment, RejectedMessage},
     background_task::BackgroundTask,
     classification::MessageClassifications,
@@ -99,7 +100,7 @@ impl MessageEvidence {
         is_disowned: bool,
         assessment: &mut MessageAssessment,
     ) {
-        let has_points = |words: SpamScore| score_of_rules + words >= state.settings.junk_score_min;
+        let has_points = |words: SpamScore| score_of_rules + words >= state.spam_threshold();
         let is_junk = |words| is_disowned || has_points(words);
         let accounts = assessment.accounts.iter().copied();
         let junk = accounts.filter(|account| is_junk(self.classification.for_account(*account)));
@@ -159,7 +160,7 @@ impl InboundConnection {
             return Err(refused);
         }
         if lookup.is_suspicious() {
-            sleep(state.settings.greeting_pause).await;
+            sleep(state.settings.greeting_pause.0).await;
         }
         Ok(())
     }
@@ -300,7 +301,7 @@ impl InboundConnection {
         let settings = &state.settings;
         let recipients = message.recipients.iter();
         let domains = recipients.map(|recipient| &recipient.address.domain);
-        let forwarders = &settings.trusted_forwarders;
+        let forwarders = &settings.forwarders;
         rule::impersonation::score_impersonation(
             &message.octets,
             domains,
@@ -309,13 +310,7 @@ impl InboundConnection {
             report,
         );
         let by_good_list = evidence.is_by_good_list(message);
-        rule::dmarc::apply_dmarc_policy(
-            verdict,
-            settings.dmarc_policy,
-            forwarders,
-            by_good_list,
-            report,
-        )
+        rule::dmarc::apply_dmarc_policy(verdict, settings.dmarc, forwarders, by_good_list, report)
     }
 
     async fn gather_evidence(
@@ -387,14 +382,14 @@ impl InboundConnection {
         report: &mut SpamReport,
     ) -> Result<(), SmtpReply> {
         let is_known = evidence.record.is_some_and(ReputationRecord::is_good);
-        let concerned = match state.settings.greylist.scope {
-            GreylistScope::Never => false,
-            GreylistScope::Suspicious => {
+        let concerned = match state.settings.greylist {
+            GreylistScopeConfig::Never => false,
+            GreylistScopeConfig::Suspicious => {
                 !is_known
                     && (report.score() >= SUSPICIOUS_SCORE_MIN
                         || evidence.has_unresolvable_sender())
             }
-            GreylistScope::All => !is_known,
+            GreylistScopeConfig::All => !is_known,
         };
         if !concerned {
             return Ok(());
@@ -460,10 +455,10 @@ impl InboundConnection {
         let (from, client) = (&message.mail.reverse_path, self.address);
         let (score, tests) = (report.score(), report.matched_rules());
         info!(mail = message.id, %from, %client, outcome, %score, tests, "filter verdict");
-        report.trace(outcome, state.settings.junk_score_min);
+        report.trace(outcome, state.spam_threshold());
         instructions.suppress_reports |= is_junk;
-        instructions.spam_percent = Some(score.percent_of(state.settings.junk_score_min));
-        let field = report.status_field(is_junk, state.settings.junk_score_min);
+        instructions.spam_percent = Some(score.percent_of(state.spam_threshold()));
+        let field = report.status_field(is_junk, state.spam_threshold());
         instructions.header_fields.extend_from_slice(&field);
         MessageVerdict::Deliver(instructions)
     }
@@ -502,8 +497,8 @@ fn is_refused_by_score(
     score: SpamScore,
 ) -> bool {
     // RFC 5321 §4.5.1: mail to the postmaster is accepted.
-    let limit = state.settings.refuse_score_min;
-    limit.is_some_and(|limit| score >= limit && !is_for_abuse_contact(message))
+    let limit = state.settings.reject_threshold;
+    limit.is_some_and(|limit| score >= SpamScore(limit.0) && !is_for_abuse_contact(message))
 }
 
 /// Adds the results of SPF, DKIM, DMARC and ARC to the message's trace, in the format of

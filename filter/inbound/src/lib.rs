@@ -34,7 +34,6 @@ mod reputation;
 mod reputation_subject;
 mod rule;
 mod session;
-mod settings;
 mod spam_report;
 mod spam_score;
 
@@ -42,11 +41,8 @@ mod spam_score;
 mod tests;
 
 pub use filter::{SpamFilter, SpamFilterDependencies};
-pub use greylist::{Greylist, GreylistDecision, GreylistScope, GreylistSettings};
+pub use greylist::{Greylist, GreylistDecision};
 pub use metrics::SpamFilterMetrics;
 pub use reputation::{ReputationRecord, ReputationStore};
 pub use reputation_subject::ReputationSubject;
-pub use settings::{
-    DmarcEnforcement, DnsListSettings, DnsListSubject, EarlyTalkerPolicy, SpamFilterSettings,
-};
 pub use spam_score::SpamScore;

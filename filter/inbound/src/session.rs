@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use futures::future::{BoxFuture, ready};
+use mailrook_config::EarlyTalkerConfig;
 use mailrook_filter_api::{
     self as mail_filter, EarlyTalk, FilterResult, HelloInfo, MessageVerdict, ReceivedMessage,
     RecipientInfo, SmtpConnectionInfo,
@@ -13,7 +14,6 @@ use mailrook_store_api::meta::LoginAccount;
 use tracing::info;
 
 use crate::{
-    EarlyTalkerPolicy,
     assessment::{MessageAssessment, RejectedMessage},
     filter::FilterState,
     hook_adapter::{self, HelloDetails, HookAdapter},
@@ -89,7 +89,7 @@ impl SpamFilterSession {
             let client = self.client.ip.map_or("-".to_owned(), |ip| ip.to_string());
             let (score, tests) = (stopped.report.score(), stopped.report.matched_rules());
             info!(mail = message.id, %from, client, outcome = stopped.reason, %score, tests, "filter verdict");
-            (stopped.report).trace(stopped.reason, self.state.settings.junk_score_min);
+            (stopped.report).trace(stopped.reason, self.state.spam_threshold());
             stopped.verdict
         })
     }
@@ -116,7 +116,7 @@ impl mail_filter::FilterSession for SpamFilterSession {
             return Ok(());
         };
         inbound.spoke_early = true;
-        if self.state.settings.early_talkers == EarlyTalkerPolicy::Score {
+        if self.state.settings.early_talkers == EarlyTalkerConfig::Score {
             return Ok(());
         }
         count(&self.state.metrics.refused_early_talkers);

@@ -63,7 +63,7 @@ pub async fn serve_managesieve(client: MailClientConnection, context: Arc<Manage
         SessionEnd::Respond(last) => last.write(session.stream.output()),
         SessionEnd::Proxied(backend) => {
             Response::ok("logged in").write(session.stream.output());
-            let idle_timeout = session.context.settings.imap_idle_timeout;
+            let idle_timeout = session.context.settings.imap.idle_timeout.0;
             let relay = Box::pin(session.client.relay(session.stream, backend, idle_timeout));
             return relay.await;
         }
@@ -111,7 +111,7 @@ impl Session {
     }
 
     async fn answer_request(&mut self) -> Result<(), SessionEnd> {
-        let response = match self.read(self.context.settings.imap_idle_timeout).await? {
+        let response = match self.read(self.context.settings.imap.idle_timeout.0).await? {
             Frame::Request(tokens) => match Command::parse(tokens) {
                 Ok(command) => {
                     self.client.registration.begin_command(command.name());

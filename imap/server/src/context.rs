@@ -11,11 +11,12 @@ use std::{
 
 use mailrook_auth::{FailedLoginLimits, LoginContext, LoginDriver, LoginServices, LoginStep};
 use mailrook_bayes::JunkTrainer;
+use mailrook_config::{ConnectionsConfig, ImapConfig, Pop3Config};
 use mailrook_metrics::CacheStats;
 use mailrook_net::{BlockingPool, ClientConnection, SessionRegistration, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, meta::CredentialScope,
+    AccountDirectory, Mailstore, SharedTables, message_scan::SearchMemory, meta::CredentialScope,
     shard::limits::MAILDROP_RENEWAL_INTERVAL,
 };
 use mailrook_types::AccountId;
@@ -50,24 +51,14 @@ pub struct MailClientConnection {
 /// Limits and timeouts of sessions.
 #[derive(Clone, Debug)]
 pub struct MailAccessSettings {
-    /// Maximum size of an appended message in bytes (RFC 7889). The default of 50 MB matches large
-    /// providers.
-    pub append_limit: u32,
-    /// Administrator's comment, served as the server annotation `/shared/comment`
-    /// (RFC 5464 §3.2.1.1).
-    pub server_comment: Option<String>,
-    /// Maximum memory of all messages that are being received by APPEND, in bytes.
-    pub append_memory_max: usize,
-    /// Size of the cache of message bodies in bytes. Zero, the default, disables it.
-    pub body_cache_bytes: usize,
+    /// Table `[imap]`.
+    pub imap: ImapConfig,
+    /// Table `[pop3]`.
+    pub pop3: Pop3Config,
     /// Time limit for logging in. RFC 9051 §5.4 sets no limit; Dovecot allows three minutes.
     pub login_timeout: Duration,
     /// Delay before responding to a connection's third and later failed logins.
     pub failed_login_delay: Duration,
-    /// Maximum time between IMAP commands. RFC 9051 §5.4: at least 30 minutes.
-    pub imap_idle_timeout: Duration,
-    /// Maximum time between POP3 commands. RFC 1939 §3: at least 10 minutes.
-    pub pop3_idle_timeout: Duration,
     /// Lease duration of a POP3 maildrop lock. It can be as short as 10 seconds, because the grace
     /// period that follows protects a live holder. If a front end dies, the next session takes over
     /// 18 seconds later; Dovecot waits 5 minutes.
@@ -89,17 +80,20 @@ pub struct MailAccessSettings {
     pub progress_interval: Duration,
 }
 
+impl MailAccessSettings {
+    /// Returns the maximum size of an appended message in bytes (RFC 7889).
+    pub(crate) fn append_limit(&self) -> u32 {
+        u32::try_from(self.imap.append_size_max.0).unwrap_or(u32::MAX)
+    }
+}
+
 impl Default for MailAccessSettings {
     fn default() -> MailAccessSettings {
         MailAccessSettings {
-            append_limit: 50 << 20,
-            server_comment: None,
-            append_memory_max: 512 << 20,
-            body_cache_bytes: 0,
-            login_timeout: Duration::from_secs(180),
+            imap: ImapConfig::default(),
+            pop3: Pop3Config::default(),
+            login_timeout: ConnectionsConfig::default().login_timeout.0,
             failed_login_delay: FailedLoginLimits::default().delay,
-            imap_idle_timeout: Duration::from_secs(31 * 60),
-            pop3_idle_timeout: Duration::from_secs(10 * 60),
             maildrop_lease: Duration::from_secs(10),
             maildrop_renewal: MAILDROP_RENEWAL_INTERVAL,
             maildrop_lock_timeout: Duration::from_secs(21),
@@ -122,10 +116,10 @@ pub struct MailAccessContext {
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) settings: MailAccessSettings,
     /// Remaining memory budget for incoming messages in KiB, out of
-    /// [`MailAccessSettings::append_memory_max`].
+    /// [`ImapConfig::memory_max`].
     pub(crate) append_memory: Arc<Semaphore>,
     /// Remaining memory budget in KiB for messages read by searches.
-    pub(crate) search_memory: Arc<Semaphore>,
+    pub(crate) search_memory: SearchMemory,
     pub(crate) body_cache: BodyCache,
     pub(crate) sequence_maps: SequenceMapCache,
     pub(crate) received_dates: ReceivedDateCache,
@@ -150,8 +144,8 @@ impl MailAccessContext {
         working: BlockingPool,
         settings: MailAccessSettings,
     ) -> Arc<MailAccessContext> {
-        let append_memory = Arc::new(Semaphore::new(settings.append_memory_max >> 10));
-        let body_cache = BodyCache::new(settings.body_cache_bytes);
+        let append_memory = Arc::new(Semaphore::new(settings.imap.memory_max.as_usize() >> 10));
+        let body_cache = BodyCache::new(settings.imap.body_cache.as_usize());
         Arc::new(MailAccessContext {
             store,
             directory,
@@ -159,7 +153,7 @@ impl MailAccessContext {
             blocking_pool: working,
             settings,
             append_memory,
-            search_memory: Arc::new(Semaphore::new(SEARCH_MEMORY_KIB as usize)),
+            search_memory: SearchMemory::new(SEARCH_MEMORY_KIB),
             body_cache,
             sequence_maps: SequenceMapCache::default(),
             received_dates: ReceivedDateCache::default(),

@@ -76,7 +76,7 @@ async fn end_session(mut session: ImapSession, end: Result<(), CommandError>) {
     }
     match end {
         Err(CommandError::Proxied(backend)) => {
-            let idle_timeout = session.context.settings.imap_idle_timeout;
+            let idle_timeout = session.context.settings.imap.idle_timeout.0;
             let client = &session.client_info;
             return client.relay(session.stream, backend, idle_timeout).await;
         }
@@ -169,7 +169,7 @@ impl ImapSession {
     /// Waits for more client input, sending change notifications in the meantime if the client
     /// requested them.
     async fn await_more(&mut self, is_in_append: bool) -> Result<(), CommandError> {
-        let idle_timeout = self.context.settings.imap_idle_timeout;
+        let idle_timeout = self.context.settings.imap.idle_timeout.0;
         if is_in_append {
             self.await_input(MESSAGE_TIMEOUT).await
         } else if self.is_notified() && self.framer.is_between_commands() {

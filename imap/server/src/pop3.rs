@@ -148,7 +148,7 @@ async fn drive_session(client: MailClientConnection, context: Arc<MailAccessCont
     match end {
         SessionEnd::Quit => {}
         SessionEnd::Proxied(backend) => {
-            let idle_timeout = session.context.settings.pop3_idle_timeout;
+            let idle_timeout = session.context.settings.pop3.idle_timeout.0;
             let relay = Box::pin(
                 session
                     .client_info
@@ -200,7 +200,7 @@ impl Pop3Session {
     async fn run(&mut self) -> SessionEnd {
         let mut bad_commands = 0;
         loop {
-            let event = match self.event(self.context.settings.pop3_idle_timeout).await {
+            let event = match self.event(self.context.settings.pop3.idle_timeout.0).await {
                 Ok(event) => event,
                 Err(end) => return end,
             };

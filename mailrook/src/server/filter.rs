@@ -39,11 +39,7 @@ pub fn filter(
         reports,
         blocking_pool: BlockingPool::new(cores, WAITING_MAX),
     };
-    let filter = SpamFilter::new(
-        settings::spam_filter(&config.filter),
-        &config.hostname,
-        services,
-    );
+    let filter = SpamFilter::new(config.filter.clone(), &config.hostname, services);
     let filter = filter.map_err(|error| format!("hostname: {error}"))?;
     Ok(Some(Arc::new(filter)))
 }

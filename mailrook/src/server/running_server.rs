@@ -546,7 +546,7 @@ impl ServerHost for RunningServer {
     }
 
     fn configured_sending_limits(&self) -> mailrook_smtp_server::SendingLimits {
-        super::settings::smtp_server(&self.config.read()).sending_limits
+        (&self.config.read().submission).into()
     }
 
     fn has_route_for(&self, domain: &Domain) -> bool {

@@ -1,17 +1,9 @@
-//! Converts the configuration into the settings of each server, so that the configuration crate
-//! does not depend on them.
+//! Assembles the settings of each server from the tables of the configuration.
 
 use mailrook_config::{
-    AuthorPolicyConfig, BareNewlineConfig, Config, DmarcEnforcementConfig, DnsListConfig,
-    DnsListSubjectConfig, EarlyTalkerConfig, GreylistScopeConfig, HookAddressConfig, HookConfig,
-    HookFailureConfig, HookMailSource, HookProtocolConfig, JwksSourceConfig, NetworkSetting,
-    OauthConfig, RelayConfig, RewriteConfig, RewriteScope, SpamFilterConfig,
+    Config, HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
+    JwksSourceConfig, NetworkSetting, OauthConfig, RelayConfig, RewriteConfig, RewriteScope,
     TokenVerificationConfig,
-};
-use mailrook_dns::dns_list::DnsList;
-use mailrook_filter::{
-    DmarcEnforcement, DnsListSettings, DnsListSubject, EarlyTalkerPolicy, GreylistScope,
-    GreylistSettings, SpamFilterSettings, SpamScore,
 };
 use mailrook_hooks::{HookAddress, HookFailurePolicy, HookProtocol, HookSettings};
 use mailrook_imap_server::MailAccessSettings;
@@ -19,8 +11,7 @@ use mailrook_net::IpNetwork;
 use mailrook_oauth::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
 use mailrook_reports::ReportSettings;
 use mailrook_smtp_server::{
-    AddressRewriteRule, AuthorAddressPolicy, BareNewlinePolicy, ClientRateLimits, RelayPermission,
-    SendingLimits, SmtpServerSettings,
+    AddressRewriteRule, RelayPermission, SendingLimits, SmtpServerSettings,
 };
 use mailrook_types::{AddressPattern, Domain};
 
@@ -32,34 +23,14 @@ pub fn networks(list: &[NetworkSetting]) -> Vec<IpNetwork> {
 /// Builds the SMTP and LMTP settings from `[smtp]`, `[submission]`, `[local]`, `[[rewrite]]` and
 /// `[[relay]]`.
 pub fn smtp_server(config: &Config) -> SmtpServerSettings {
-    let (smtp, submission) = (&config.smtp, &config.submission);
-    let count = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
     let relay = |relay| relay_permission(relay, &config.hostname);
     SmtpServerSettings {
         system_names: system_names(),
-        size_max: smtp.message_size_max.0,
-        rcpt_max: count(smtp.recipients_max),
-        mail_max: count(smtp.messages_per_connection_max),
-        bare_newlines: match smtp.bare_newlines {
-            BareNewlineConfig::Refuse => BareNewlinePolicy::Refuse,
-            BareNewlineConfig::Normalise => BareNewlinePolicy::Normalise,
-        },
-        memory_max: smtp.memory_max.0,
-        client_rate_limits: ClientRateLimits {
-            messages: limit(smtp.client_messages_per_minute).map(count),
-            recipients: limit(smtp.client_recipients_per_minute).map(count),
-        },
-        author_policy: match submission.authors {
-            AuthorPolicyConfig::Own => AuthorAddressPolicy::Own,
-            AuthorPolicyConfig::Any => AuthorAddressPolicy::Any,
-        },
+        smtp: config.smtp.clone(),
+        submission: config.submission.clone(),
         rewrite_rules: config.rewrite.iter().map(rewrite_rule).collect(),
         relay_permissions: config.relay.iter().map(relay).collect(),
         local_mail_to: config.local.mail_to.clone(),
-        sending_limits: SendingLimits::per_hour(
-            submission.messages_per_hour,
-            submission.recipients_per_hour,
-        ),
         ..SmtpServerSettings::new(config.hostname.clone())
     }
 }
@@ -82,19 +53,11 @@ fn system_names() -> Vec<Domain> {
 /// Builds the IMAP and POP3 settings from `[imap]` and `[pop3]`.
 pub fn imap_server(config: &Config) -> MailAccessSettings {
     MailAccessSettings {
-        append_limit: u32::try_from(config.imap.append_size_max.0).unwrap_or(u32::MAX),
-        append_memory_max: config.imap.memory_max.as_usize(),
-        body_cache_bytes: config.imap.body_cache.as_usize(),
-        server_comment: config.imap.comment.clone(),
+        imap: config.imap.clone(),
+        pop3: config.pop3.clone(),
         login_timeout: config.connections.login_timeout.0,
-        imap_idle_timeout: config.imap.idle_timeout.0,
-        pop3_idle_timeout: config.pop3.idle_timeout.0,
         ..MailAccessSettings::default()
     }
-}
-
-fn limit(n: u64) -> Option<u64> {
-    (n > 0).then_some(n)
 }
 
 fn rewrite_rule(rule: &RewriteConfig) -> AddressRewriteRule {
@@ -120,55 +83,6 @@ fn relay_permission(relay: &RelayConfig, hostname: &Domain) -> RelayPermission {
         domain: domain.unwrap_or(hostname).clone(),
         limits: SendingLimits::per_hour(relay.messages_per_hour, relay.recipients_per_hour),
         may_relay: relay.allow_remote,
-    }
-}
-
-/// Builds the spam filter settings from `[filter]`.
-pub fn spam_filter(filter: &SpamFilterConfig) -> SpamFilterSettings {
-    SpamFilterSettings {
-        enabled: filter.enabled,
-        trusted_networks: networks(&filter.trusted),
-        junk_score_min: SpamScore(filter.spam_threshold.0),
-        refuse_score_min: filter.reject_threshold.map(|score| SpamScore(score.0)),
-        forward_spam: filter.forward_spam,
-        dmarc_policy: match filter.dmarc {
-            DmarcEnforcementConfig::Honour => DmarcEnforcement::Honour,
-            DmarcEnforcementConfig::Refuse => DmarcEnforcement::Refuse,
-            DmarcEnforcementConfig::Score => DmarcEnforcement::Score,
-        },
-        trusted_forwarders: filter.forwarders.clone(),
-        dns_lists: filter.list.iter().map(dns_list).collect(),
-        greylist: GreylistSettings {
-            scope: match filter.greylist {
-                GreylistScopeConfig::Never => GreylistScope::Never,
-                GreylistScopeConfig::Suspicious => GreylistScope::Suspicious,
-                GreylistScopeConfig::All => GreylistScope::All,
-            },
-            delay: filter.greylist_delay.0,
-            retry_within: filter.greylist_retry_within.0,
-            keep: filter.greylist_keep.0,
-        },
-        early_talkers: match filter.early_talkers {
-            EarlyTalkerConfig::Refuse => EarlyTalkerPolicy::Refuse,
-            EarlyTalkerConfig::Score => EarlyTalkerPolicy::Score,
-        },
-        greeting_pause: filter.greeting_pause.0,
-    }
-}
-
-fn dns_list(list: &DnsListConfig) -> DnsListSettings {
-    let codes = list.codes.iter();
-    DnsListSettings {
-        dns: DnsList {
-            zone: list.zone.clone(),
-            weights: codes.map(|(answer, score)| (*answer, score.0)).collect(),
-            default_weight: list.points.map(|score| score.0),
-        },
-        subject: match list.of {
-            DnsListSubjectConfig::Address => DnsListSubject::Address,
-            DnsListSubjectConfig::Domain => DnsListSubject::Domain,
-        },
-        refuse: list.refuse,
     }
 }
 
@@ -259,15 +173,6 @@ mod tests {
             "hostname = \"m.test\"\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n{tables}"
         );
         Config::parse(&text, Path::new("/etc/x.toml")).unwrap()
-    }
-
-    /// The filter and the configuration each state the defaults, as neither knows the other.
-    #[test]
-    fn spam_filter_defaults_agree() {
-        assert_eq!(
-            format!("{:?}", spam_filter(&parse("").filter)),
-            format!("{:?}", SpamFilterSettings::default())
-        );
     }
 
     #[test]

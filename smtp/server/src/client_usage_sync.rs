@@ -132,10 +132,10 @@ fn append_usage(pending: &mut ClientUsage, mut changes: ClientUsage) {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_config::SmtpConfig;
     use mailrook_store_memory::MemoryCluster;
 
     use super::*;
-    use crate::ClientRateLimits;
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
@@ -147,9 +147,10 @@ mod tests {
     }
 
     fn front(twin: &MemoryCluster, id: u64) -> Front {
-        let rate = Arc::new(RateLimiter::new(ClientRateLimits {
-            messages: Some(30),
-            recipients: Some(50),
+        let rate = Arc::new(RateLimiter::new(&SmtpConfig {
+            client_messages_per_minute: 30,
+            client_recipients_per_minute: 50,
+            ..SmtpConfig::default()
         }));
         let process = twin.connect_process();
         let shared = Arc::new(process.clone());

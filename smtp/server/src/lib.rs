@@ -59,10 +59,10 @@ pub use outgoing::{
     DomainSigner, DomainSigners, OutgoingMailDependencies, SendingLimits, SieveOutbound,
     SignerLookup, separate_body,
 };
-pub use policy::{AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits, local_domain};
+pub use policy::{AddressRewriteRule, local_domain};
 pub use relay_permission::RelayPermission;
 pub use reply_reader::read_reply;
 pub use server::{SmtpEndpoint, SmtpServer, SmtpServerDependencies, connection_refusal_reply};
 pub use settings::{SmtpServerSettings, SmtpSessionTimeouts};
 
-pub use mailrook_smtp_proto::{BareNewlinePolicy, SmtpServiceKind};
+pub use mailrook_smtp_proto::SmtpServiceKind;

@@ -4,6 +4,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
+use mailrook_config::AuthorPolicyConfig;
 use mailrook_mime::{has_long_line, requires_binary};
 use mailrook_smtp_proto::{BodyType, EnhancedCode, MailCommand, ReplyCode, SmtpReply};
 use mailrook_store_api::{PreparedMessage, StoreError};
@@ -15,7 +16,7 @@ use crate::{
         MessageSigners, MissingFields, SignatureFields, encode_body_parts, encode_header_text,
         has_private_fields, header, without_private_fields,
     },
-    policy::{self, AuthorAddressPolicy},
+    policy,
 };
 
 /// Maximum size of a message that is prepared on the current thread. Below it, offloading costs
@@ -74,7 +75,7 @@ pub(crate) async fn check_submitted_header(
     }
     let own = match context.permission {
         Some(permission) => Some(Cow::Owned(permission.own_addresses(header))),
-        None if context.shared.settings.author_policy == AuthorAddressPolicy::Own => {
+        None if context.shared.settings.submission.authors == AuthorPolicyConfig::Own => {
             Some(Cow::Borrowed(&user.senders[..]))
         }
         None => None,

@@ -4,6 +4,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
+use mailrook_config::BareNewlineConfig;
 use mailrook_filter_api::SmtpFilter;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionRefusal, IpNetwork, Listener,
@@ -115,8 +116,8 @@ impl SmtpServerState {
 impl SmtpServer {
     /// Creates a server.
     pub fn new(settings: SmtpServerSettings, services: SmtpServerDependencies) -> SmtpServer {
-        let memory = Arc::new(MemoryBudget::new(settings.memory_max));
-        let rate = Arc::new(RateLimiter::new(settings.client_rate_limits));
+        let memory = Arc::new(MemoryBudget::new(settings.smtp.memory_max.0));
+        let rate = Arc::new(RateLimiter::new(&settings.smtp));
         let directory = &services.directory;
         let gate = services.outgoing.clone();
         let gate =
@@ -137,11 +138,10 @@ impl SmtpServer {
 
     /// Returns a server that uses other settings for new sessions; existing sessions keep theirs.
     /// Both servers share the per-process counters, memory budget and rate limiter, so
-    /// [`SmtpServerSettings::memory_max`] and [`SmtpServerSettings::client_rate_limits`] keep their
-    /// original values.
+    /// `smtp.memory_max` and the rate limits for clients keep their original values.
     pub fn with_settings(&self, settings: SmtpServerSettings) -> SmtpServer {
         let SmtpServerState {
-            settings: first,
+            settings: _,
             dependencies: services,
             metrics,
             memory,
@@ -152,11 +152,6 @@ impl SmtpServer {
             log_budget,
             journals,
         } = &*self.0;
-        let settings = SmtpServerSettings {
-            memory_max: first.memory_max,
-            client_rate_limits: first.client_rate_limits,
-            ..settings
-        };
         SmtpServer(Arc::new(SmtpServerState {
             settings,
             dependencies: services.clone(),
@@ -197,7 +192,7 @@ impl SmtpServer {
 
     /// Size in octets of the largest message that is accepted.
     pub fn message_size_max(&self) -> u64 {
-        self.0.settings.size_max
+        self.0.settings.smtp.message_size_max.0
     }
 
     /// Counters since the start of the process.
@@ -306,10 +301,11 @@ impl SmtpServer {
         let settings = &self.0.settings;
         let submission = endpoint.service == SmtpServiceKind::Submission;
         let is_outgoing = self.0.outgoing.is_some() && endpoint.service != SmtpServiceKind::Lmtp;
+        let count = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
         SmtpSessionConfig {
-            size_max: settings.size_max,
-            rcpt_max: settings.rcpt_max,
-            mail_max: settings.mail_max,
+            size_max: settings.smtp.message_size_max.0,
+            rcpt_max: count(settings.smtp.recipients_max),
+            mail_max: count(settings.smtp.messages_per_connection_max),
             starttls: endpoint.tls.is_some() && !endpoint.implicit_tls,
             auth_required: submission,
             // Only to distinguish "needs encryption" from "not offered": each connection sets its own mechanisms.
@@ -323,9 +319,11 @@ impl SmtpServer {
             // users do not need the queue.
             dsn: submission || is_outgoing,
             require_tls: is_outgoing,
-            bare_newlines: match submission {
-                true => BareNewlinePolicy::Normalise,
-                false => settings.bare_newlines,
+            bare_newlines: match settings.smtp.bare_newlines {
+                BareNewlineConfig::Refuse if !submission => BareNewlinePolicy::Refuse,
+                BareNewlineConfig::Refuse | BareNewlineConfig::Normalise => {
+                    BareNewlinePolicy::Normalise
+                }
             },
             ..SmtpSessionConfig::new(endpoint.service, settings.hostname.clone())
         }

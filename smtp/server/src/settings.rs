@@ -2,14 +2,10 @@
 
 use std::time::Duration;
 
-use mailrook_smtp_proto::{BareNewlinePolicy, limits};
+use mailrook_config::{SmtpConfig, SubmissionConfig};
 use mailrook_types::{Address, Domain};
 
-use crate::{
-    RelayPermission,
-    outgoing::SendingLimits,
-    policy::{AddressRewriteRule, AuthorAddressPolicy, ClientRateLimits},
-};
+use crate::{RelayPermission, outgoing::SendingLimits, policy::AddressRewriteRule};
 
 /// Settings for all endpoints.
 #[derive(Clone, Debug)]
@@ -18,32 +14,19 @@ pub struct SmtpServerSettings {
     pub hostname: Domain,
     /// This machine's names in the operating system, which local programs use in addresses.
     pub system_names: Vec<Domain>,
-    /// Maximum message size in octets.
-    pub size_max: u64,
-    /// Maximum number of recipients per message.
-    pub rcpt_max: u32,
-    /// Maximum number of messages per connection.
-    pub mail_max: u32,
-    /// Handling of a bare CR or LF in mail from remote hosts. Mail from users and devices is always
-    /// normalised.
-    pub bare_newlines: BareNewlinePolicy,
-    /// Cluster-wide rate limits for one client on port 25.
-    pub client_rate_limits: ClientRateLimits,
-    /// Author addresses that users may write in the header.
-    pub author_policy: AuthorAddressPolicy,
+    /// Table `[smtp]`. A session that needs memory beyond `memory_max` waits, and after
+    /// [`SmtpSessionTimeouts::memory`] its message is deferred with 452. One user, or one
+    /// unauthenticated network, may hold at most an eighth of the total, or one message of maximum
+    /// size.
+    pub smtp: SmtpConfig,
+    /// Table `[submission]`.
+    pub submission: SubmissionConfig,
     /// Rules for rewriting addresses.
     pub rewrite_rules: Vec<AddressRewriteRule>,
-    /// Limits for each user's mail.
-    pub sending_limits: SendingLimits,
     /// Permissions to send without a login. The first that matches the client applies.
     pub relay_permissions: Vec<RelayPermission>,
     /// Address that receives mail for this machine's own users, such as `root`. Default: the postmaster.
     pub local_mail_to: Option<Address>,
-    /// Total octets of messages that all sessions may hold in memory. A session that needs more
-    /// waits, and after [`SmtpSessionTimeouts::memory`] its message is deferred with 452. One user,
-    /// or one unauthenticated network, may hold at most an eighth of the total, or one message of
-    /// maximum size.
-    pub memory_max: u64,
     /// Timeouts of a session.
     pub timeouts: SmtpSessionTimeouts,
 }
@@ -59,7 +42,7 @@ pub struct SmtpSessionTimeouts {
     pub message: Duration,
     /// Timeout for writing a reply to the client.
     pub reply: Duration,
-    /// Timeout for reserving memory within [`SmtpServerSettings::memory_max`].
+    /// Timeout for reserving memory within [`SmtpConfig::memory_max`].
     pub memory: Duration,
     /// Timeout for the filter to evaluate a connection or a command.
     pub filter_step: Duration,
@@ -88,19 +71,17 @@ impl SmtpServerSettings {
         SmtpServerSettings {
             hostname,
             system_names: Vec::new(),
-            size_max: limits::SIZE_MAX_DEFAULT,
-            rcpt_max: limits::RCPT_MAX_DEFAULT,
-            mail_max: limits::MAIL_MAX_DEFAULT,
-            bare_newlines: BareNewlinePolicy::default(),
-            client_rate_limits: ClientRateLimits::default(),
-            author_policy: AuthorAddressPolicy::default(),
+            smtp: SmtpConfig::default(),
+            submission: SubmissionConfig::default(),
             rewrite_rules: Vec::new(),
-            sending_limits: SendingLimits::default(),
             relay_permissions: Vec::new(),
             local_mail_to: None,
-            // 1 GB: twenty concurrent messages of maximum size, or 200,000 typical ones.
-            memory_max: 1_000_000_000,
             timeouts: SmtpSessionTimeouts::default(),
         }
+    }
+
+    /// Returns the limits for each user's mail.
+    pub fn sending_limits(&self) -> SendingLimits {
+        SendingLimits::from(&self.submission)
     }
 }

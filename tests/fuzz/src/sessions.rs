@@ -439,12 +439,13 @@ fn contexts(cluster: MemoryCluster) -> (Arc<MailAccessContext>, Arc<ManageSieveC
         foreign_passwords: Arc::default(),
         masters: Vec::new(),
     };
-    let settings = MailAccessSettings {
-        append_limit: 10_000,
+    let mut settings = MailAccessSettings {
         failed_login_delay: Duration::ZERO,
         maildrop_lock_timeout: Duration::ZERO,
         ..MailAccessSettings::default()
     };
+    settings.imap.append_size_max.0 = 10_000;
+    settings.imap.body_cache.0 = 0;
     let (store, directory) = (Arc::new(cluster.clone()), Arc::new(cluster));
     let sieve = ManageSieveContext {
         proxy: None,

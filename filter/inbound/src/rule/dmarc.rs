@@ -8,6 +8,7 @@
 //! Mail from other lists with a good reputation is never rejected, because the list would
 //! unsubscribe the recipient.
 
+use mailrook_config::DmarcEnforcementConfig;
 use mailrook_dns::DnsName;
 use mailrook_mailauth::{
     ArcResult, AuthenticationResults, DkimResult, DmarcPolicyAction, DmarcResult,
@@ -16,7 +17,7 @@ use mailrook_mailauth::{
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 
 use super::authentication::sending_domain;
-use crate::{DmarcEnforcement, SpamScore, spam_report::SpamReport};
+use crate::{SpamScore, spam_report::SpamReport};
 
 /// Score for a DMARC failure if the domain's policy is `reject`.
 const DMARC_REJECT: SpamScore = SpamScore(40);
@@ -41,7 +42,7 @@ pub(crate) enum DmarcConsequence {
 /// from a mailing list with a good reputation.
 pub(crate) fn apply_dmarc_policy(
     verdict: &AuthenticationResults,
-    policy: DmarcEnforcement,
+    policy: DmarcEnforcementConfig,
     forwarders: &[DnsName],
     by_good_list: bool,
     report: &mut SpamReport,
@@ -58,7 +59,7 @@ pub(crate) fn apply_dmarc_policy(
     }
     if verdict.dmarc.result == DmarcResult::TempError {
         return match (verdict.dmarc.requested_policy, policy) {
-            (DmarcPolicyAction::None, _) | (_, DmarcEnforcement::Score) => {
+            (DmarcPolicyAction::None, _) | (_, DmarcEnforcementConfig::Score) => {
                 DmarcConsequence::Nothing
             }
             // Large domains have subdomains with dead name servers, which forged mail could use to
@@ -73,8 +74,10 @@ pub(crate) fn apply_dmarc_policy(
     };
     report.add_match(rule, points);
     match (verdict.dmarc.requested_policy, policy) {
-        (DmarcPolicyAction::None, _) | (_, DmarcEnforcement::Score) => DmarcConsequence::Nothing,
-        (DmarcPolicyAction::Reject, DmarcEnforcement::Refuse) if !by_good_list => {
+        (DmarcPolicyAction::None, _) | (_, DmarcEnforcementConfig::Score) => {
+            DmarcConsequence::Nothing
+        }
+        (DmarcPolicyAction::Reject, DmarcEnforcementConfig::Refuse) if !by_good_list => {
             DmarcConsequence::Refuse(dmarc_refusal(verdict))
         }
         (DmarcPolicyAction::Quarantine | DmarcPolicyAction::Reject, _) => DmarcConsequence::Junk,
@@ -151,7 +154,7 @@ mod tests {
 
     fn judged(
         verdict: &AuthenticationResults,
-        policy: DmarcEnforcement,
+        policy: DmarcEnforcementConfig,
     ) -> (DmarcConsequence, i32) {
         let forwarders = [DnsName::parse("list.test").unwrap()];
         let mut report = SpamReport::default();
@@ -161,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_domains_wish_is_honoured() {
-        let honour = |wish| judged(&disowned(wish), DmarcEnforcement::Honour);
+        let honour = |wish| judged(&disowned(wish), DmarcEnforcementConfig::Honour);
         assert_eq!(
             honour(DmarcPolicyAction::None),
             (DmarcConsequence::Nothing, 10)
@@ -175,7 +178,7 @@ mod tests {
             honour(DmarcPolicyAction::Reject),
             (DmarcConsequence::Junk, 40)
         );
-        let refuse = |wish| judged(&disowned(wish), DmarcEnforcement::Refuse);
+        let refuse = |wish| judged(&disowned(wish), DmarcEnforcementConfig::Refuse);
         assert_eq!(
             refuse(DmarcPolicyAction::Quarantine),
             (DmarcConsequence::Junk, 30)
@@ -190,7 +193,7 @@ mod tests {
         );
         let score = judged(
             &disowned(DmarcPolicyAction::Reject),
-            DmarcEnforcement::Score,
+            DmarcEnforcementConfig::Score,
         );
         assert_eq!(score, (DmarcConsequence::Nothing, 40));
     }
@@ -203,15 +206,15 @@ mod tests {
             judged(&verdict, policy)
         };
         for wish in [DmarcPolicyAction::Quarantine, DmarcPolicyAction::Reject] {
-            let (DmarcConsequence::Defer(reply), 0) = unknown(wish, DmarcEnforcement::Honour)
+            let (DmarcConsequence::Defer(reply), 0) = unknown(wish, DmarcEnforcementConfig::Honour)
             else {
                 panic!("it was not put off");
             };
             assert!(reply.to_string().starts_with("451 4.7.1"), "{reply}");
-            let score = unknown(wish, DmarcEnforcement::Score);
+            let score = unknown(wish, DmarcEnforcementConfig::Score);
             assert_eq!(score, (DmarcConsequence::Nothing, 0));
         }
-        let nothing = unknown(DmarcPolicyAction::None, DmarcEnforcement::Honour);
+        let nothing = unknown(DmarcPolicyAction::None, DmarcEnforcementConfig::Honour);
         assert_eq!(nothing, (DmarcConsequence::Nothing, 0));
     }
 
@@ -220,7 +223,7 @@ mod tests {
         let refused = disowned(DmarcPolicyAction::Reject);
         let judged = apply_dmarc_policy(
             &refused,
-            DmarcEnforcement::Refuse,
+            DmarcEnforcementConfig::Refuse,
             &[],
             true,
             &mut SpamReport::default(),
@@ -256,21 +259,21 @@ mod tests {
         let mut by_spf = disowned(DmarcPolicyAction::Reject);
         by_spf.spf.domain = Some(name("bounces.list.test"));
         assert_eq!(
-            judged(&by_spf, DmarcEnforcement::Honour),
+            judged(&by_spf, DmarcEnforcementConfig::Honour),
             (DmarcConsequence::Nothing, 0)
         );
         by_spf.spf.domain = Some(name("evil-list.test"));
-        assert_eq!(judged(&by_spf, DmarcEnforcement::Honour).1, 40);
+        assert_eq!(judged(&by_spf, DmarcEnforcementConfig::Honour).1, 40);
 
         let mut by_arc = disowned(DmarcPolicyAction::Reject);
         by_arc.arc.result = ArcResult::Pass;
         by_arc.arc.sealers = vec![name("other.test"), name("list.test")];
         by_arc.arc.last_results = Some("i=2; list.test; dmarc=pass header.from=bank.test".into());
-        assert_eq!(judged(&by_arc, DmarcEnforcement::Honour).1, 0);
+        assert_eq!(judged(&by_arc, DmarcEnforcementConfig::Honour).1, 0);
         by_arc.arc.last_results = Some("i=2; list.test; dmarc=fail".into());
-        assert_eq!(judged(&by_arc, DmarcEnforcement::Honour).1, 40);
+        assert_eq!(judged(&by_arc, DmarcEnforcementConfig::Honour).1, 40);
         by_arc.arc.last_results = Some("dmarc=pass".into());
         by_arc.arc.sealers.reverse();
-        assert_eq!(judged(&by_arc, DmarcEnforcement::Honour).1, 40);
+        assert_eq!(judged(&by_arc, DmarcEnforcementConfig::Honour).1, 40);
     }
 }

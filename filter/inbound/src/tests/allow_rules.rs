@@ -1,5 +1,6 @@
 //! Allow rules and restricted aliases, which depend on a proof of the sender.
 
+use mailrook_config::{GreylistScopeConfig, SpamScoreConfig};
 use mailrook_dns::resolve::{LookupError, QueryType, RecordData};
 use mailrook_rules::{Action, AliasSenders, Conditions, MailboxPattern, Rule};
 use mailrook_store_api::{
@@ -14,7 +15,6 @@ use super::{
     forwards::{self, signed_mail},
     rig::{GOOD, ODD, Rig, TO},
 };
-use crate::{GreylistScope, SpamScore};
 
 fn message(author: &str) -> String {
     format!("From: {author}\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n\ntext")
@@ -50,9 +50,9 @@ async fn a_proven_sender_passes_block_list_greylist_and_score() {
     }
     let front = rig.front_with(|settings| {
         with_list(settings);
-        settings.greylist.scope = GreylistScope::All;
-        settings.junk_score_min = SpamScore(10);
-        settings.refuse_score_min = Some(SpamScore(20));
+        settings.greylist = GreylistScopeConfig::All;
+        settings.spam_threshold = SpamScoreConfig(10);
+        settings.reject_threshold = Some(SpamScoreConfig(20));
     });
     for (client, from, expected) in [
         (GOOD, "a@good.test", "250"),
@@ -89,7 +89,7 @@ async fn a_dns_failure_does_not_turn_an_exception_into_a_rejection() {
     add(&rig, Action::Reject, "good.test").await;
     add(&rig, Action::Allow, "a@good.test").await;
     (rig.dns).fail("good.test", QueryType::Txt, LookupError::Timeout);
-    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::Never);
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     let reply = front
         .send(GOOD, "a@good.test", &message("a@good.test"))
         .await;
@@ -132,7 +132,7 @@ async fn a_remote_member_needs_a_proof() {
     let change = policies::put(PolicyKey::of(PolicyKind::ALIAS_SENDERS, owner), &senders);
     let changed = policies::change(&rig.twin, vec![change]).await;
     changed.unwrap().unwrap();
-    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::Never);
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     for (client, expected) in [(ODD, "550 5.7.1 the recipient accepts"), (GOOD, "250")] {
         let reply = front.send_to(client, member, list, &message(member)).await;
         assert!(reply.starts_with(expected), "{client}: {reply}");
@@ -144,7 +144,7 @@ async fn a_remote_member_needs_a_proof() {
 async fn a_signature_proves_the_author_at_any_client() {
     let rig = forwards::rig().await;
     add(&rig, Action::Allow, "a@good.test").await;
-    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::All);
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
     let signed = signed_mail("a@good.test");
     for (text, expected) in [(signed.clone() + "more\n", "451"), (signed, "250")] {
         let reply = front.send(ODD, "a@odd.test", &text).await;
@@ -177,7 +177,7 @@ async fn an_accounts_allow_rule_does_not_open_other_inboxes() {
     (rig.dns).add("7.2.0.192.bl.test", RecordData::A([127, 0, 0, 2].into()));
     let front = rig.front_with(|settings| {
         with_list(settings);
-        settings.greylist.scope = GreylistScope::Never;
+        settings.greylist = GreylistScopeConfig::Never;
     });
     for (to, expected) in [(TO, "554"), (both, "250")] {
         let reply = front.send_to(GOOD, from, to, &message(from)).await;

@@ -1,25 +1,26 @@
 //! Treatment of DMARC failures: the domain's policy applies as far as the site allows.
 
+use mailrook_config::{DmarcEnforcementConfig, GreylistScopeConfig, SpamFilterConfig};
 use mailrook_dns::{DnsName, resolve::RecordData};
 use mailrook_store_api::{SharedTables, table_ids};
 use mailrook_types::Timestamp;
 
 use super::rig::{GOOD, Rig};
-use crate::{DmarcEnforcement, GreylistScope, ReputationSubject, SpamFilterSettings};
+use crate::ReputationSubject;
 
 fn from(author: &str) -> String {
     format!("From: {author}\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n\ntext")
 }
 
-fn refuse(settings: &mut SpamFilterSettings) {
-    settings.dmarc_policy = DmarcEnforcement::Refuse;
+fn refuse(settings: &mut SpamFilterConfig) {
+    settings.dmarc = DmarcEnforcementConfig::Refuse;
 }
 
 /// RFC 9989 §7.4: a DMARC policy alone is no reason to refuse mail.
 #[tokio::test]
 async fn it_goes_into_junk() {
     let rig = Rig::new().await;
-    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::Never);
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     for author in ["a@bank.test", "a@shop.test"] {
         let reply = front.send(GOOD, "a@good.test", &from(author)).await;
         assert!(reply.starts_with("250"), "{reply}");
@@ -112,8 +113,8 @@ async fn the_domain_is_told_if_it_wants_to_know() {
 async fn a_site_may_only_count_it() {
     let rig = Rig::new().await;
     let front = rig.front_with(|settings| {
-        settings.dmarc_policy = DmarcEnforcement::Score;
-        settings.greylist.scope = GreylistScope::Never;
+        settings.dmarc = DmarcEnforcementConfig::Score;
+        settings.greylist = GreylistScopeConfig::Never;
     });
     let reply = front.send(GOOD, "a@good.test", &from("a@bank.test")).await;
     assert!(reply.starts_with("250"), "{reply}");

@@ -2,29 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use mailrook_config::{
+    DmarcEnforcementConfig, DnsListConfig, DnsListSubjectConfig, EarlyTalkerConfig,
+    GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig,
+};
 use mailrook_dns::{
     DnsName,
-    dns_list::DnsList,
     resolve::{LookupError, QueryType, RecordData},
 };
 use tokio::time::Instant;
 
 use super::rig::{GOOD, ODD, Rig, TO};
-use crate::{
-    DmarcEnforcement, DnsListSettings, DnsListSubject, EarlyTalkerPolicy, GreylistScope,
-    SpamFilterSettings,
-};
 
 const MESSAGE: &str = "From: a@good.test\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n\ntext";
 
-pub(super) fn with_list(settings: &mut SpamFilterSettings) {
-    settings.dns_lists = vec![DnsListSettings {
-        dns: DnsList {
-            zone: DnsName::parse("bl.test").unwrap(),
-            weights: BTreeMap::new(),
-            default_weight: Some(30),
-        },
-        subject: DnsListSubject::Address,
+pub(super) fn with_list(settings: &mut SpamFilterConfig) {
+    settings.list = vec![DnsListConfig {
+        zone: DnsName::parse("bl.test").unwrap(),
+        codes: BTreeMap::new(),
+        points: Some(SpamScoreConfig(30)),
+        of: DnsListSubjectConfig::Address,
         refuse: true,
     }];
 }
@@ -75,7 +72,7 @@ async fn who_does_not_wait_is_sent_away() {
     let reply = front.connect(GOOD).await.say(pipelined).await;
     assert!(reply.starts_with("521 5.5.1"), "{reply}");
     assert_eq!(front.metric("refused_early_talkers"), 1);
-    let lenient = rig.front_with(|settings| settings.early_talkers = EarlyTalkerPolicy::Score);
+    let lenient = rig.front_with(|settings| settings.early_talkers = EarlyTalkerConfig::Score);
     let reply = lenient.connect(GOOD).await.say(pipelined).await;
     assert!(reply.starts_with("250"), "{reply}");
 }
@@ -85,7 +82,7 @@ async fn a_dns_that_does_not_answer_costs_seconds_once() {
     let rig = Rig::new().await;
     let front = rig.front_with(|settings| {
         with_list(settings);
-        settings.dns_lists[0].subject = DnsListSubject::Domain;
+        settings.list[0].of = DnsListSubjectConfig::Domain;
     });
     let signed = format!(
         "DKIM-Signature: v=1; a=rsa-sha256; d=good.test; s=x; h=from; bh=AAAA; b=AAAA\n{MESSAGE}"
@@ -117,7 +114,7 @@ async fn a_dns_that_does_not_answer_costs_seconds_once() {
 #[tokio::test(start_paused = true)]
 async fn a_sender_with_a_slow_dns_hides_no_forgery() {
     let rig = Rig::new().await;
-    let front = rig.front_with(|settings| settings.dmarc_policy = DmarcEnforcement::Refuse);
+    let front = rig.front_with(|settings| settings.dmarc = DmarcEnforcementConfig::Refuse);
     *rig.quiet.silent.lock() = Some("slow.test");
     let forged = MESSAGE.replace("a@good.test", "a@bank.test");
     let reply = front.send(GOOD, "a@slow.test", &forged).await;
@@ -167,7 +164,7 @@ async fn a_senders_own_verdict_is_taken_out() {
 #[tokio::test]
 async fn who_is_named_as_sender_by_others_gets_no_reports() {
     let rig = Rig::new().await;
-    let front = rig.front_with(|settings| settings.greylist.scope = GreylistScope::Never);
+    let front = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     for (record, reports) in [("v=spf1 ip4:198.51.100.7 -all", 1), ("v=spf1 -all", 0)] {
         rig.dns
             .clear("example.test", QueryType::Txt)

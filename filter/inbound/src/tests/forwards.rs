@@ -10,6 +10,7 @@ use std::{
     },
 };
 
+use mailrook_config::{GreylistScopeConfig, SpamFilterConfig};
 use mailrook_dns::{DnsName, Resolve, resolve::RecordData};
 use mailrook_mailauth::{
     ArcResult, AuthenticationResults, DkimAlgorithm, DkimKeyState, DkimResult, DmarcResult,
@@ -29,7 +30,6 @@ use super::{
     rig::{Front, GOOD, Rig, TO},
     words::{junk, teach},
 };
-use crate::{GreylistScope, SpamFilterSettings};
 
 /// Address that leads to `x@elsewhere.test`.
 const AWAY: &str = "away@example.test";
@@ -125,12 +125,12 @@ pub(super) async fn rig() -> Rig {
     rig
 }
 
-fn never_twice(settings: &mut SpamFilterSettings) {
-    settings.greylist.scope = GreylistScope::Never;
+fn never_twice(settings: &mut SpamFilterConfig) {
+    settings.greylist = GreylistScopeConfig::Never;
 }
 
 /// Forwards junk, so that only the author is checked.
-fn only_names(settings: &mut SpamFilterSettings) {
+fn only_names(settings: &mut SpamFilterConfig) {
     never_twice(settings);
     settings.forward_spam = true;
 }

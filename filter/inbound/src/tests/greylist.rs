@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use mailrook_config::{GreylistScopeConfig, NetworkSetting};
+
 use super::rig::{GOOD, ODD, Rig};
-use crate::{GreylistScope, ReputationSubject};
+use crate::ReputationSubject;
 
 const MESSAGE: &str =
     "From: a@good.test\nDate: Fri, 18 Dec 2026 12:00:00 +0000\nSubject: x\n\ntext";
@@ -101,13 +103,13 @@ async fn a_domain_that_is_known_to_be_good_does_not_wait_any_more() {
 #[tokio::test]
 async fn a_site_may_greylist_all_or_nobody() {
     let rig = Rig::new().await;
-    let all = rig.front_with(|settings| settings.greylist.scope = GreylistScope::All);
+    let all = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::All);
     assert!(
         all.send(GOOD, "a@good.test", MESSAGE)
             .await
             .starts_with("451")
     );
-    let never = rig.front_with(|settings| settings.greylist.scope = GreylistScope::Never);
+    let never = rig.front_with(|settings| settings.greylist = GreylistScopeConfig::Never);
     assert!(
         never
             .send(ODD, "a@nobody.test", MESSAGE)
@@ -115,8 +117,8 @@ async fn a_site_may_greylist_all_or_nobody() {
             .starts_with("250")
     );
     let trusted = rig.front_with(|settings| {
-        settings.greylist.scope = GreylistScope::All;
-        settings.trusted_networks = vec!["192.0.2.0/24".parse().unwrap()];
+        settings.greylist = GreylistScopeConfig::All;
+        settings.trusted = vec![NetworkSetting("192.0.2.0/24".parse().unwrap())];
     });
     assert!(
         trusted

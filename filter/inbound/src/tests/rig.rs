@@ -5,6 +5,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
+use mailrook_config::{SpamFilterConfig, TimeSpan};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupResult, QueryType, RecordData},
@@ -38,7 +39,7 @@ use tokio::{
 };
 
 use super::forwards::OurKeys;
-use crate::{SpamFilter, SpamFilterDependencies, SpamFilterSettings};
+use crate::{SpamFilter, SpamFilterDependencies};
 
 pub(crate) const TO: &str = "user@example.test";
 
@@ -147,7 +148,7 @@ impl Rig {
     }
 
     /// Server with other settings.
-    pub(crate) fn front_with(&self, adjust: impl FnOnce(&mut SpamFilterSettings)) -> Front {
+    pub(crate) fn front_with(&self, adjust: impl FnOnce(&mut SpamFilterConfig)) -> Front {
         self.front_hooked(Vec::new(), adjust)
     }
 
@@ -155,13 +156,13 @@ impl Rig {
     pub(crate) fn front_hooked(
         &self,
         hooks: Vec<HookSettings>,
-        adjust: impl FnOnce(&mut SpamFilterSettings),
+        adjust: impl FnOnce(&mut SpamFilterConfig),
     ) -> Front {
         let tables = self.twin.connect_process();
         let shared: Arc<dyn SharedTables> = Arc::new(tables.clone());
-        let mut settings = SpamFilterSettings {
-            greeting_pause: Duration::ZERO,
-            ..SpamFilterSettings::default()
+        let mut settings = SpamFilterConfig {
+            greeting_pause: TimeSpan(Duration::ZERO),
+            ..SpamFilterConfig::default()
         };
         adjust(&mut settings);
         let hostname = Domain::parse("mx.example.test").unwrap();

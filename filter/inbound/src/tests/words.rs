@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use mailrook_bayes::{JunkClassifier, MessageTokens, TrainingSample};
+use mailrook_config::SpamScoreConfig;
 use mailrook_types::{AccountId, BlobHash, TrainingLabel};
 
 use super::rig::{GOOD, Rig, TO};
-use crate::SpamScore;
 
 fn message(number: usize, words: &str) -> String {
     let id: String = number
@@ -59,7 +59,7 @@ pub(crate) async fn teach(rig: &Rig, by: Option<AccountId>, each: usize) {
 async fn who_hears_of_trouble_hears_of_junk() {
     let rig = Rig::new().await;
     teach(&rig, None, 200).await;
-    let front = rig.front_with(|settings| settings.refuse_score_min = Some(SpamScore(50)));
+    let front = rig.front_with(|settings| settings.reject_threshold = Some(SpamScoreConfig(50)));
     let junk = junk(1_000).replace('\n', "\r\n");
     for (to, code) in [
         (TO, "550"),

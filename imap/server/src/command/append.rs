@@ -90,7 +90,7 @@ impl AppendInProgress {
             replaced: head.replaced,
             replaced_location: None,
             memory: Arc::clone(&context.append_memory),
-            limit: context.settings.append_limit,
+            limit: context.settings.append_limit(),
             ready: Vec::new(),
             incoming: None,
             announced: 0,

@@ -36,7 +36,7 @@ pub(crate) fn greet(session: &mut ImapSession) {
 /// Capabilities in the session's current state.
 pub(crate) fn capabilities(session: &ImapSession) -> String {
     let mut capabilities = BASE_CAPABILITIES.to_owned();
-    let limit = session.context.settings.append_limit;
+    let limit = session.context.settings.append_limit();
     if session.account.is_some() {
         capabilities.push(' ');
         capabilities.push_str(AUTHENTICATED_CAPABILITIES);

@@ -221,7 +221,7 @@ fn is_private(annotation: &Annotation) -> bool {
 
 /// Server annotations provided by the administrator (RFC 5464 §3.2.1.1).
 fn server_annotations(session: &mut ImapSession) -> Result<Vec<Annotation>, TaggedResponse> {
-    let comment = session.context.settings.server_comment.clone();
+    let comment = session.context.settings.imap.comment.clone();
     // Every domain has a postmaster address (RFC 5321 §4.5.1).
     let postmaster = format!("mailto:postmaster@{}", session.account()?.domain());
     let annotation = |entry: &str, value: String| Annotation {

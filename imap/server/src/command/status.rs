@@ -65,7 +65,7 @@ pub(super) async fn send_status(
                 StatusValue::HighestModSeq(status.highest_modseq.max(ModSeq(1)))
             }
             StatusItem::AppendLimit => {
-                StatusValue::AppendLimit(Some(session.context.settings.append_limit.into()))
+                StatusValue::AppendLimit(Some(session.context.settings.append_limit().into()))
             }
             StatusItem::MailboxId => {
                 let owner = (account != session.account()?.id).then_some(account);

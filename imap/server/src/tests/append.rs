@@ -119,7 +119,7 @@ async fn as_many_as_there_may_be_and_no_more() {
 
 #[tokio::test]
 async fn refusals() {
-    let rig = Rig::with(|settings| settings.append_limit = 100).await;
+    let rig = Rig::with(|settings| settings.imap.append_size_max.0 = 100).await;
     rig.logged_in()
         .await
         .play(

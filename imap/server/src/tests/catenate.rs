@@ -50,7 +50,7 @@ async fn an_attachment_is_replaced_without_sending_the_rest() {
 
 #[tokio::test]
 async fn a_url_that_names_nothing_here_ends_it() {
-    let rig = Rig::with(|settings| settings.append_limit = 30).await;
+    let rig = Rig::with(|settings| settings.imap.append_size_max.0 = 30).await;
     rig.add_mail(&["Subject: x\n\nbody\n"]).await;
     let mut client = rig.selected().await;
     client

@@ -636,7 +636,7 @@ async fn a_fetch_goes_on_where_the_back_end_died() {
 
 #[tokio::test]
 async fn cached_chunks_serve_imap_and_pop3_until_the_message_is_expunged() {
-    let rig = Rig::with(|settings| settings.body_cache_bytes = 8 << 20).await;
+    let rig = Rig::with(|settings| settings.imap.body_cache.0 = 8 << 20).await;
     let (rig, left, _) = rig_with(rig, Arc::default());
     // Two chunks.
     let text: String = (0..3_000).map(|n| format!("{n:098}\n")).collect();

@@ -4,7 +4,7 @@ use super::rig::{Door, Rig, play};
 
 #[tokio::test]
 async fn annotations_are_set_and_read() {
-    let rig = Rig::with(|settings| settings.server_comment = Some("Ask at room 5".into())).await;
+    let rig = Rig::with(|settings| settings.imap.comment = Some("Ask at room 5".into())).await;
     let mut wire = rig.logged_in().await;
     wire.play(
         r#"C: a1 CAPABILITY

@@ -147,6 +147,10 @@ impl Rig {
             maildrop_lock_timeout: Duration::ZERO,
             ..MailAccessSettings::default()
         };
+        settings.imap.append_size_max.0 = 50 << 20;
+        settings.imap.idle_timeout.0 = Duration::from_secs(31 * 60);
+        // Every read reaches the store, unless a test enables the cache.
+        settings.imap.body_cache.0 = 0;
         adjust(&mut settings);
         let (store, directory) = (Arc::new(twin.clone()), Arc::new(twin.clone()));
         let working = BlockingPool::new(2, 1000);

@@ -102,7 +102,7 @@ impl SessionDriver {
                 || {
                     outgoing
                         .account_limits
-                        .of(&user.record, settings.sending_limits)
+                        .of(&user.record, settings.sending_limits())
                 },
                 |permission| permission.limits,
             );
@@ -119,7 +119,7 @@ impl SessionDriver {
             None => BudgetOwner::Network(site),
         });
         if let Some(transaction) = &mut self.transaction {
-            let size_max = self.shared.settings.size_max;
+            let size_max = self.shared.settings.smtp.message_size_max.0;
             let share = self.shared.memory.share(owner, size_max);
             transaction.body = Some(MessageBuffer::new(
                 share,

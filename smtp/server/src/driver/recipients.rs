@@ -140,7 +140,7 @@ impl SessionDriver {
                 || {
                     outgoing
                         .account_limits
-                        .of(&user.record, settings.sending_limits)
+                        .of(&user.record, settings.sending_limits())
                 },
                 |permission| permission.limits,
             );

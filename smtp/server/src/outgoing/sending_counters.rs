@@ -7,6 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_config::SubmissionConfig;
 pub(super) use mailrook_sender::CountedUnit;
 use mailrook_sender::{CounterName, HourlyCounters, LimitIndex, LimitOverrides, SendingLimit};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
@@ -39,15 +40,15 @@ impl SendingLimits {
     }
 }
 
-/// Default sending limits. A thousand messages an hour, about one every four seconds, is more than
-/// a person writes and enough for an online shop, while spam runs send tens of thousands. The
-/// recipient limit allows ten per message.
+impl From<&SubmissionConfig> for SendingLimits {
+    fn from(submission: &SubmissionConfig) -> SendingLimits {
+        SendingLimits::per_hour(submission.messages_per_hour, submission.recipients_per_hour)
+    }
+}
+
 impl Default for SendingLimits {
     fn default() -> SendingLimits {
-        SendingLimits {
-            messages: Some(1_000),
-            recipients: Some(10_000),
-        }
+        SendingLimits::from(&SubmissionConfig::default())
     }
 }
 

@@ -24,16 +24,6 @@ const REDIRECTED_DOMAINS_MAX: usize = 8;
 const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 const MISSING_MAILBOX: &[u8] = b"MISSING_MAILBOX";
 
-/// Policy for the author addresses in a user's message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AuthorAddressPolicy {
-    /// Only the user's own addresses.
-    #[default]
-    Own,
-    /// Any address, for sites whose applications send on behalf of others.
-    Any,
-}
-
 /// Checks the author fields of a submitted message. `own` lists the user's addresses.
 pub(crate) fn check_authors(header: &[u8], own: &[Address]) -> Result<(), SmtpReply> {
     // RFC 5322 §3.6 allows only one of each field, and mail clients differ in which duplicate they

@@ -16,8 +16,6 @@ pub(crate) mod rewrite;
 mod sender;
 mod sender_authentication;
 
-pub use author::AuthorAddressPolicy;
-pub use rate::ClientRateLimits;
 pub use recipient::local_domain;
 pub use rewrite::AddressRewriteRule;
 

@@ -13,22 +13,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_config::SmtpConfig;
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use buckets::TokenBuckets;
-
-/// Rate limits for one client: messages and recipients per minute, which are also the burst sizes.
-/// The default, `None`, is unlimited, because a large provider sends thousands of messages a minute
-/// from one address.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientRateLimits {
-    /// Maximum number of messages per minute.
-    pub messages: Option<u32>,
-    /// Maximum number of recipients per minute across all messages, including unknown recipients.
-    pub recipients: Option<u32>,
-}
 
 /// Usage per client since the last sync: tokens consumed, and tokens left in the bucket.
 pub(crate) type ClientUsage = Vec<(IpAddr, u32, i32)>;
@@ -42,11 +32,15 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    pub(crate) fn new(rate: ClientRateLimits) -> RateLimiter {
-        let buckets = |per_minute: Option<u32>| per_minute.map(TokenBuckets::new).map(Mutex::new);
+    /// Creates a limiter whose limits per minute are also the burst sizes. Zero is unlimited.
+    pub(crate) fn new(smtp: &SmtpConfig) -> RateLimiter {
+        let buckets = |per_minute: u64| {
+            let per_minute = u32::try_from(per_minute).unwrap_or(u32::MAX);
+            (per_minute > 0).then(|| Mutex::new(TokenBuckets::new(per_minute)))
+        };
         RateLimiter {
-            messages: buckets(rate.messages),
-            recipients: buckets(rate.recipients),
+            messages: buckets(smtp.client_messages_per_minute),
+            recipients: buckets(smtp.client_recipients_per_minute),
             changed: Notify::new(),
         }
     }

@@ -7,14 +7,14 @@ use mailrook_store_memory::MemoryCluster;
 use mailrook_types::StoreClientId;
 
 use super::rig::{Client, Rig};
-use crate::{ClientRateLimits, ClientUsageSync};
+use crate::ClientUsageSync;
 
 async fn rig() -> Rig {
-    let rate = ClientRateLimits {
-        messages: Some(3),
-        recipients: Some(3),
-    };
-    Rig::with(|settings| settings.client_rate_limits = rate).await
+    Rig::with(|settings| {
+        settings.smtp.client_messages_per_minute = 3;
+        settings.smtp.client_recipients_per_minute = 3;
+    })
+    .await
 }
 
 async fn client(rig: &Rig, service: SmtpServiceKind) -> Client {

@@ -491,7 +491,7 @@ async fn utf8_mail() {
 
 #[tokio::test]
 async fn a_large_message_and_one_too_large() {
-    let rig = Rig::with(|settings| settings.size_max = 3_000_000).await;
+    let rig = Rig::with(|settings| settings.smtp.message_size_max.0 = 3_000_000).await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     let line = format!("{}\n", "x".repeat(998));

@@ -80,7 +80,7 @@ async fn a_client_that_drips_is_left() {
 /// With the reply "too slow" the client would send the same message for days.
 #[tokio::test(start_paused = true)]
 async fn a_client_on_a_slow_line_hears_what_is_wrong() {
-    let rig = Rig::with(|settings| settings.size_max = 1_000).await;
+    let rig = Rig::with(|settings| settings.smtp.message_size_max.0 = 1_000).await;
     let mut client = rig.connect(SmtpServiceKind::Mx);
     client.hello().await;
     let begin = "C: MAIL FROM:<a@client.test>\nS: 250\nC: RCPT TO:<user1@example.test>\nS: 250";
@@ -127,7 +127,7 @@ async fn a_message_in_chunks_that_drips_is_left_too() {
 #[tokio::test]
 async fn memory_for_messages_is_bounded() {
     let rig = Rig::with(|settings| {
-        settings.memory_max = 100_000;
+        settings.smtp.memory_max.0 = 100_000;
         settings.timeouts.memory = Duration::from_millis(100);
     })
     .await;
@@ -150,8 +150,8 @@ async fn memory_for_messages_is_bounded() {
 #[tokio::test]
 async fn one_network_does_not_hold_all_the_memory() {
     let rig = Rig::with(|settings| {
-        settings.size_max = 1_000_000;
-        settings.memory_max = 24_000_000;
+        settings.smtp.message_size_max.0 = 1_000_000;
+        settings.smtp.memory_max.0 = 24_000_000;
         settings.timeouts.memory = Duration::from_millis(60);
     })
     .await;
@@ -189,7 +189,7 @@ async fn one_network_does_not_hold_all_the_memory() {
 async fn memory_is_bounded_across_a_change_of_settings() {
     let mut settings = None;
     let mut rig = Rig::with(|first| {
-        first.memory_max = 100_000;
+        first.smtp.memory_max.0 = 100_000;
         first.timeouts.memory = Duration::from_millis(100);
         settings = Some(first.clone());
     })
@@ -201,8 +201,8 @@ async fn memory_is_bounded_across_a_change_of_settings() {
     first.send(&b"x\r\n".repeat(20_000)).await;
 
     let mut settings = settings.unwrap();
-    settings.memory_max = 1_000_000_000;
-    settings.size_max = 500_000;
+    settings.smtp.memory_max.0 = 1_000_000_000;
+    settings.smtp.message_size_max.0 = 500_000;
     rig.front = rig.front.with_settings(settings);
     let mut second = rig.connect(SmtpServiceKind::Mx);
     assert!(second.hello().await.contains("SIZE 500000"));

@@ -10,7 +10,7 @@ use super::{
     rig::{Client, Rig, identified},
     submission::{secure, user},
 };
-use crate::SendingLimits;
+use crate::SmtpServerSettings;
 
 pub(super) const USER: &str = "user1@example.test";
 pub(super) const OTHER: &str = "user2@example.test";
@@ -402,8 +402,8 @@ async fn a_large_message_needs_no_more_memory_than_its_own() {
     let size = 3_000_000;
     let rig = Rig::open_with(
         move |settings| {
-            settings.size_max = size;
-            settings.memory_max = smtp_memory_min(size);
+            settings.smtp.message_size_max.0 = size;
+            settings.smtp.memory_max.0 = smtp_memory_min(size);
         },
         |_| {},
     )
@@ -440,11 +440,11 @@ async fn until_all_nodes_know_the_queue_mail_is_put_off() {
 
 #[tokio::test]
 async fn a_user_has_an_allowance() {
-    let limits = SendingLimits {
-        messages: Some(2),
-        recipients: Some(4),
+    let limit = |settings: &mut SmtpServerSettings| {
+        settings.submission.messages_per_hour = 2;
+        settings.submission.recipients_per_hour = 4;
     };
-    let rig = Rig::open_with(move |settings| settings.sending_limits = limits, |_| {}).await;
+    let rig = Rig::open_with(limit, |_| {}).await;
     let mut client = user(&rig).await;
     send(&mut client, &["a@one.test", "b@one.test", OTHER], "text").await;
     client

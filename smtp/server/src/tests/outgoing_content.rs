@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use futures::FutureExt;
+use mailrook_config::AuthorPolicyConfig;
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{StoreError, StoreFuture};
@@ -13,7 +14,7 @@ use super::{
     rig::Rig,
     submission::user,
 };
-use crate::{AddressRewriteRule, AuthorAddressPolicy, DomainSigner, SignerLookup};
+use crate::{AddressRewriteRule, DomainSigner, SignerLookup};
 
 #[tokio::test]
 async fn users_write_in_their_own_name() {
@@ -38,7 +39,7 @@ async fn users_write_in_their_own_name() {
     client.talk("S: 250").await;
 
     let lenient = Rig::open_with(
-        |settings| settings.author_policy = AuthorAddressPolicy::Any,
+        |settings| settings.submission.authors = AuthorPolicyConfig::Any,
         |_| {},
     )
     .await;
@@ -230,7 +231,7 @@ impl DomainSigner for Seal {
 #[tokio::test]
 async fn what_leaves_is_signed() {
     let rig = Rig::open_with(
-        |settings| settings.author_policy = AuthorAddressPolicy::Any,
+        |settings| settings.submission.authors = AuthorPolicyConfig::Any,
         |outgoing| outgoing.signers = Some(Arc::new(Seal)),
     )
     .await;

@@ -61,12 +61,12 @@ async fn a_client_that_stops_reading_is_given_up() {
 async fn silent_clients_are_sent_away() {
     let rig = Rig::with(|settings| {
         settings.login_timeout = Duration::from_millis(100);
-        settings.pop3_idle_timeout = Duration::from_secs(3600);
+        settings.pop3.idle_timeout.0 = Duration::from_secs(3600);
     })
     .await;
     let mut wire = rig.connect(DOOR);
     wire.play("S: +OK ...\nS: -ERR [SYS/TEMP] ...\nEND").await;
-    let rig = Rig::with(|settings| settings.pop3_idle_timeout = Duration::from_millis(100)).await;
+    let rig = Rig::with(|settings| settings.pop3.idle_timeout.0 = Duration::from_millis(100)).await;
     rig.add_numbered(1).await;
     let mut wire = logged_in(&rig).await;
     wire.play("C: DELE 1\nS: +OK ...\nS: -ERR [SYS/TEMP] ...\nEND")

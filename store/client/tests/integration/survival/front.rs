@@ -83,7 +83,7 @@ impl FrontEnd {
             Arc::new(store.clone()),
             logins,
             BlockingPool::new(2, 1000),
-            MailAccessSettings::default(),
+            settings_without_cache(),
         );
         FrontEnd {
             cluster,
@@ -183,4 +183,11 @@ async fn add_account(store: &StoreClient) -> AccountId {
         Ok(MetaReply::Account(record)) => record.id,
         other => panic!("{other:?}"),
     }
+}
+
+/// Settings under which every read reaches the store.
+fn settings_without_cache() -> MailAccessSettings {
+    let mut settings = MailAccessSettings::default();
+    settings.imap.body_cache.0 = 0;
+    settings
 }
