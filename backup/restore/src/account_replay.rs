@@ -173,6 +173,7 @@ impl Replay<'_> {
         self.outcome.problems.push(gap.account_text());
         let time_ms = gap.position.time_ms;
         // The account's records or its creation may be lost. An existing account stays as it is.
+        // The shard refuses this only for a removed or moved account, which must not come back.
         let create = AccountOperation::Account(AccountAdminOperation::Create {
             mailboxes: default_mailboxes(),
             quota: QuotaLimit::default(),

@@ -410,6 +410,12 @@ impl<'a> AccountState<'a> {
         Ok(*sieve.unwrap_or_default())
     }
 
+    /// Fencing token of the account's last migration, if it had one.
+    pub(super) fn migration_token(&self) -> Result<Option<u64>, CliError> {
+        let fence = self.read(adoption_query::fence(self.account))?;
+        Ok(fence.flatten().map(|fence| fence.token))
+    }
+
     /// One page of the account's contact cards.
     pub(super) fn contacts(&self, query: ContactsQuery) -> Result<ContactsPage, CliError> {
         Ok(self

@@ -12,7 +12,8 @@ use mailrook_mailbox::body_chunk_keys;
 use mailrook_store_api::{
     meta::AccountRecord,
     shard::{
-        AccountOperation, DeliveryJobAction, QueueCommand, ShardCommand,
+        AccountOperation, DeliveryJobAction, QueueCommand, ShardCommand, account_operation,
+        adoption_change,
         limits::{MESSAGES_PER_COMMAND_MAX, UNREFERENCED_BODY_RETENTION_LOW_DISK},
         queue_query, shard_command,
     },
@@ -23,7 +24,7 @@ use super::{
     account_state::{AccountState, PastMessage},
     cluster_import::{list_jobs, refused},
     losses::Losses,
-    offline_commands::{OfflineOperations, apply, read_queue},
+    offline_commands::{OfflineOperations, apply, read_queue, run},
 };
 
 /// Stored form of an empty chunk, which no real body contains.
@@ -50,16 +51,22 @@ impl LostChunks {
         // the removal.
         let delay_ms = UNREFERENCED_BODY_RETENTION_LOW_DISK.as_secs().cast_signed() * 1_000;
         let earlier_ms = time_ms - delay_ms;
-        let mut commands = self.queue_removals(&*view, time_ms, losses)?;
+        for removal in self.queue_removals(&*view, time_ms, losses)? {
+            if let Err(refusal) = run(view, earlier_ms, shard_command::queue(removal))? {
+                losses.add("queue", format!("a damaged message stays: {refusal}"));
+            }
+        }
         let mut operations = OfflineOperations::new(time_ms);
         for record in accounts {
             match self.account_removals(&*view, record, losses) {
                 Ok(removals) => {
-                    commands.extend(
-                        removals
-                            .into_iter()
-                            .map(|remove| operations.command(record.id, remove).request),
-                    );
+                    for removal in removals {
+                        let call = operations.command(record.id, removal);
+                        if let Err(refusal) = run(view, earlier_ms, call)? {
+                            let loss = format!("some messages are unreadable: {refusal}");
+                            losses.add(&record.address, loss);
+                        }
+                    }
                 }
                 Err(error) => losses.add(
                     &record.address,
@@ -67,15 +74,10 @@ impl LostChunks {
                 ),
             }
         }
-        for command in &commands {
-            apply(view, earlier_ms, command)?;
-        }
         finish_cleanup(view, earlier_ms)?;
         let mut from: Option<Timestamp> = None;
         loop {
-            let call = shard_command::free_bodies(from);
-            let (reply, _) = apply(view, time_ms, &call.request)?;
-            from = call.decoder.decode(reply)?;
+            from = run(view, time_ms, shard_command::free_bodies(from))?;
             if from.is_none() {
                 return Ok(());
             }
@@ -104,6 +106,8 @@ impl LostChunks {
         losses: &mut Losses,
     ) -> Result<Vec<AccountOperation>, CliError> {
         let state = AccountState::of_view(view, record.id);
+        // During a migration, the shard may refuse every change without the migration's token.
+        let token = state.migration_token()?;
         let mut removals = Vec::new();
         for info in state.mailboxes()?.mailboxes {
             let mut lost: Vec<PastMessage> = Vec::new();
@@ -114,10 +118,9 @@ impl LostChunks {
                 }
             }
             for some in lost.chunks(MESSAGES_PER_COMMAND_MAX as usize) {
-                removals.push(AccountOperation::Remove {
-                    mailbox: info.status.id,
-                    uids: some.iter().map(|message| message.entry.uid).collect(),
-                });
+                let uids = some.iter().map(|message| message.entry.uid).collect();
+                let expunge = adoption_change::expunge(info.status.id, uids);
+                removals.push(account_operation::adopt(token, expunge).request);
             }
         }
         Ok(removals)
@@ -128,7 +131,7 @@ impl LostChunks {
         view: &dyn ReadView,
         time_ms: i64,
         losses: &mut Losses,
-    ) -> Result<Vec<ShardCommand>, CliError> {
+    ) -> Result<Vec<QueueCommand>, CliError> {
         let (mut removals, mut after) = (Vec::new(), None);
         loop {
             let (jobs, next) = list_jobs(view, time_ms, after).map_err(refused)?;
@@ -144,10 +147,10 @@ impl LostChunks {
                         job.received.rfc3339()
                     );
                     losses.add("queue", loss);
-                    removals.push(ShardCommand::Queue(QueueCommand::Change {
+                    removals.push(QueueCommand::Change {
                         jobs: vec![job.id],
                         change: DeliveryJobAction::Delete,
-                    }));
+                    });
                 }
             }
             if next.is_none() {

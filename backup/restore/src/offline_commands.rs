@@ -85,6 +85,16 @@ pub(super) fn apply(
     Ok((reply, has_written))
 }
 
+/// Like [`apply`], but returns the result of a typed call.
+pub(super) fn run<T>(
+    view: &mut StateView<'_>,
+    time_ms: i64,
+    call: ShardCommandCall<T>,
+) -> Result<T, CliError> {
+    let (reply, _) = apply(view, time_ms, &call.request)?;
+    Ok(call.decoder.decode(reply)?)
+}
+
 /// Runs a query on a shard's state.
 pub(super) fn read_shard<T>(
     view: &dyn ReadView,

@@ -263,6 +263,21 @@ fn damaged_body_costs_one_message() {
 }
 
 #[test]
+fn damaged_body_is_removed_from_an_account_that_is_being_migrated() {
+    let (mut cluster, accounts) = two_accounts();
+    let claim = AdoptionOperation {
+        token: Some(7),
+        change: AdoptionChange::Claim { is_exclusive: true },
+    };
+    let a = &accounts[0];
+    cluster.operate(a.shard, a.id, AccountOperation::Adopt(claim));
+    let source = with_damage(cluster, Damage::Body(body_key("a2")));
+    let (listings, losses) = restore_cluster(&source, &accounts);
+    assert_eq!(listings, ["a1 a3 a4", "b1 b2 b3 b4"]);
+    assert!(!losses.contains("unreadable"), "{losses}");
+}
+
+#[test]
 fn damaged_records_cost_only_their_account() {
     let (cluster, accounts) = two_accounts();
     let source = with_damage(cluster, Damage::Records(accounts[0].id));
