@@ -498,8 +498,8 @@ impl BackupService {
                         "this cluster keeps no backups in {}: specify the repository exactly as \
                          when the backups were created",
                         destination.to
-))
-})?;
+                    ))
+                })?;
                 let mut job = self.job_for(destination, &config).await?;
                 // Keep the known recipients: other keys would gain access to the repository's
                 // contents.

@@ -14,7 +14,7 @@ use mailrook_store_api::{
 
 use super::{
     SyncService,
-    state::{STATE_KEY, State, Success, encode, store_run},
+    state::{STATE_KEY, STATES, State, Success, store_run},
 };
 
 /// Time without a renewal after which another node may take the lease.
@@ -94,5 +94,5 @@ fn next_revision(service: &SyncService, mut state: State) -> Vec<u8> {
     {
         success.digest_used = state.written;
     }
-    encode(&state)
+    STATES.encode(&state)
 }

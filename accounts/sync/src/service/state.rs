@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const STATE_KEY: &[u8] = b"s";
 const RUN_KEY: &[u8] = b"r";
 
-const STATES: Table<State> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
+pub(super) const STATES: Table<State> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
 const RUNS: Table<AccountSyncRun> = Table::new(LDAP_SYNC, Codec::JSON).discarding_undecodable();
 
 /// Maximum size of a stored sync result, well below the limit for a table entry.
@@ -137,8 +137,4 @@ pub(super) async fn store_run(
         run.report.problems.truncate(listed);
     }
     RUNS.put(RUN_KEY, &run, None).apply(tables).await
-}
-
-pub(super) fn encode(value: &State) -> Vec<u8> {
-    serde_json::to_vec(value).expect("the state has only string keys")
 }

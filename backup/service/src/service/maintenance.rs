@@ -140,14 +140,8 @@ impl BackupService {
         if state.check.try_begin() {
             let (service, job) = (Arc::clone(&service), job.clone());
             tokio::spawn(async move {
-                let work = service.check(job, last);
-                run_task(
-                    "backup-check",
-                    &service.maintenance,
-                    |state| &mut state.check,
-                    work,
-                )
-                .await;
+                let (state, work) = (&service.maintenance, service.check(job, last));
+                run_task("backup-check", state, |state| &mut state.check, work).await;
             });
         }
         let every = config.verify_every.0;
@@ -158,14 +152,8 @@ impl BackupService {
         } else if records.verified_ms.is_none_or(is_old) && state.verify.try_begin() {
             let (service, job) = (Arc::clone(&service), job.clone());
             tokio::spawn(async move {
-                let work = service.verify(job);
-                run_task(
-                    "backup-verify",
-                    &service.maintenance,
-                    |state| &mut state.verify,
-                    work,
-                )
-                .await;
+                let (state, work) = (&service.maintenance, service.verify(job));
+                run_task("backup-verify", state, |state| &mut state.verify, work).await;
             });
         }
         if records.prune_failure.is_some() && state.prune.try_begin() {
