@@ -25,7 +25,6 @@ mod http_server;
 mod http_url;
 mod limits;
 mod listener;
-mod log_limiter;
 mod network;
 mod not_ready;
 pub mod proxy_protocol;
@@ -54,7 +53,6 @@ pub use limits::{
     ConnectionTotals, ProcessReachability, UserSessionLimiter, UserSessionPermit, client_prefix_of,
 };
 pub use listener::{BindAddress, InheritedSockets, Listener, remove_stale_socket};
-pub use log_limiter::LogLineLimiter;
 pub use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger};
 pub use network::{IpNetwork, IpNetworkError, is_internet_address, is_public_address};
 pub use not_ready::refuse_until_ready;
