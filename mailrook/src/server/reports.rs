@@ -28,7 +28,7 @@ pub fn start(
     let (Some(dns), Some(settings), true) = (dns, settings, outgoing.send) else {
         return Ok(None);
     };
-    let wants_counts = settings.dmarc;
+    let wants_counts = config.reports.dmarc;
     let store = Arc::new(client.clone());
     let collector = DmarcResultCollector::new(Arc::clone(&store) as _);
     let roots = mailrook_net::trusted_roots(outgoing.ca_file.as_deref())?;
