@@ -855,19 +855,28 @@ operations! {
             subject: Some(format!("{action:?}: {}", some(users)));
         }
 
-        /// Shows the migrations of these accounts, or lists all migrations in one reply.
+        /// Shows the migrations of these accounts, or lists all migrations. With `after` or `limit`,
+        /// the list comes in unsorted pages; otherwise it is sorted, and comes in one reply.
         MigrationList {
             #[serde(default)]
             users: Vec<Address>,
+            /// Pagination cursor: `next` from the previous page.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            after: Option<String>,
+            /// Maximum number of records in a page.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[cfg_attr(test, schemars(range(min = 1)))]
+            limit: Option<u32>,
         } => {
             operation: read "migration-list" in Migrations;
-            call: migration_list -> (Vec<MigrationInfo>, Option<u64>);
-            reply: Migrations { migrations, rate_bytes_per_second } =>
-                (migrations, rate_bytes_per_second);
+            call: migration_list -> (Vec<MigrationInfo>, Option<u64>, Option<String>);
+            reply: Migrations { migrations, rate_bytes_per_second, next } =>
+                (migrations, rate_bytes_per_second, next);
             permission: SiteLookup;
             targets: [Target::Site];
             audit: false;
             subject: None;
+            next_page: Migrations { next, .. } => *after = Some(next?);
         }
 
         /// Sets the combined rate limit of all migrations; `None` removes the limit.
@@ -1780,6 +1789,9 @@ pub enum AdminReply {
     Migrations {
         migrations: Vec<MigrationInfo>,
         rate_bytes_per_second: Option<u64>,
+        /// Cursor of the next page, if there is one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        next: Option<String>,
     },
     /// Load of the shards, and the moves that are planned or requested to balance it.
     Balance {

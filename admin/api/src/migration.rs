@@ -8,6 +8,9 @@ use crate::Secret;
 /// Maximum number of accounts in one migration request.
 pub const MIGRATION_BATCH_MAX: usize = 200;
 
+/// Maximum number of migrations in a page of `migration-list`.
+pub const MIGRATION_PAGE_MAX: u32 = 1_000;
+
 /// Maximum number of accounts in a dry run of `migration-start`, which logs in to each of them.
 pub const MIGRATION_PREVIEW_MAX: usize = 4;
 
@@ -194,7 +197,8 @@ pub struct MigrationSummary {
     pub is_abandoned: bool,
     /// Number of migrations in each state.
     pub states: std::collections::BTreeMap<MigrationState, u64>,
-    /// Number of migrations that need an administrator's attention.
+    /// Number of migrations that need an administrator's attention, including ended ones whose
+    /// forced rollback has left items in this cluster.
     pub failing: u64,
     /// Problem of one failing migration, prefixed with the account's address.
     pub example: Option<String>,

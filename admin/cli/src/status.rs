@@ -194,6 +194,9 @@ fn migrations_line(summary: &MigrationSummary) -> String {
     let mut parts: Vec<_> = states
         .map(|(state, count)| format!("{count} {}", state.name()))
         .collect();
+    if parts.is_empty() {
+        parts.push("none running".to_owned());
+    }
     parts.extend(summary.node.iter().map(|node| format!("run by {node}")));
     format!("migrations: {}\n", parts.join(", "))
 }

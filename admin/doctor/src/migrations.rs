@@ -22,7 +22,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, summary: &MigrationSummary) {
             Severity::Warning,
             found,
             "`mailrook migrate status` lists them. Fix the cause, and repeat the command that \
-             failed; `mailrook migrate start` retries at once.",
+             failed; `mailrook migrate start` retries a running migration at once.",
         );
     }
 }

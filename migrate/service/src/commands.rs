@@ -4,17 +4,14 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PREVIEW_MAX, MigrationAccount,
-    MigrationAction, MigrationInfo, MigrationOutcome, MigrationPreview,
+    AdminReply, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX, MIGRATION_PREVIEW_MAX,
+    MigrationAccount, MigrationAction, MigrationInfo, MigrationOutcome, MigrationPreview,
 };
 use mailrook_admin_server::{AdminError, MigrationHost};
 use mailrook_migrate_sync::SyncError;
 use mailrook_store_api::{
-    StoreError,
-    meta::{
-        AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaCommand, MetaRefusal,
-        MetaReply,
-    },
+    DirectoryCalls, StoreError,
+    meta::{AccountHome, AccountRecord, BackendSecret, ExternalHome, MetaRefusal, meta_command},
 };
 use mailrook_types::{AccountId, Address};
 use tokio::time::timeout;
@@ -106,18 +103,32 @@ impl MigrationService {
                 dry_run,
             } => {
                 check_batch(users.len(), MIGRATION_BATCH_MAX)?;
+                let is_batch = users.len() > 1;
                 let change = |user: Address| async move {
-                    let result = self.change(&user, action, dry_run).await;
+                    let result = self.change(&user, action, dry_run, is_batch).await;
                     outcome(user, result.map(|()| None))
                 };
                 let outcomes = stream::iter(users).map(change).buffered(CONCURRENCY);
                 (outcomes.collect::<Vec<_>>().await, dry_run)
             }
-            AdminRequest::MigrationList { users } => {
+            AdminRequest::MigrationList {
+                users,
+                after,
+                limit,
+            } => {
                 check_batch(users.len(), MIGRATION_BATCH_MAX)?;
+                let (migrations, next) = if after.is_none() && limit.is_none() {
+                    (self.list(users).await?, None)
+                } else if users.is_empty() {
+                    self.list_page(after, limit).await?
+                } else {
+                    let text = "users cannot be combined with after or limit";
+                    return Err(AdminError::Invalid(text.to_owned()));
+                };
                 return Ok(AdminReply::Migrations {
-                    migrations: self.list(users).await?,
+                    migrations,
                     rate_bytes_per_second: self.rate().await?,
+                    next,
                 });
             }
             AdminRequest::MigrationRate { bytes_per_second } => {
@@ -167,6 +178,24 @@ impl MigrationService {
         let found = stream::iter(users).map(|user| self.describe(user));
         let found: Vec<_> = found.buffered(CONCURRENCY).try_collect().await?;
         Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Lists a page of all migrations, and returns the cursor of the next one.
+    async fn list_page(
+        &self,
+        after: Option<String>,
+        limit: Option<u32>,
+    ) -> Result<(Vec<MigrationInfo>, Option<String>), AdminError> {
+        let invalid = |text: &str| AdminError::Invalid(text.to_owned());
+        if limit == Some(0) {
+            return Err(invalid("limit must be at least 1"));
+        }
+        let after = after.map(hex::decode).transpose();
+        let after = after.map_err(|_| invalid("after must be the next of an earlier reply"))?;
+        let limit = limit.unwrap_or(MIGRATION_PAGE_MAX).min(MIGRATION_PAGE_MAX);
+        let (records, next) = self.table.page(after, limit).await?;
+        let info = |record: &Migration| record.info(Findings::default());
+        Ok((records.iter().map(info).collect(), next.map(hex::encode)))
     }
 
     /// Describes a migration, using the address that the request specified.
@@ -241,14 +270,11 @@ impl MigrationService {
         if !matches!(account.home, AccountHome::Backend(_)) {
             return refused("the login name cannot be changed after the cutover");
         }
-        let command = MetaCommand::SetHome {
-            account: account.id,
-            epoch_before: account.home_epoch,
-            home: AccountHome::Backend(home.clone()),
-        };
-        match self.directory.command(command).await? {
-            MetaReply::Refused(refusal) => refused(refusal.to_string()),
-            _ => Ok(()),
+        let home = AccountHome::Backend(home.clone());
+        let call = meta_command::set_home(account.id, account.home_epoch, home);
+        match self.directory.write(call).await? {
+            Ok(_) => Ok(()),
+            Err(refusal) => refused(refusal.to_string()),
         }
     }
 
@@ -307,6 +333,7 @@ impl MigrationService {
         user: &Address,
         action: MigrationAction,
         dry_run: bool,
+        is_batch: bool,
     ) -> Result<(), Refusal> {
         let account = self.account(user).await?;
         let change = |record: Option<Migration>| {
@@ -319,7 +346,25 @@ impl MigrationService {
                     return refused("the account has no migration; run `mailrook migrate start`");
                 }
             };
-            record.submit(self.request_for(&record, action)?);
+            let request = match action {
+                MigrationAction::Finish { force }
+                    if record.has_ended() && record.has_leftovers() =>
+                {
+                    // A command for a whole domain must not let `start` delete unsaved mail.
+                    if !force || is_batch {
+                        return Err(Refusal::Skipped(
+                            "a forced rollback left items that may exist only in this cluster; \
+                             save them, then run `mailrook migrate finish --force` for this \
+                             account alone",
+                        ));
+                    }
+                    // The phase stays. The job makes the findings expire with the record.
+                    record.failed = 0;
+                    Request::Finish { force }
+                }
+                _ => self.request_for(&record, action)?,
+            };
+            record.submit(request);
             Ok(record)
         };
         match dry_run {

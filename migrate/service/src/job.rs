@@ -12,9 +12,8 @@ use mailrook_migrate_sync::{
     FINDINGS_MAX, Progress, ProgressHandle, SyncError, SyncItem, SyncOptions, SyncReport,
 };
 use mailrook_store_api::{
-    StoreError,
-    meta::{AccountHome, AccountRecord, MetaCommand, MetaReply},
-    unexpected_reply,
+    DirectoryCalls, StoreError,
+    meta::{AccountHome, AccountRecord, meta_command},
 };
 use mailrook_types::{AccountId, Timestamp};
 use thiserror::Error;
@@ -42,7 +41,10 @@ const ERROR_BYTES_MAX: usize = 500;
 /// Result of a job that ran to its end.
 pub(crate) enum JobOutcome {
     /// The migration has ended, or its account is gone.
-    Ended,
+    Ended {
+        /// Result of [`Migration::leftovers_problem`].
+        leftovers: Option<String>,
+    },
     Continues {
         record: Box<Migration>,
         /// Delay before the next pass, if an earlier one would be useless or harmful.
@@ -86,14 +88,19 @@ pub(crate) async fn run(
     account: AccountId,
     token: Option<u64>,
 ) -> Result<JobOutcome, JobError> {
-    let Some(mut job) = Job::claim(service, account, token).await? else {
-        return Ok(JobOutcome::Ended);
+    let Some(mut job) = Job::claim(Arc::clone(&service), account, token).await? else {
+        // An earlier job may have ended the migration, and lost the reply to its last write.
+        let record = service.table.get(account).await?;
+        let leftovers = record.and_then(|record| record.leftovers_problem());
+        return Ok(JobOutcome::Ended { leftovers });
     };
     job.settle_home().await?;
     job.work().await?;
     job.disconnect().await;
     Ok(match job.record.has_ended() {
-        true => JobOutcome::Ended,
+        true => JobOutcome::Ended {
+            leftovers: job.record.leftovers_problem(),
+        },
         false => JobOutcome::Continues {
             record: Box::new(job.record),
             retry_after: job.retry_after,
@@ -287,7 +294,7 @@ impl Job {
         let options = SyncOptions {
             fencing_token: self.account.home_epoch,
             login: source.login.clone(),
-            rate_limit: service.rate_limit.clone(),
+            rate_limit: Arc::clone(&service.rate_limit),
             progress: progress.clone(),
         };
         let engine = service.engine.open(record.account, &source, options)?;
@@ -417,16 +424,9 @@ impl Job {
 
     /// Sets the server that hosts the account, unless another job has claimed the account since.
     pub async fn set_home(&mut self, home: AccountHome) -> Result<(), JobError> {
-        let command = MetaCommand::SetHome {
-            account: self.account.id,
-            epoch_before: self.account.home_epoch,
-            home,
-        };
-        match self.service.directory.command(command).await? {
-            MetaReply::Account(account) => self.account = *account,
-            MetaReply::Refused(_) => return Err(JobError::Superseded),
-            other => return Err(unexpected_reply(&other).into()),
-        }
+        let call = meta_command::set_home(self.account.id, self.account.home_epoch, home);
+        let changed = self.service.directory.write(call).await?;
+        self.account = *changed.map_err(|_| JobError::Superseded)?;
         Ok(())
     }
 }

@@ -61,7 +61,8 @@ pub(crate) enum Holder {
     Idle(Vec<u8>),
 }
 
-/// Counts of the migrations that have not ended.
+/// Counts of the migrations that have not ended. `failing` also counts forced rollbacks that have
+/// left items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     /// Number of migrations in each state, in the order of [`MigrationState::ACTIVE`].
@@ -70,23 +71,25 @@ pub(crate) struct Tally {
     pub example: Option<String>,
 }
 
-/// Reads the summary of the cluster's migrations; `None` if all have ended.
+/// Reads the summary of the cluster's migrations; `None` if all have ended, and no forced rollback
+/// has left items.
 pub async fn fetch_summary(
     directory: &dyn AccountDirectory,
     tables: &dyn SharedTables,
 ) -> Result<Option<MigrationSummary>, StoreError> {
-    let Some(changes) = directory.setting(SETTING_CHANGES).await? else {
+    if directory.setting(SETTING_CHANGES).await?.is_none() {
         return Ok(None);
-    };
+    }
     let Some(lease) = LEASE_ROWS.get(tables, KEY).await? else {
         return Ok(None);
     };
+    // Nobody renews an idle lease.
+    let is_abandoned = !matches!(lease.holder, Holder::Idle(_))
+        && Timestamp::now().distance(lease.written) > ABANDONED_AFTER;
     let node = match lease.holder {
-        Holder::Idle(handled) if handled == changes => return Ok(None),
         Holder::Node(node) => Some(node),
         Holder::Idle(_) | Holder::Vacant => None,
     };
-    let is_abandoned = Timestamp::now().distance(lease.written) > ABANDONED_AFTER;
     let states = MigrationState::ACTIVE.into_iter().zip(lease.tally.states);
     let is_empty = lease.tally == Tally::default();
     Ok((!is_empty).then(|| MigrationSummary {

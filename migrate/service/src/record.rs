@@ -138,6 +138,19 @@ impl Migration {
         self.phase == Phase::RolledBack && self.failed > 0
     }
 
+    /// Describes the items that a forced rollback has left, prefixed with the account's address.
+    pub fn leftovers_problem(&self) -> Option<String> {
+        let (user, failed) = (&self.user, self.failed);
+        let noun = if failed == 1 { "item" } else { "items" };
+        self.has_leftovers().then(|| {
+            format!(
+                "{user}: a forced rollback left {failed} {noun} only in this cluster; save the mail \
+                 with `mailrook export --local-copy`, then run `mailrook migrate finish --force \
+                 {user}`"
+            )
+        })
+    }
+
     /// True if a pending request may leave the account in the *switching* state, or may have to end
     /// that state.
     pub fn is_changing(&self) -> bool {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use mailrook_admin_api::MigrationState;
+use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
 use mailrook_types::{AccountId, Timestamp};
 use parking_lot::Mutex;
@@ -32,6 +33,9 @@ pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
 
 /// First delay after an error, and after a cutover, when deliveries may still be in flight.
 const DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// Delay after consecutive failed jobs.
+const RETRY: Backoff = Backoff::new(DELAY_MIN, FOLLOW_INTERVAL);
 
 /// Interval at which [`SETTING_CHANGES`] is read, from the local directory cache.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -92,6 +96,8 @@ pub(crate) struct Scheduler {
     service: Arc<MigrationService>,
     tally: Arc<Mutex<Tally>>,
     entries: BTreeMap<AccountId, Entry>,
+    /// Problems of the ended migrations whose forced rollback has left items.
+    leftovers: BTreeMap<AccountId, String>,
     jobs: JoinSet<Result<JobOutcome, JobError>>,
     running: HashMap<Id, Running>,
     /// Value of [`SETTING_CHANGES`] before the last scan, and the time of that scan.
@@ -104,6 +110,7 @@ impl Scheduler {
             service,
             tally,
             entries: BTreeMap::new(),
+            leftovers: BTreeMap::new(),
             jobs: JoinSet::new(),
             running: HashMap::new(),
             scanned: None,
@@ -140,8 +147,9 @@ impl Scheduler {
         {
             return Ok(());
         }
-        self.service.rate_limit.set(self.service.rate().await?);
+        self.service.rate_limit.set_rate(self.service.rate().await?);
         let (records, now) = (self.service.table.all().await?, Instant::now());
+        self.leftovers = find_leftovers(&self.service, &records).await?;
         let mut before = std::mem::take(&mut self.entries);
         for record in records.into_iter().filter(|record| !record.has_ended()) {
             let entry = match before.remove(&record.account) {
@@ -219,8 +227,10 @@ impl Scheduler {
             return;
         }
         let delay = match result {
-            Ok(JobOutcome::Ended) => {
+            Ok(JobOutcome::Ended { leftovers }) => {
                 self.entries.remove(&job.account);
+                self.leftovers
+                    .extend(leftovers.map(|problem| (job.account, problem)));
                 return;
             }
             Ok(JobOutcome::Continues {
@@ -232,7 +242,7 @@ impl Scheduler {
                 entry.record = *record;
                 retry_after.unwrap_or(match entry.failures {
                     0 => interval(&entry.record, self.service.now()),
-                    failures => backoff(failures),
+                    failures => RETRY.delay(failures),
                 })
             }
             Err(JobError::Superseded) => DELAY_MIN,
@@ -244,7 +254,7 @@ impl Scheduler {
                 entry.failures += 1;
                 match entry.record.is_changing() {
                     true => DELAY_MIN,
-                    false => backoff(entry.failures),
+                    false => RETRY.delay(entry.failures),
                 }
             }
         };
@@ -263,8 +273,37 @@ impl Scheduler {
                 (tally.example).get_or_insert_with(|| format!("{}: {problem}", record.user));
             }
         }
+        tally.failing += self.leftovers.len() as u64;
+        if tally.example.is_none() {
+            tally.example = self.leftovers.values().next().cloned();
+        }
         tally
     }
+}
+
+/// Collects the problems of ended migrations, and deletes those of removed accounts, which no
+/// command can name.
+async fn find_leftovers(
+    service: &MigrationService,
+    records: &[Migration],
+) -> Result<BTreeMap<AccountId, String>, StoreError> {
+    let mut found = BTreeMap::new();
+    for record in records.iter().filter(|record| record.has_ended()) {
+        let Some(problem) = record.leftovers_problem() else {
+            continue;
+        };
+        if service
+            .directory
+            .account_by_id(record.account)
+            .await?
+            .is_some()
+        {
+            found.insert(record.account, problem);
+        } else {
+            service.table.remove(record.account).await?;
+        }
+    }
+    Ok(found)
 }
 
 /// Time until the next pass, after one that had no error.
@@ -274,8 +313,4 @@ fn interval(record: &Migration, now: Timestamp) -> Duration {
         Phase::CutOver { at, .. } => (now.distance(at) / 2).clamp(DELAY_MIN, FOLLOW_INTERVAL),
         _ => FOLLOW_INTERVAL,
     }
-}
-
-fn backoff(failures: u32) -> Duration {
-    (DELAY_MIN * 2_u32.pow(failures.min(16))).min(FOLLOW_INTERVAL)
 }

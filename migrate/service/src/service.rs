@@ -1,14 +1,14 @@
 //! The migration service of one node.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mailrook_admin_server::SessionHost;
-use mailrook_migrate_sync::{RateLimit, SyncError, SyncStores};
+use mailrook_migrate_sync::{SyncError, SyncStores};
 use mailrook_net::ShutdownSignal;
+use mailrook_pacing::BytePacer;
 use mailrook_store_api::{
     AccountDirectory, SharedTables, StoreError,
-    meta::{MetaCommand, MetaReply},
-    unexpected_reply,
+    shared_state::{Codec, Setting},
 };
 use mailrook_types::{AccountId, Timestamp};
 use murder_proxy::ExternalBackends;
@@ -30,6 +30,9 @@ pub(crate) const SETTING_CHANGES: &str = "migration-changes";
 /// Directory setting with the rate limit of all migrations, in bytes per second, as decimal digits.
 pub(crate) const SETTING_RATE: &str = "migration-rate";
 
+/// Maximum idle time whose unused rate budget may be spent in a burst.
+const RATE_BURST: Duration = Duration::from_secs(1);
+
 /// Handles admin requests for migrations, and runs the migrations while this node has the lease.
 pub struct MigrationService {
     /// Name of this node.
@@ -39,7 +42,7 @@ pub struct MigrationService {
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) sessions: Box<dyn SessionCloser>,
     pub(crate) clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
-    pub(crate) rate_limit: RateLimit,
+    pub(crate) rate_limit: Arc<BytePacer>,
     pub(crate) metrics: Metrics,
     /// Signals an admin command on this node, so that the node need not wait for the next poll.
     pub(crate) changed: Notify,
@@ -83,7 +86,7 @@ impl MigrationService {
             engine,
             sessions,
             clock: Box::new(Timestamp::now),
-            rate_limit: RateLimit::default(),
+            rate_limit: Arc::new(BytePacer::default().with_burst(RATE_BURST)),
             metrics: Metrics::default(),
             changed: Notify::new(),
         }
@@ -116,12 +119,8 @@ impl MigrationService {
         name: &str,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
-        let name = name.to_owned();
-        let command = MetaCommand::PutSetting { name, value };
-        match self.directory.command(command).await? {
-            MetaReply::Done => Ok(()),
-            other => Err(unexpected_reply(&other)),
-        }
+        let setting = Setting::new(name, Codec::BYTES);
+        setting.put(&*self.directory, value.as_ref()).await
     }
 
     pub(crate) async fn rate(&self) -> Result<Option<u64>, StoreError> {

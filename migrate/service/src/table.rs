@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_store_api::{
     SharedTables, StoreError,
-    shared_state::{Codec, Edit, Table},
+    shared_state::{Codec, Edit, Scan, Table},
     table_ids::MIGRATIONS,
 };
 use mailrook_types::{AccountId, Timestamp};
@@ -39,10 +39,20 @@ impl MigrationTable {
     /// Reads all records. An unreadable one is logged, and does not hide the others.
     pub async fn all(&self) -> Result<Vec<Migration>, StoreError> {
         let scan = RECORD_ROWS.scan(&*self.0, &[RECORD], u32::MAX).await?;
-        for (key, error) in scan.undecodable {
-            tracing::error!(?key, %error, "cannot read a migration");
-        }
-        Ok(scan.rows.into_iter().map(|(_, record)| record).collect())
+        Ok(readable(scan))
+    }
+
+    /// Reads at most `limit` records, by descending account ID. Also returns the cursor to pass as
+    /// `after` for the next page, unless this is the last.
+    pub async fn page(
+        &self,
+        after: Option<Vec<u8>>,
+        limit: u32,
+    ) -> Result<(Vec<Migration>, Option<Vec<u8>>), StoreError> {
+        let (first, end) = (vec![RECORD], vec![RECORD + 1]);
+        let keys = first.clone()..after.unwrap_or_else(|| end.clone()).clamp(first, end);
+        let (scan, next) = RECORD_ROWS.scan_descending(&*self.0, keys, limit).await?;
+        Ok((readable(scan), next))
     }
 
     /// Replaces a record by compare-and-swap, and returns the new one. `change` may be called
@@ -90,6 +100,13 @@ impl MigrationTable {
         let record = RECORD_ROWS.delete(&key(RECORD, account));
         record.apply(&*self.0).await
     }
+}
+
+fn readable(scan: Scan<Migration>) -> Vec<Migration> {
+    for (key, error) in scan.undecodable {
+        tracing::error!(?key, %error, "cannot read a migration");
+    }
+    scan.rows.into_iter().map(|(_, record)| record).collect()
 }
 
 fn key(kind: u8, account: AccountId) -> Vec<u8> {

@@ -108,7 +108,10 @@ impl Report {
                 Some(MigrationAction::Cutover { .. }) => matches!(state, CutOver | Finished),
                 Some(MigrationAction::Rollback { .. }) => state == RolledBack,
                 Some(MigrationAction::Cancel) => state == Cancelled,
-                Some(MigrationAction::Finish { .. }) => state == Finished,
+                // A forced finish also dismisses the items that a forced rollback has left.
+                Some(MigrationAction::Finish { force }) => {
+                    state == Finished || force && state == RolledBack && migration.failed == 0
+                }
             }
     }
 
@@ -166,6 +169,21 @@ mod tests {
         };
         report.set_migrations(reached.into_iter().collect());
         report
+    }
+
+    #[test]
+    fn forced_finish_succeeds_if_it_dismisses_the_leftovers_of_a_rollback() {
+        let succeeds = |force, failed| {
+            let reached = MigrationInfo {
+                state: MigrationState::RolledBack,
+                failed,
+                ..migration("a")
+            };
+            let finish = Some(MigrationAction::Finish { force });
+            report(finish, Some(reached)).result().is_ok()
+        };
+        assert!(succeeds(true, 0));
+        assert!(!succeeds(true, 1) && !succeeds(false, 0));
     }
 
     #[test]

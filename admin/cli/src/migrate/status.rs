@@ -1,8 +1,8 @@
 //! `mailrook migrate status`
 
 use mailrook_admin_api::{
-    AdminClient, AdminRequest, MIGRATION_BATCH_MAX, MigrationInfo, MigrationState,
-    format_duration_ms,
+    AdminClient, AdminClientError, AdminRequest, MIGRATION_BATCH_MAX, MIGRATION_PAGE_MAX,
+    MigrationInfo, MigrationState, Pages, format_duration_ms,
 };
 use mailrook_types::Address;
 use serde_json::json;
@@ -16,7 +16,7 @@ use crate::{
 /// Shows the selected migrations, or all of them. Fails if any migration has a problem.
 pub(super) fn run(selection: &Selection, context: &Context) -> Result<(), CliError> {
     let (migrations, rate, missing) = context.ask_all(|client| async move {
-        let (mut migrations, rate) = list(&client, Vec::new()).await?;
+        let (mut migrations, rate) = list_all(&client).await?;
         let mut missing = Vec::new();
         if let Some(domain) = &selection.domain {
             migrations.retain(|migration| migration.user.domain == *domain);
@@ -68,16 +68,32 @@ pub(super) async fn fetch(
 ) -> Result<Vec<MigrationInfo>, CliError> {
     let mut all = Vec::new();
     for users in users.chunks(MIGRATION_BATCH_MAX) {
-        all.extend(list(client, users.to_vec()).await?.0);
+        let call = AdminRequest::migration_list(users.to_vec(), None, None);
+        all.extend(client.send(call).await?.0);
     }
     Ok(all)
 }
 
-async fn list(
-    client: &AdminClient,
-    users: Vec<Address>,
-) -> Result<(Vec<MigrationInfo>, Option<u64>), CliError> {
-    Ok(client.send(AdminRequest::migration_list(users)).await?)
+/// Returns all migrations, sorted by domain and address, and the rate limit.
+async fn list_all(client: &AdminClient) -> Result<(Vec<MigrationInfo>, Option<u64>), CliError> {
+    let list = |limit| Pages::new(AdminRequest::migration_list(Vec::new(), None, limit));
+    let mut pages = list(Some(MIGRATION_PAGE_MAX));
+    let mut page = match client.next_page(&mut pages).await {
+        // An older server does not know `limit`.
+        Err(AdminClientError::Refused(_)) => {
+            pages = list(None);
+            client.next_page(&mut pages).await?
+        }
+        page => page?,
+    };
+    let (mut all, mut rate) = (Vec::new(), None);
+    while let Some((migrations, current_rate, _)) = page {
+        all.extend(migrations);
+        rate = current_rate;
+        page = client.next_page(&mut pages).await?;
+    }
+    all.sort_by_cached_key(|it| (it.user.domain.to_string(), it.user.to_string()));
+    Ok((all, rate))
 }
 
 /// Formats migrations as a table, followed by their problems and notes.

@@ -5,12 +5,12 @@ mod world;
 
 use std::time::Duration;
 
-use mailrook_admin_api::{AdminRequest, MigrationAction, MigrationState, MigrationSummary};
-use mailrook_admin_server::MigrationHost;
+use mailrook_admin_api::{AdminRequest, MigrationAction, MigrationState, MigrationSummary, Pages};
+use mailrook_admin_server::{AdminError, MigrationHost};
 use mailrook_net::ShutdownTrigger;
 use mailrook_store_api::{
-    AccountDirectory, SharedTables,
-    meta::{AccountHome, BackendSecret, ExternalHome, MetaCommand},
+    AccountDirectory, DirectoryCalls, SharedTables,
+    meta::{AccountHome, BackendSecret, ExternalHome, meta_command},
     table_ids::MIGRATIONS,
 };
 use mailrook_types::{AccountId, Address, Timestamp};
@@ -154,6 +154,92 @@ async fn start_after_an_incomplete_rollback_needs_force() {
     let start = world.request_start(&world.user, Some(PASSWORD), true);
     assert_eq!(start.await.error, None);
     assert_eq!(world.settled().await.state, MigrationState::Following);
+}
+
+/// Returns a world in which a forced rollback has left one item.
+async fn with_leftovers() -> (World, Node) {
+    let (world, node) = following().await;
+    world.change(CUTOVER).await;
+    world.log_out();
+    world.mail.lock().trouble = Some((Step::SyncBack, Trouble::BadMessage));
+    let forced = MigrationAction::Rollback { force: true };
+    assert_eq!(world.change(forced).await.failed, 1);
+    (world, node)
+}
+
+#[tokio::test(start_paused = true)]
+async fn leftovers_of_a_rollback_are_reported_until_a_forced_finish() {
+    let (world, _node) = with_leftovers().await;
+    let reported = summary(&world).await.unwrap();
+    assert_eq!((reported.failing, reported.is_abandoned), (1, false));
+    assert!(reported.example.as_ref().unwrap().contains("left 1 item"));
+
+    let stored = LEASE_ROWS.read(&world.cluster, b"l").await.unwrap();
+    let mut lease = stored.value.unwrap();
+    lease.written.0 -= 120_000;
+    let swap = LEASE_ROWS.compare_and_put(b"l", stored.stored, &lease, None);
+    assert!(swap.apply(&world.cluster).await.unwrap().is_written());
+    assert_eq!(summary(&world).await.as_ref(), Some(&reported));
+
+    // A new scheduler finds them in the table.
+    world.send(AdminRequest::migration_rate(Some(1))).await;
+    assert_eq!(summary(&world).await, Some(reported));
+
+    let forced = MigrationAction::Finish { force: true };
+    let other = Address::parse("bob@example.org").unwrap();
+    let batch = AdminRequest::migration_change(vec![world.user.clone(), other], forced, false);
+    assert!(world.send(batch).await[0].skipped);
+    assert!(world.request(FINISH).await.skipped);
+    assert_eq!(world.info().await.failed, 1);
+
+    let info = world.change(forced).await;
+    assert_eq!((info.state, info.failed), (MigrationState::RolledBack, 0));
+    assert_eq!(world.home().await, at_backend());
+    assert_eq!(summary(&world).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leftovers_of_a_removed_account_are_not_reported() {
+    let (world, _node) = with_leftovers().await;
+    assert!(summary(&world).await.is_some());
+    let remove = meta_command::remove_account(world.user.clone());
+    world.cluster.write(remove).await.unwrap().unwrap();
+    world.admin.forget(world.account).await.unwrap();
+    assert_eq!(summary(&world).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_is_paged_only_on_request() {
+    let world = World::new().await;
+    let address = |n| Address::parse(&format!("user{n}@example.org")).unwrap();
+    let users: Vec<_> = (1..=5).map(address).collect();
+    for user in &users {
+        add_account(&world.cluster, user, at_backend()).await;
+        assert_eq!(world.start_of(user, Some(PASSWORD)).await.error, None);
+    }
+    let list = |after, limit| AdminRequest::migration_list(Vec::new(), after, limit);
+    let (all, _, next) = world.send(list(None, None)).await;
+    assert!(all.iter().map(|it| &it.user).eq(&users) && next.is_none());
+
+    let (mut pages, mut sizes, mut paged) = (Pages::new(list(None, Some(2))), vec![], vec![]);
+    while let Some(request) = pages.request() {
+        let reply = world.admin.handle(request.clone()).await.unwrap();
+        let (page, ..) = pages.accept(reply).unwrap();
+        sizes.push(page.len());
+        paged.extend(page.into_iter().map(|it| it.user));
+    }
+    paged.sort();
+    assert_eq!((sizes, &paged), (vec![2, 2, 1], &users));
+
+    let with_users = AdminRequest::migration_list(users, None, Some(2));
+    for call in [
+        list(None, Some(0)),
+        list(Some("?".to_owned()), None),
+        with_users,
+    ] {
+        let refused = world.admin.handle(call.request).await;
+        assert!(matches!(refused, Err(AdminError::Invalid(_))));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,13 +396,9 @@ async fn account_that_was_given_another_home_is_not_overwritten() {
     let (world, _node) = following().await;
     world.log_out();
     let account = world.cluster.account_by_id(world.account).await;
-    let command = MetaCommand::SetHome {
-        account: world.account,
-        epoch_before: account.unwrap().unwrap().home_epoch,
-        home: AccountHome::Here,
-    };
-    let set = AccountDirectory::command(&world.cluster, command);
-    set.await.unwrap();
+    let epoch = account.unwrap().unwrap().home_epoch;
+    let set = meta_command::set_home(world.account, epoch, AccountHome::Here);
+    world.cluster.write(set).await.unwrap().unwrap();
     sleep(FOLLOW_INTERVAL * 2).await;
     assert!(
         world
@@ -332,9 +414,8 @@ async fn account_that_was_given_another_home_is_not_overwritten() {
 #[tokio::test(start_paused = true)]
 async fn removed_account_leaves_nothing_behind() {
     let (world, _node) = following().await;
-    let remove = MetaCommand::RemoveAccount(world.user.clone());
-    let removed = AccountDirectory::command(&world.cluster, remove);
-    removed.await.unwrap();
+    let remove = meta_command::remove_account(world.user.clone());
+    world.cluster.write(remove).await.unwrap().unwrap();
     sleep(FOLLOW_INTERVAL).await;
     assert_eq!(summary(&world).await, None);
     assert_eq!(world.admin.table.all().await.unwrap(), []);

@@ -5,17 +5,17 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_admin_api::{
-    AdminReply, AdminRequest, MigrationAccount, MigrationAction, MigrationInfo, MigrationOutcome,
-    Secret,
+    AdminCall, AdminReply, AdminRequest, MigrationAccount, MigrationAction, MigrationInfo,
+    MigrationOutcome, Secret,
 };
 use mailrook_admin_server::MigrationHost;
 use mailrook_migrate_sync::{Survey, SyncError, SyncItem, SyncOptions, SyncReport};
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::{
-    AccountDirectory, SharedTables, StoreError, StoreFuture,
+    AccountDirectory, DirectoryCalls, SharedTables, StoreError, StoreFuture,
     meta::{
         AccountHome, AccountRecord, Backend, BackendEndpoint, BackendTls, ExternalHome, MetaAnswer,
-        MetaCommand, MetaQuery, MetaReply, NewAccount,
+        MetaCommand, MetaQuery, MetaReply, NewAccount, meta_command,
     },
     shard::{SharedTableId, SharedTableOp, SharedTableReply, TablePage},
 };
@@ -132,8 +132,11 @@ impl World {
             epoch_before: 0,
         };
         for command in [MetaCommand::AddDomain(user.domain.clone()), put_backend] {
-            let reply = AccountDirectory::command(&cluster, command).await.unwrap();
-            assert!(!matches!(reply, MetaReply::Refused(_)), "{reply:?}");
+            cluster
+                .write(meta_command::any(command))
+                .await
+                .unwrap()
+                .unwrap();
         }
         let account = add_account(&cluster, &user, at_backend()).await;
         let mail = Arc::<Mutex<Mail>>::default();
@@ -225,15 +228,13 @@ impl World {
     }
 
     pub async fn info(&self) -> MigrationInfo {
-        let users = vec![self.user.clone()];
-        match self
-            .admin
-            .handle(AdminRequest::MigrationList { users })
-            .await
-        {
-            Ok(AdminReply::Migrations { mut migrations, .. }) => migrations.remove(0),
-            other => panic!("{other:?}"),
-        }
+        let call = AdminRequest::migration_list(vec![self.user.clone()], None, None);
+        self.send(call).await.0.remove(0)
+    }
+
+    pub async fn send<T>(&self, call: AdminCall<T>) -> T {
+        let reply = self.admin.handle(call.request).await.unwrap();
+        call.decoder.decode(reply).unwrap()
     }
 
     /// Waits until the last command has succeeded or failed.
@@ -289,11 +290,8 @@ pub async fn add_account(cluster: &MemoryCluster, user: &Address, home: AccountH
         quota_storage_bytes: None,
         quota_messages: None,
     };
-    let command = MetaCommand::AddAccountWithHome { account, home };
-    match AccountDirectory::command(cluster, command).await.unwrap() {
-        MetaReply::Account(record) => record.id,
-        other => panic!("{other:?}"),
-    }
+    let call = meta_command::add_account_with_home(account, home);
+    cluster.write(call).await.unwrap().unwrap().id
 }
 
 /// The user, who adds and deletes messages wherever the account lives.

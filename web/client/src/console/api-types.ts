@@ -56,7 +56,7 @@ export interface Operations {
   "rebalance": { request: { plan?: boolean }; reply: { moves: Array<AccountMoveRequest>; shards: Array<ShardLoad>; unreached: Array<UnreachedNode> }; read_only: false };
   "migration-start": { request: { accounts: Array<MigrationAccount>; dry_run?: boolean; force?: boolean }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
   "migration-change": { request: { action: MigrationAction; dry_run?: boolean; users: Array<Address> }; reply: { migration_outcomes: Array<MigrationOutcome> }; read_only: false };
-  "migration-list": { request: { users?: Array<Address> }; reply: { migrations: Array<MigrationInfo>; rate_bytes_per_second: number | null }; read_only: true };
+  "migration-list": { request: { after?: string | null; limit?: number | null; users?: Array<Address> }; reply: { migrations: Array<MigrationInfo>; next?: string | null; rate_bytes_per_second: number | null }; read_only: true };
   "migration-rate": { request: { bytes_per_second?: number | null }; reply: { done: boolean }; read_only: false };
   "node-token": { request: { lifetime_seconds: number }; reply: { expires: string; token: Secret }; read_only: false };
   "node-list": { request: Record<string, never>; reply: { nodes: Array<ClusterNodeStatus> }; read_only: true };

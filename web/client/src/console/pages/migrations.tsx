@@ -2,6 +2,7 @@
 import type { BackendInfo, MigrationInfo } from "../api-types.ts";
 import {
   ActionButton,
+  allRows,
   Badge,
   Card,
   type Column,
@@ -36,8 +37,10 @@ import {
 import { RateLimitButton } from "./rate-limit.tsx";
 
 const ACCOUNT_POLL_MS = 2000;
-/** The list comes in one reply, however long it is. */
+/** Each poll reads the whole list, however long it is. */
 const LIST_POLL_MS = 10_000;
+/** `MIGRATION_PAGE_MAX` in admin/api. */
+const PAGE_MAX = 1000;
 
 const problemOf = (row: MigrationInfo) =>
   row.error ?? row.aborted ?? (row.failed > 0 ? `${plural(row.failed, "item")} not copied` : "");
@@ -102,8 +105,21 @@ export function MigrationsPage({ args: [user], query }: PageProps) {
   return user ? <Migration user={user} /> : <MigrationList query={query} />;
 }
 
+/** Reads all migrations, sorted by domain and address, and the rate limit. */
+async function listMigrations() {
+  let rate: number | null | undefined;
+  const fetchPage = async (after?: string) => {
+    const { migrations, next, rate_bytes_per_second } = await call("migration-list", { after, limit: PAGE_MAX });
+    rate = rate_bytes_per_second;
+    return { rows: migrations, next };
+  };
+  const migrations = await allRows<MigrationInfo, string>(fetchPage, () => {});
+  const key = ({ user }: MigrationInfo) => `${user.slice(user.lastIndexOf("@"))} ${user}`;
+  return { migrations: migrations.sort((a, b) => (key(a) < key(b) ? -1 : 1)), rate };
+}
+
 function MigrationList({ query }: { query: URLSearchParams }) {
-  const load = useLoad(() => call("migration-list", {}), [], { everyMs: LIST_POLL_MS });
+  const load = useLoad(listMigrations, [], { everyMs: LIST_POLL_MS });
   const all = load.data?.migrations ?? [];
   const rows = all.filter(
     (row) => row.user.includes(query.get("q")?.toLowerCase() ?? "") && (!query.has("problems") || row.needs_attention),
@@ -111,7 +127,7 @@ function MigrationList({ query }: { query: URLSearchParams }) {
   return (
     <>
       <PageHeader title="Migrations" summary="Copy accounts from another server while they are in use, then cut over.">
-        <RateLimitButton operation="migration-rate" rate={load.data?.rate_bytes_per_second} />
+        <RateLimitButton operation="migration-rate" rate={load.data?.rate} />
         <ActionButton label="Start migration" primary needs="migration-start" action={startMigration} />
       </PageHeader>
       <Card title="Accounts" actions={batchButtons(rows)}>
