@@ -12,4 +12,7 @@ pub struct BackendProbe {
     pub address: String,
     /// Reason for the failure; `None` if the probe succeeded.
     pub error: Option<String>,
+    /// True if the probe failed because the server's certificate was not accepted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub certificate_error: bool,
 }

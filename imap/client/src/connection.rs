@@ -105,7 +105,11 @@ impl Connection {
                 Some(rustls::Error::InvalidMessage(_)) => "; the port may expect STARTTLS",
                 _ => "",
             };
-            ClientError::Temporary(format!("TLS handshake failed: {error}{hint}"))
+            let text = format!("TLS handshake failed: {error}{hint}");
+            match cause {
+                Some(rustls::Error::InvalidCertificate(_)) => ClientError::InvalidCertificate(text),
+                _ => ClientError::Temporary(text),
+            }
         })?;
         Ok(Connection::new(Box::new(stream), self.timeout))
     }

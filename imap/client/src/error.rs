@@ -20,10 +20,13 @@ pub type Result<T> = std::result::Result<T, ClientError>;
 /// Failure of a client call. The texts contain no credentials and no control characters.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ClientError {
-    /// The server is unreachable, untrusted, too slow, broke the protocol, or asks to try later.
+    /// The server is unreachable, too slow, broke the protocol, or asks to try later.
     /// Says nothing about the password.
     #[error("{0}")]
     Temporary(String),
+    /// The server's certificate is untrusted, expired or for another name. Counts as temporary.
+    #[error("{0}")]
+    InvalidCertificate(String),
     /// The server limits the rate of requests.
     #[error("throttled for {} s: {text}", .wait.as_secs())]
     Throttled {
@@ -48,7 +51,10 @@ pub enum ClientError {
 impl ClientError {
     /// True if the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
-        matches!(self, Self::Temporary(_) | Self::Throttled { .. })
+        matches!(
+            self,
+            Self::Temporary(_) | Self::InvalidCertificate(_) | Self::Throttled { .. }
+        )
     }
 
     /// True for a refusal with this response code.
@@ -138,6 +144,9 @@ impl ClientError {
     pub(crate) fn into_outage(self, context: &str) -> ClientError {
         match self {
             ClientError::Throttled { .. } => self,
+            ClientError::InvalidCertificate(text) => {
+                ClientError::InvalidCertificate(format!("{context}: {text}"))
+            }
             other => ClientError::Temporary(format!("{context}: {other}")),
         }
     }

@@ -49,7 +49,9 @@ impl SyncError {
 impl From<ClientError> for SyncError {
     fn from(error: ClientError) -> SyncError {
         match error {
-            ClientError::Temporary(text) => SyncError::Unavailable(text),
+            ClientError::Temporary(text) | ClientError::InvalidCertificate(text) => {
+                SyncError::Unavailable(text)
+            }
             ClientError::Throttled { wait, text } => SyncError::Throttled { wait, text },
             ClientError::LoginRefused(text) => SyncError::Login(text),
             ClientError::Refused { text, .. } => {

@@ -131,7 +131,7 @@ impl Attempts {
                 Ok(())
             }
             ClientError::Throttled { .. } => Err(Fault::Fatal(error.into())),
-            ClientError::Temporary(_) if self.repeats > 0 => {
+            ClientError::Temporary(_) | ClientError::InvalidCertificate(_) if self.repeats > 0 => {
                 self.repeats -= 1;
                 Ok(())
             }

@@ -85,6 +85,7 @@ impl ExternalBackends {
                     service: "settings".to_owned(),
                     address: String::new(),
                     error: Some(error),
+                    certificate_error: false,
                 }],
             };
             self.health.record_probes(&record, probes);

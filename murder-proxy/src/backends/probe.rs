@@ -63,6 +63,8 @@ pub async fn check_backend_login(connector: &BackendConnector, user: &str) -> Ba
         service: "login".to_owned(),
         address: user.to_owned(),
         error: result.unwrap_or_else(|_| Err("timed out".to_owned())).err(),
+        // The IMAP probe reports the same server's certificate.
+        certificate_error: false,
     }
 }
 
@@ -88,11 +90,12 @@ async fn probe_access(
         };
         Ok::<(), ClientError>(())
     };
-    let error = attempt.await.err().map(|error| error.to_string());
+    let error = attempt.await.err();
     Some(BackendProbe {
         service: name_of(protocol).to_owned(),
         address: endpoint.to_string(),
-        error,
+        certificate_error: matches!(error, Some(ClientError::InvalidCertificate(_))),
+        error: error.map(|error| error.to_string()),
     })
 }
 
@@ -103,13 +106,16 @@ async fn probe_delivery(connector: &BackendConnector, hostname: &Domain) -> Opti
         DeliveryProtocol::Smtp => ("smtp", format!("EHLO {hostname}\r\n")),
         DeliveryProtocol::BackupMx => return None,
     };
-    let result = timeout(CONNECT_TIMEOUT, greet(connector, delivery, &hello)).await;
+    let mut certificate_error = false;
+    let attempt = greet(connector, delivery, &hello, &mut certificate_error);
+    let result = timeout(CONNECT_TIMEOUT, attempt).await;
     let error = result.unwrap_or_else(|_| Err("timed out".to_owned())).err();
     let address = delivery.endpoint.to_string();
     Some(BackendProbe {
         service: service.to_owned(),
         error: error.map(|error| format!("cannot connect to {address}: {error}")),
         address,
+        certificate_error,
     })
 }
 
@@ -117,6 +123,7 @@ async fn greet(
     connector: &BackendConnector,
     delivery: &BackendDelivery,
     hello: &str,
+    certificate_error: &mut bool,
 ) -> Result<(), String> {
     let server = &delivery.endpoint;
     let tcp = TcpStream::connect((&*server.host, server.port)).await;
@@ -136,6 +143,8 @@ async fn greet(
         let name = connector.backend.tls_name_of(server).to_owned();
         let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
         let tls = connector.trust.connector().connect(name, stream).await;
+        let cause = (tls.as_ref().err()).and_then(|error| error.get_ref()?.downcast_ref());
+        *certificate_error = matches!(cause, Some(rustls::Error::InvalidCertificate(_)));
         stream = Box::new(tls.map_err(|error| format!("TLS handshake failed: {error}"))?);
     }
     if server.tls != BackendTls::StartTls {

@@ -371,3 +371,27 @@ async fn a_disabled_account_is_not_passed_on() {
         0
     );
 }
+
+#[tokio::test]
+async fn probe_tells_a_certificate_error_from_a_refused_connection() {
+    let (front, back) = Site::pair().await;
+    let probe = async |address, trusted: &CertificatePem| {
+        front.point_at(address, trusted).await;
+        let record = front.cluster.backend("old").await.unwrap().unwrap();
+        let connector = front.proxy.connector(&record).unwrap();
+        let probe = check_backend(&connector, &domain()).await.remove(0);
+        (probe.error.is_some(), probe.certificate_error)
+    };
+    assert_eq!(probe(back.server.address, &back.pem).await, (false, false));
+    assert_eq!(
+        probe(back.server.address, &certificate()).await,
+        (true, true)
+    );
+    // A bound socket that does not listen refuses connections.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    assert_eq!(
+        probe(closed.local_addr().unwrap(), &back.pem).await,
+        (true, false)
+    );
+}

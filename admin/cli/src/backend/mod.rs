@@ -297,7 +297,7 @@ fn check(name: String, user: Option<Address>, context: &Context) -> Result<(), C
         table(&["SERVICE", "ADDRESS", "RESULT"], &rows, empty)
     });
     let errors = || probes.iter().filter_map(|probe| probe.error.as_deref());
-    let hint = match errors().any(|error| error.contains("invalid peer certificate")) {
+    let hint = match probes.iter().any(|probe| probe.certificate_error) {
         true => {
             "; `backend set` takes a self-signed certificate with --ca-file, and a certificate's \
              name with --tls-name"

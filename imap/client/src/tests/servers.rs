@@ -285,7 +285,8 @@ async fn certificate_must_be_trusted_and_have_the_name() {
         endpoint.tls_name = Some(name.to_owned());
         match (ImapClient::connect(&endpoint).await, failure) {
             (Ok(_), None) => {}
-            (Err(ClientError::Temporary(text)), Some(failure)) if text.contains(failure) => {}
+            (Err(ClientError::InvalidCertificate(text)), Some(failure))
+                if text.contains(failure) => {}
             other => panic!("{name}: {other:?}"),
         }
     }
