@@ -96,10 +96,10 @@ impl SignalHandlers {
     /// Starts a server, unless a signal stops the process first.
     pub async fn or_started<T>(
         &mut self,
-        starting: impl Future<Output = Result<T, String>>,
+        starting: impl Future<Output = Result<T, impl Into<String>>>,
     ) -> Result<T, String> {
         tokio::select! {
-            started = starting => started,
+            started = starting => started.map_err(Into::into),
             _ = self.terminate.recv() => Err("stopped during startup".to_owned()),
             _ = self.interrupt.recv() => Err("stopped during startup".to_owned()),
         }

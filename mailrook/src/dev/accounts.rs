@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, io, path::Path};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use mailrook_admin_api::{AdminClient, AdminReply, AdminRequest, Secret};
+use mailrook_admin_api::{AdminCall, AdminClient, AdminReply, AdminRequest, Pages, Secret};
 use mailrook_admin_cli::generate_password;
 use mailrook_privileges::write_secret;
 use mailrook_types::{Address, Domain};
@@ -34,8 +34,15 @@ pub enum RequestSender<'a> {
 }
 
 impl RequestSender<'_> {
-    /// Sends one request.
-    pub async fn ask(&self, request: AdminRequest) -> Result<AdminReply, String> {
+    /// Sends one call, and decodes its reply.
+    pub async fn send<T>(&self, call: AdminCall<T>) -> Result<T, String> {
+        let reply = self.ask(call.request).await?;
+        call.decoder
+            .decode(reply)
+            .map_err(|error| error.to_string())
+    }
+
+    async fn ask(&self, request: AdminRequest) -> Result<AdminReply, String> {
         match self {
             RequestSender::Server(server) => {
                 let reply = server.admin().handle(request).await;
@@ -60,10 +67,7 @@ pub async fn make(
     let domain = Domain::parse(domain).map_err(|error| error.to_string())?;
     let without_keys = false;
     asker
-        .ask(AdminRequest::DomainAdd {
-            domain,
-            without_keys,
-        })
+        .send(AdminRequest::domain_add(domain, without_keys))
         .await?;
     let known = known(asker).await?;
     let adding = accounts
@@ -104,37 +108,21 @@ fn known_or_new(path: &Path, domain: &str, count: u32) -> Result<Vec<Account>, S
 /// Names of the existing accounts.
 async fn known(asker: &RequestSender<'_>) -> Result<BTreeSet<String>, String> {
     let mut known = BTreeSet::new();
-    let mut after = None;
-    loop {
-        let request = AdminRequest::AccountList {
-            domain: None,
-            after,
-            prefix: None,
-            limit: None,
-        };
-        match asker.ask(request).await? {
-            AdminReply::Accounts { accounts } => {
-                let Some(last) = accounts.last() else {
-                    return Ok(known);
-                };
-                after = Some(last.user.clone());
-                known.extend(accounts.iter().map(|account| account.user.to_string()));
-            }
-            other => return Err(format!("unexpected response: {other:?}")),
-        }
+    let mut pages = Pages::new(AdminRequest::account_list(None, None, None, None));
+    while let Some(request) = pages.request() {
+        let reply = asker.ask(request.clone()).await?;
+        let accounts = pages.accept(reply).map_err(|error| error.to_string())?;
+        known.extend(accounts.iter().map(|account| account.user.to_string()));
     }
+    Ok(known)
 }
 
 async fn add(asker: &RequestSender<'_>, account: &Account) -> Result<(), String> {
     let failed = |error: String| format!("{}: {error}", account.user);
     let address = Address::parse(&account.user).map_err(|error| failed(error.to_string()))?;
-    let request = AdminRequest::AccountAdd {
-        address,
-        password: Some(Secret::new(account.password.clone())),
-        quota_bytes: None,
-        quota_messages: None,
-    };
-    asker.ask(request).await.map(drop).map_err(failed)
+    let password = Secret::new(account.password.clone());
+    let call = AdminRequest::account_add(address, Some(password), None, None);
+    asker.send(call).await.map(drop).map_err(failed)
 }
 
 #[cfg(test)]

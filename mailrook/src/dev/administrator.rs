@@ -6,9 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mailrook_admin_api::{
-    AdminReply, AdminRequest, AdministratorReply, AdministratorRequest, RoleGrant, Secret,
-};
+use mailrook_admin_api::{AdministratorRequest, RoleGrant, Secret};
 use mailrook_privileges::write_secret;
 use serde::Serialize;
 
@@ -40,34 +38,18 @@ pub async fn obtain(sender: &RequestSender<'_>, folder: &Path) -> Option<Adminis
 }
 
 async fn stored_or_new_token(sender: &RequestSender<'_>, file: &Path) -> Result<Secret, String> {
-    let listed = ask(sender, AdministratorRequest::TokenList).await?;
+    let listed = sender.send(AdministratorRequest::token_list()).await?;
     if listed.tokens.iter().any(|token| token.name == TOKEN_NAME) {
         if let Ok(text) = fs::read_to_string(file) {
             return Ok(Secret::new(text.trim().to_owned()));
         }
-        let name = TOKEN_NAME.to_owned();
-        ask(sender, AdministratorRequest::TokenRemove { name }).await?;
+        let remove = AdministratorRequest::token_remove(TOKEN_NAME.to_owned());
+        sender.send(remove).await?;
     }
-    let request = AdministratorRequest::TokenAdd {
-        name: TOKEN_NAME.to_owned(),
-        grant: RoleGrant::SITE,
-        lifetime_seconds: None,
-    };
-    let token = ask(sender, request).await?.token;
+    let add = AdministratorRequest::token_add(TOKEN_NAME.to_owned(), RoleGrant::SITE, None);
+    let token = sender.send(add).await?.token;
     let token = token.ok_or("the response has no token")?;
     write_secret(file, format!("{}\n", token.reveal()).as_bytes(), None)
         .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     Ok(token)
-}
-
-async fn ask(
-    sender: &RequestSender<'_>,
-    request: AdministratorRequest,
-) -> Result<AdministratorReply, String> {
-    match sender.ask(AdminRequest::Administrator(request)).await? {
-        AdminReply::Administrator {
-            administrator_reply,
-        } => Ok(*administrator_reply),
-        other => Err(format!("unexpected response: {other:?}")),
-    }
 }

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mailrook_admin_api::{AdminClient, AdminReply, AdminRequest, ClusterStatus};
+use mailrook_admin_api::{AdminClient, AdminRequest, ClusterStatus};
 use mailrook_admin_cli::{CliError, Output};
 use mailrook_cluster::Node;
 use mailrook_config::{Config, ListenAddress};
@@ -306,14 +306,13 @@ async fn begin(members: &[ClusterProcess], at: usize) -> Result<(), String> {
 async fn token(first: &ClusterProcess) -> Result<JoinToken, String> {
     let begun = Instant::now();
     loop {
-        let request = AdminRequest::NodeToken {
-            lifetime_seconds: TOKEN_SECONDS,
-        };
-        match client(first).call(&request).await {
-            Ok(AdminReply::Token { token, .. }) => {
+        match client(first)
+            .send(AdminRequest::node_token(TOKEN_SECONDS))
+            .await
+        {
+            Ok((token, _)) => {
                 return JoinToken::parse(token.reveal()).map_err(|error| error.to_string());
             }
-            Ok(other) => return Err(format!("unexpected response: {other:?}")),
             // The certificates are still being written to the directory.
             Err(_) if begun.elapsed() < START_MAX => tokio::time::sleep(LOOK_EVERY).await,
             Err(error) => return Err(error.to_string()),
@@ -421,10 +420,8 @@ fn services(ports: &[u16]) -> BTreeMap<&'static str, u16> {
 }
 
 async fn cluster_status(members: &[ClusterProcess]) -> Option<ClusterStatus> {
-    match client(&members[0]).call(&AdminRequest::Status).await {
-        Ok(AdminReply::Status(status)) => status.cluster,
-        _ => None,
-    }
+    let status = client(&members[0]).send(AdminRequest::status()).await;
+    status.ok()?.cluster
 }
 
 fn is_whole(status: &ClusterStatus, members: &[ClusterProcess]) -> bool {

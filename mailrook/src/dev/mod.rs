@@ -28,7 +28,7 @@ use serde::Serialize;
 
 use crate::{
     logging, process, serve,
-    server::{Server, StartOptions},
+    server::{CONSOLE, Server, StartError, StartOptions},
 };
 
 /// Domain of a throwaway server, which is never registered (RFC 6761 §6.2).
@@ -206,16 +206,14 @@ async fn start(
         {
             Ok(server) => break (server, ports[SERVICES.len()]),
             // Another program took a port between the check and the start.
-            Err(why)
-                if why.contains("cannot listen")
-                    && (arguments.base_port.is_none()
-                        || why.contains("listen.managesieve")
-                        || why.contains("admin.listen_tls"))
+            Err(StartError::Listen { service, .. })
+                if (arguments.base_port.is_none()
+                    || ["managesieve", CONSOLE].contains(&service))
                     && attempt < PORT_ATTEMPTS =>
             {
                 attempt += 1;
             }
-            Err(why) => return Err(why),
+            Err(error) => return Err(error.into()),
         }
     };
     let asker = accounts::RequestSender::Server(&server);
@@ -384,7 +382,7 @@ pub fn levels() -> Result<FeatureLevels, String> {
     let number = max
         .parse()
         .map_err(|_| at_fault("not a number".to_owned()))?;
-    feature_levels_up_to(number).map_err(at_fault)
+    feature_levels_up_to(number).map_err(|error| at_fault(error.to_string()))
 }
 
 #[cfg(test)]

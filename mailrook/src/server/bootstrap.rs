@@ -15,6 +15,7 @@ use mailrook_webmail::console_router;
 use tracing::{info, warn};
 
 use super::{
+    StartError,
     accept::{self, MailPort},
     early_listeners::EarlyListeners,
     ldap::Ldap,
@@ -43,7 +44,7 @@ impl Bootstrap {
         config: &Config,
         keep_root: bool,
         jobs: &mut Supervisor,
-    ) -> Result<Bootstrap, String> {
+    ) -> Result<Bootstrap, StartError> {
         let PrivilegedResources {
             tls,
             sockets,
@@ -87,7 +88,7 @@ struct PrivilegedResources {
 }
 
 /// Reads the certificates, binds all ports, and drops root privileges.
-fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedResources, String> {
+fn open_and_drop_root(config: &Config, keep_root: bool) -> Result<PrivilegedResources, StartError> {
     let identity = if keep_root {
         None
     } else {

@@ -9,6 +9,8 @@ use mailrook_config::{Config, ListenAddress, ListenConfig};
 use mailrook_net::{BindAddress, InheritedSockets, Listener};
 use mailrook_privileges::UnixIdentity;
 
+use super::StartError;
+
 /// Service name of the `admin.listen_tls` listener.
 pub const CONSOLE: &str = "console";
 
@@ -34,7 +36,7 @@ pub struct ListeningSocket {
 pub fn bind_all(
     config: &Config,
     owner: Option<&UnixIdentity>,
-) -> Result<Vec<ListeningSocket>, String> {
+) -> Result<Vec<ListeningSocket>, StartError> {
     let mut inherited = InheritedSockets::from_env();
     let mut sockets = Vec::new();
     let console = (CONSOLE, &config.admin.listen_tls);
@@ -47,7 +49,10 @@ pub fn bind_all(
                     tracing::warn!(problem, "starting without this listener");
                     continue;
                 }
-                Err(error) => return Err(explain(service, address, &error)),
+                Err(error) => {
+                    let message = explain(service, address, &error);
+                    return Err(StartError::Listen { service, message });
+                }
             };
             sockets.extend(opened.into_iter().map(|listener| ListeningSocket {
                 service,

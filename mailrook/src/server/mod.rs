@@ -34,6 +34,7 @@ mod running_server;
 mod services;
 mod settings;
 mod shared_limits;
+mod start_error;
 mod startup_status;
 mod store;
 #[cfg(test)]
@@ -52,14 +53,16 @@ use mailrook_store_api::meta::FeatureLevels;
 use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger, Supervisor};
 use mailrook_trace::Recorder;
 use outgoing::OutgoingMail;
-use services::Services;
+use services::{Services, WAITING_MAX};
 use tracing::{info, warn};
 use web::NodeSite;
 
 use crate::logging::LogHandle;
 
+pub use listen::CONSOLE;
 pub use oauth::sign_on_client;
 pub use running_server::RunningServer;
+pub use start_error::StartError;
 pub use store::member;
 
 /// Options for starting a server.
@@ -96,7 +99,7 @@ impl Server {
     ///
     /// # Errors
     /// Returns a description of the problem, with a remedy.
-    pub async fn start(options: StartOptions) -> Result<Server, String> {
+    pub async fn start(options: StartOptions) -> Result<Server, StartError> {
         for warning in options.config.warnings() {
             warn!("{warning}");
         }
@@ -107,7 +110,7 @@ impl Server {
             close.shut_down();
             // The caller of `stop` learns that it is done.
             jobs.join().await;
-            return Err("stopped during startup".to_owned());
+            return Err(StartError::Other("stopped during startup".to_owned()));
         };
 
         let running =
