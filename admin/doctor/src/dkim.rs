@@ -45,7 +45,7 @@ pub(super) async fn examine(
             format!(
                 "Mail from {domain} is not DKIM-signed: large providers reject it, or treat it as spam."
             ),
-            format!("Run `mailrook dkim create {domain}`, then publish the records that `mailrook domain \
+            format!("Run `mailrook domain dkim create {domain}`, then publish the records that `mailrook domain \
              dns {domain}` prints."),
         );
     }

@@ -22,7 +22,7 @@ pub(super) fn judge(keys: &DomainDkimKeys) -> Vec<Finding> {
              discard unsigned TLS reports."
             ),
             format!(
-                "Run `mailrook dkim create {domain}`, then publish the records that `mailrook \
+                "Run `mailrook domain dkim create {domain}`, then publish the records that `mailrook \
                  domain dns {domain}` prints. Or set `from` in [reports] to an address in a \
                  domain that has keys."
             ),

@@ -111,7 +111,7 @@ fn relay_denied(host: &Domain, denial: &RelayDenial) -> Finding {
     } = denial;
     let found = format!("Back end {backend} does not accept mail for {domain}: {reply}.");
     let advice = "That mail is deferred. Add the domain to the server's local or relay domains, \
-                  then run `mailrook queue retry --to DOMAIN`.";
+                  then run `mailrook queue retry --recipient DOMAIN`.";
     let finding = Finding::new(Severity::Warning, "node", host, found);
     finding.with_advice(advice).in_subsystem(Subsystem::Backend)
 }
