@@ -126,6 +126,13 @@ fn every_former_command_has_help() {
 }
 
 #[test]
+fn help_subcommand_of_a_former_command_takes_a_name() {
+    let help = usage::read(words("account app-password help add")).unwrap_err();
+    let usage = "Usage: mailrook account password add";
+    assert!(help.to_string().contains(usage), "{help}");
+}
+
+#[test]
 fn examples_use_current_spellings() {
     let root = Cli::command();
     for (path, command) in visible_commands(&root) {

@@ -43,7 +43,7 @@ const FORMER_COMMANDS: &[Former] = &[
     .with(NAME),
     // Only for its help: `app-password set` must not replace the main password.
     Former::new("account app-password", "account password")
-        .when(|given| given.operands.iter().all(|word| word == "help")),
+        .when(|given| given.operands.first().is_none_or(|word| word == "help")),
     Former::new("sending hold", "queue hold --ongoing").with(ACCOUNT),
     Former::new("sending release", "queue release --ongoing").with(ACCOUNT),
     Former::new("sending holds", "queue holds"),
