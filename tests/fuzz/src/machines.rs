@@ -845,7 +845,7 @@ pub fn meta_commands(input: &[u8]) {
 fn meta_command(choices: &mut Choices<'_>) -> MetaCommand {
     let address = address_of(choices.below(21));
     let domain = domain_of(choices.below(3));
-    match choices.below(18) {
+    match choices.below(19) {
         0 => MetaCommand::GrantClient {
             nonce: [choices.byte() & 3; 16],
         },
@@ -907,11 +907,24 @@ fn meta_command(choices: &mut Choices<'_>) -> MetaCommand {
         16 => MetaCommand::ForgetSlotMove {
             id: choices.below(4) as u64,
         },
-        _ => MetaCommand::PutSetting {
-            name: choices.pick(&["postmaster", "abuse", "x", ""]).to_owned(),
-            value: choices.flag().then(|| choices.bytes(9).to_vec()),
+        17 => MetaCommand::PutSetting {
+            name: setting_name(choices),
+            value: setting_value(choices),
+        },
+        _ => MetaCommand::CompareAndPutSetting {
+            name: setting_name(choices),
+            expected: setting_value(choices),
+            value: setting_value(choices),
         },
     }
+}
+
+fn setting_name(choices: &mut Choices<'_>) -> String {
+    choices.pick(&["postmaster", "abuse", "x", ""]).to_owned()
+}
+
+fn setting_value(choices: &mut Choices<'_>) -> Option<Vec<u8>> {
+    choices.flag().then(|| choices.bytes(9).to_vec())
 }
 
 fn targets(choices: &mut Choices<'_>) -> Vec<Address> {
