@@ -228,10 +228,10 @@ pub(crate) fn delay_report_after(
         Some(notify) if !notify.delay => None,
         Some(_) => Some(
             settings
-                .delay_notice_after
+                .delay_notice_after()
                 .unwrap_or(REQUESTED_DELAY_REPORT_AFTER),
         ),
-        None => settings.delay_notice_after,
+        None => settings.delay_notice_after(),
     }
 }
 

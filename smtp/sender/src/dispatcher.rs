@@ -80,7 +80,9 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     pub(crate) fn new(shared: Arc<RunnerState>) -> Dispatcher {
-        let connections = Arc::new(Semaphore::new(shared.settings.connections_max));
+        let connections = Arc::new(Semaphore::new(
+            shared.settings.outgoing.connections_max as usize,
+        ));
         Dispatcher {
             shared,
             queues: Mutex::default(),
@@ -129,7 +131,9 @@ impl Dispatcher {
         let Some(queue) = queues.get_mut(destination) else {
             return false;
         };
-        if !queue.wants_connection(self.shared.settings.connections_per_destination_max) {
+        if !queue
+            .wants_connection(self.shared.settings.outgoing.connections_per_destination as usize)
+        {
             return false;
         }
         let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else {
@@ -151,7 +155,7 @@ impl Dispatcher {
     /// closing connections may pick the same destination, so this loops until no destination needs
     /// a connection or no slot is free.
     fn assign_free_connections(self: &Arc<Self>) {
-        let most = self.shared.settings.connections_per_destination_max;
+        let most = self.shared.settings.outgoing.connections_per_destination as usize;
         while self.connections.available_permits() > 0 {
             let next = {
                 let queues = self.queues.lock();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mailrook_config::OutgoingConfig;
 use mailrook_store_api::shard::DeliveryJobId;
 
 /// Delays between the attempts of a job.
@@ -48,14 +49,10 @@ impl RetrySchedule {
 }
 
 impl Default for RetrySchedule {
-    /// Starts with short delays, because most failures are due to greylisting or a restart, then
-    /// backs off to the 30 minutes of RFC 5321 §4.5.4.1 and beyond.
     fn default() -> RetrySchedule {
-        const MINUTES: [u64; 8] = [1, 5, 10, 15, 30, 60, 120, 180];
+        let retry = OutgoingConfig::default().retry;
         RetrySchedule {
-            waits: MINUTES
-                .map(|minutes| Duration::from_secs(60 * minutes))
-                .into(),
+            waits: retry.iter().map(|wait| wait.0).collect(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_config::OutgoingConfig;
 use mailrook_types::Domain;
 
 use crate::{DsnGenerator, DsnSigner, RetrySchedule, SenderPolicies};
@@ -76,25 +77,18 @@ pub(crate) const RETURNED_ON_REQUEST_MAX: u32 = 1 << 20;
 pub struct QueueRunnerSettings {
     /// Name of this server in DSNs.
     pub hostname: Domain,
-    /// Delays between the attempts of a job.
+    /// Table `[outgoing]`.
+    pub outgoing: OutgoingConfig,
+    /// Schedule built from `outgoing.retry`.
     pub retry_schedule: RetrySchedule,
-    /// Time after which the sender gets a delay DSN. If `None`, one is sent only on request
-    /// (RFC 3461 §4.1).
-    pub delay_notice_after: Option<Duration>,
     /// Backoff for all mail to an unreachable destination.
     pub unreachable_retry_delay: Duration,
-    /// Queue lifetime of a DSN.
-    pub notice_lifetime: Duration,
     /// DKIM signer for DSNs.
     pub dsn_signer: Option<Arc<dyn DsnSigner>>,
     /// Recorder of the events for `mailrook trace`.
     pub tracer: mailrook_trace::Tracer,
     /// Holds and relay hosts by sender. If `None`, the mail of all senders is treated alike.
     pub sender_policies: Option<Arc<SenderPolicies>>,
-    /// Maximum number of connections from this front end to one destination.
-    pub connections_per_destination_max: usize,
-    /// Maximum total number of connections.
-    pub connections_max: usize,
     /// Maximum number of concurrent jobs per destination and shard, across all front ends.
     pub jobs_per_destination_max: u32,
 }
@@ -105,25 +99,25 @@ impl QueueRunnerSettings {
         QueueRunnerSettings {
             hostname,
             retry_schedule: RetrySchedule::default(),
-            // RFC 5321 §4.5.4.1 recommends a retry interval of at least half an hour; notify the
-            // sender after four hours.
-            delay_notice_after: Some(Duration::from_secs(4 * 3600)),
+            outgoing: OutgoingConfig::default(),
             unreachable_retry_delay: Duration::from_secs(60),
-            // RFC 5321 §4.5.4.1: four to five days.
-            notice_lifetime: Duration::from_secs(5 * 86_400),
             dsn_signer: None,
             tracer: mailrook_trace::Tracer::default(),
             sender_policies: None,
-            connections_per_destination_max: 20,
-            connections_max: 200,
             jobs_per_destination_max: 100,
         }
+    }
+
+    /// Returns the time after which the sender gets a delay DSN. If `None`, one is sent only on
+    /// request (RFC 3461 §4.1).
+    pub fn delay_notice_after(&self) -> Option<Duration> {
+        Some(self.outgoing.delay_notice_after.0).filter(|delay| !delay.is_zero())
     }
 
     pub(crate) fn dsn_generator(&self) -> DsnGenerator {
         DsnGenerator {
             hostname: self.hostname.clone(),
-            lifetime: self.notice_lifetime,
+            lifetime: self.outgoing.expire_after.0,
             signer: self.dsn_signer.clone(),
         }
     }

@@ -209,10 +209,8 @@ async fn mail_for_one_destination_shares_connections() {
     for n in 0..200 {
         rig.queue(&[&format!("u{n}@one.test")]).await;
     }
-    let settings = QueueRunnerSettings {
-        connections_per_destination_max: 3,
-        ..settings()
-    };
+    let mut settings = settings();
+    settings.outgoing.connections_per_destination = 3;
     let (_runner, _) = rig.runner_with(100, settings);
     rig.until_empty().await;
     assert_eq!(rig.remotes.delivered().len(), 200);
@@ -377,10 +375,8 @@ async fn a_runner_that_stops_gives_back_what_it_has() {
     let gate = Arc::new(Semaphore::new(0));
     rig.remotes
         .set_behaviour("two.test", RemoteBehaviour::Waits(Arc::clone(&gate)));
-    let settings = QueueRunnerSettings {
-        connections_per_destination_max: 1,
-        ..settings()
-    };
+    let mut settings = settings();
+    settings.outgoing.connections_per_destination = 1;
     let (runner, _) = rig.runner_with(100, settings);
     rig.queue(&["a@two.test"]).await;
     rig.queue(&["b@two.test"]).await;

@@ -18,17 +18,12 @@ pub fn sender(config: &Config) -> Result<QueueRunnerSettings, String> {
     let outgoing = &config.outgoing;
     let waits = outgoing.retry.iter().map(|wait| wait.0).collect();
     let schedule = RetrySchedule::new(waits);
-    let delay = outgoing.delay_notice_after.0;
-    let count = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     let defaults = QueueRunnerSettings::new(config.hostname.clone());
     // A destination's backoff must not exceed the delay before its mail's next attempt.
     let first_wait = outgoing.retry.first().map_or(Duration::MAX, |wait| wait.0);
     Ok(QueueRunnerSettings {
         retry_schedule: schedule.ok_or("outgoing.retry is not a valid schedule")?,
-        delay_notice_after: (delay > Duration::ZERO).then_some(delay),
-        notice_lifetime: outgoing.expire_after.0,
-        connections_per_destination_max: count(outgoing.connections_per_destination),
-        connections_max: count(outgoing.connections_max),
+        outgoing: outgoing.clone(),
         unreachable_retry_delay: defaults.unreachable_retry_delay.min(first_wait),
         ..defaults
     })
@@ -42,13 +37,7 @@ pub fn remote(config: &Config) -> Result<SmtpTransportSettings, String> {
     settings.finding.own_names.extend(own);
     settings.finding.ipv4 = outgoing.ipv4;
     settings.finding.ipv6 = outgoing.ipv6;
-    for address in &outgoing.source_addresses {
-        match address {
-            std::net::IpAddr::V4(ip) => settings.source_ipv4 = Some(*ip),
-            std::net::IpAddr::V6(ip) => settings.source_ipv6 = Some(*ip),
-        }
-    }
-    settings.dane = outgoing.dane;
+    settings.outgoing = outgoing.clone();
     settings.routes = routes(&outgoing.route)?;
     Ok(settings)
 }
@@ -178,7 +167,10 @@ mod tests {
         );
         let own = ["mail.example.test", "mx2.example.test"].map(name);
         assert_eq!(settings.finding.own_names, own.into());
-        assert_eq!(settings.source_ipv4.unwrap().to_string(), "192.0.2.1");
+        for (remote, source) in [("192.0.2.9", "192.0.2.1"), ("2001:db8::9", "2001:db8::1")] {
+            let chosen = settings.source(&remote.parse().unwrap());
+            assert_eq!(chosen.unwrap().to_string(), source);
+        }
 
         for wrong in ["", "\n", "two\nlines\n"] {
             fs::write(folder.path().join("password"), wrong).unwrap();
@@ -196,8 +188,8 @@ mod tests {
             settings.retry_schedule,
             RetrySchedule::new(vec![Duration::from_secs(2)]).unwrap()
         );
-        assert_eq!(settings.delay_notice_after, None);
-        assert_eq!(settings.notice_lifetime, Duration::from_secs(3_600));
+        assert_eq!(settings.delay_notice_after(), None);
+        assert_eq!(settings.outgoing.expire_after.0, Duration::from_secs(3_600));
         let default = sender(&config("", Path::new("/etc"))).unwrap();
         assert_eq!(default.retry_schedule, RetrySchedule::default());
     }

@@ -102,7 +102,7 @@ impl ResolvedDestination {
         message: MessageTlsPreference,
     ) -> HostTlsDecision<'a> {
         let mx = self.lookup.security;
-        let dane = match dependencies.settings.dane {
+        let dane = match dependencies.settings.outgoing.dane {
             true => look_up_dane_status(&*dependencies.resolver, host, mx).await,
             false => DaneStatus::NotApplicable,
         };

@@ -1,11 +1,8 @@
 //! Settings of the SMTP transport, and its limits.
 
-use std::{
-    collections::HashSet,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    time::Duration,
-};
+use std::{collections::HashSet, net::IpAddr, time::Duration};
 
+use mailrook_config::OutgoingConfig;
 use mailrook_routing::route::{MailRoute, MailRouteSettings, MailRouteTable};
 use mailrook_smtp_proto::client::SmtpCredentials;
 use mailrook_types::Domain;
@@ -38,12 +35,8 @@ pub struct SmtpTransportSettings {
     pub routes: MailRouteTable<SmtpRoute>,
     /// This cluster's own names, and the usable address families.
     pub finding: MailRouteSettings,
-    /// Source address for IPv4. `None`: chosen by the system.
-    pub source_ipv4: Option<Ipv4Addr>,
-    /// Source address for IPv6.
-    pub source_ipv6: Option<Ipv6Addr>,
-    /// Enables DANE.
-    pub dane: bool,
+    /// Table `[outgoing]`.
+    pub outgoing: OutgoingConfig,
 }
 
 /// Configured route, with its implicit TLS and SMTP AUTH settings.
@@ -68,17 +61,13 @@ impl SmtpTransportSettings {
             },
             hostname,
             routes: MailRouteTable::default(),
-            source_ipv4: None,
-            source_ipv6: None,
-            dane: true,
+            outgoing: OutgoingConfig::default(),
         }
     }
 
-    /// Source address for a connection to `address`.
-    pub(super) fn source(&self, address: &IpAddr) -> Option<IpAddr> {
-        match address {
-            IpAddr::V4(_) => self.source_ipv4.map(IpAddr::V4),
-            IpAddr::V6(_) => self.source_ipv6.map(IpAddr::V6),
-        }
+    /// Source address for a connection to `address`; `None` if the system chooses.
+    pub fn source(&self, address: &IpAddr) -> Option<IpAddr> {
+        let mut sources = self.outgoing.source_addresses.iter().copied();
+        sources.find(|source| source.is_ipv4() == address.is_ipv4())
     }
 }

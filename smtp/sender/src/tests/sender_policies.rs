@@ -46,11 +46,11 @@ impl Site {
 
     fn runner(&self, client: u64) -> QueueRunner {
         let store = Arc::new(self.rig.store.connect_process());
-        let settings = QueueRunnerSettings {
+        let mut settings = QueueRunnerSettings {
             sender_policies: Some(SenderPolicies::new(store.clone(), store.clone(), store)),
-            connections_per_destination_max: 1,
             ..settings()
         };
+        settings.outgoing.connections_per_destination = 1;
         self.rig.runner_with(client, settings).0
     }
 
