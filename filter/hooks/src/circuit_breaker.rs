@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use mailrook_config::{HookConfig, HookProtocolConfig};
 use mailrook_supervisor::supervise;
 use tokio::{
     sync::watch,
@@ -28,7 +29,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use crate::{HookProtocol, HookSettings, error::HookError, hooks::STEP_TIMEOUT, milter, rspamd};
+use crate::{error::HookError, hooks::STEP_TIMEOUT, milter, rspamd};
 
 /// Reply latency that triggers a probe. Most replies take tens of milliseconds. Virus scanners take
 /// seconds, which costs one extra connection.
@@ -40,7 +41,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Circuit breaker of one hook.
 #[derive(Debug)]
 pub(crate) struct CircuitBreaker {
-    settings: HookSettings,
+    settings: HookConfig,
     state: watch::Sender<BreakerState>,
     open_count: AtomicU64,
     last_failure: watch::Sender<Option<Failure>>,
@@ -63,7 +64,7 @@ enum BreakerState {
 }
 
 impl CircuitBreaker {
-    pub(crate) fn new(settings: HookSettings) -> Arc<CircuitBreaker> {
+    pub(crate) fn new(settings: HookConfig) -> Arc<CircuitBreaker> {
         Arc::new(CircuitBreaker {
             settings,
             state: watch::Sender::new(BreakerState::Closed),
@@ -123,7 +124,7 @@ impl CircuitBreaker {
     /// Waits for a reply, and starts a probe if it is slow.
     pub(crate) async fn watch_answer<T>(self: &Arc<Self>, asked: impl Future<Output = T>) -> T {
         let mut asked = pin!(asked);
-        let doubt_after = SLOW_ANSWER_AFTER.min(self.settings.timeout / 4);
+        let doubt_after = SLOW_ANSWER_AFTER.min(self.settings.timeout.0 / 4);
         match timeout(doubt_after, &mut asked).await {
             Ok(answer) => answer,
             Err(_) => {
@@ -168,12 +169,12 @@ impl CircuitBreaker {
     async fn probe(&self) -> Result<(), HookError> {
         let address = &self.settings.address;
         let asked = async {
-            match self.settings.protocol {
-                HookProtocol::Milter => milter::probe(address).await,
-                HookProtocol::Rspamd { .. } => rspamd::ping(address).await,
+            match self.settings.kind {
+                HookProtocolConfig::Milter => milter::probe(address).await,
+                HookProtocolConfig::Rspamd => rspamd::ping(address).await,
             }
         };
-        let patience = STEP_TIMEOUT.min(self.settings.timeout);
+        let patience = STEP_TIMEOUT.min(self.settings.timeout.0);
         match timeout(patience, asked).await {
             Err(_) => Err(HookError::Timeout),
             Ok(Err(error @ HookError::Connect(_))) => Err(error),
@@ -188,7 +189,7 @@ impl CircuitBreaker {
 async fn probe_until_answered(breaker: Weak<CircuitBreaker>) {
     let mut resting_since = None;
     while let Some(breaker) = breaker.upgrade() {
-        let HookSettings {
+        let HookConfig {
             name,
             address: place,
             ..

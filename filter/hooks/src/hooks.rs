@@ -3,13 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use mailrook_config::{HookConfig, HookMailSource, HookProtocolConfig};
 use mailrook_smtp_proto::{EnhancedCode, ReplyCode, SmtpReply};
 use tokio::time::Instant;
 use tracing::warn;
 
 use crate::{
-    CombinedChanges, CombinedVerdict, HookClientInfo, HookNote, HookProtocol, HookSettings,
-    HookSetupError, MailFrom, RcptTo,
+    CombinedChanges, CombinedVerdict, HookClientInfo, HookNote, HookSetupError, MailFrom, RcptTo,
     circuit_breaker::CircuitBreaker,
     message::EditableMessage,
     milter::{HookChanges, MilterConnection, MilterVerdict, may_truncate_fields},
@@ -35,7 +35,7 @@ pub struct Hooks {
 /// One hook (external filter) with its runtime state.
 #[derive(Debug)]
 pub(crate) struct Hook {
-    pub(crate) settings: HookSettings,
+    pub(crate) settings: HookConfig,
     pub(crate) rspamd: Option<RspamdClient>,
     pub(crate) circuit_breaker: Arc<CircuitBreaker>,
 }
@@ -71,13 +71,11 @@ impl Hooks {
     ///
     /// # Errors
     /// Fails if a password file cannot be read.
-    pub fn new(settings: Vec<HookSettings>, size_max: usize) -> Result<Hooks, HookSetupError> {
-        let hook = |settings: HookSettings| {
-            let rspamd = match &settings.protocol {
-                HookProtocol::Milter => None,
-                HookProtocol::Rspamd { password_file } => {
-                    Some(RspamdClient::new(&settings, password_file.as_deref())?)
-                }
+    pub fn new(settings: Vec<HookConfig>, size_max: usize) -> Result<Hooks, HookSetupError> {
+        let hook = |settings: HookConfig| {
+            let rspamd = match settings.kind {
+                HookProtocolConfig::Milter => None,
+                HookProtocolConfig::Rspamd => Some(RspamdClient::new(&settings)?),
             };
             let breaker = CircuitBreaker::new(settings.clone());
             Ok(Hook {
@@ -95,12 +93,12 @@ impl Hooks {
 
     /// Starts a session for inbound mail. `None` if no hook applies.
     pub fn begin_inbound_session(&self) -> Option<HookSession> {
-        self.begin_session(|settings| settings.inbound)
+        self.begin_session(HookMailSource::Inbound)
     }
 
     /// Starts a session for submission. `None` if no hook applies.
     pub fn begin_submission_session(&self) -> Option<HookSession> {
-        self.begin_session(|settings| settings.submission)
+        self.begin_session(HookMailSource::Submission)
     }
 
     /// Status of each hook.
@@ -113,9 +111,9 @@ impl Hooks {
         })
     }
 
-    fn begin_session(&self, judges: impl Fn(&HookSettings) -> bool) -> Option<HookSession> {
+    fn begin_session(&self, source: HookMailSource) -> Option<HookSession> {
         let concerned = self.hooks.iter().enumerate();
-        let concerned = concerned.filter(|(_, hook)| judges(&hook.settings));
+        let concerned = concerned.filter(|(_, hook)| hook.settings.applies_to.contains(&source));
         let seats: Vec<HookParticipant> = concerned
             .map(|(hook, _)| HookParticipant::new(hook))
             .collect();

@@ -13,9 +13,9 @@
 //!
 //! Hooks see only clients that send mail: a milter is contacted at `MAIL`, and receives the
 //! connection and HELO events then. All replies are bounded in number, size and time.
-//! [`HookFailurePolicy`] determines what happens to mail when a hook fails.
+//! [`mailrook_config::HookFailureConfig`] determines what happens to mail when a hook fails.
 //!
-//! *Architecture Invariant:* this crate knows no SMTP session type, no store and no configuration. It does not deliver,
+//! *Architecture Invariant:* this crate knows no SMTP session type and no store. It does not deliver,
 //! and does not know where mail goes.
 
 mod address;
@@ -28,7 +28,7 @@ mod milter;
 mod participant;
 mod reply;
 mod rspamd;
-mod settings;
+mod setup_error;
 mod verdict;
 
 #[cfg(test)]
@@ -36,10 +36,9 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use address::HookAddress;
 pub use envelope::{HookClientInfo, HookTlsInfo, MailFrom, RcptTo};
 pub use hooks::{HookSession, HookStatus, Hooks};
-pub use settings::{HookFailurePolicy, HookProtocol, HookSettings, HookSetupError};
+pub use setup_error::HookSetupError;
 pub use verdict::{CombinedChanges, CombinedVerdict, HookNote, RecipientChange};
 
 /// Entry points for `mailrook-fuzz`: replies of milters and rspamd.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use mailrook_config::{HookFailureConfig, HookProtocolConfig};
 use mailrook_smtp_proto::SmtpReply;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
 
 use crate::{
-    HookClientInfo, HookFailurePolicy, HookProtocol, MailFrom,
+    HookClientInfo, MailFrom,
     error::HookError,
     hooks::Hook,
     milter::{MilterConnection, MilterVerdict},
@@ -48,7 +49,7 @@ impl HookParticipant {
             circuit_breaker: breaker,
             ..
         } = hook;
-        if settings.protocol != HookProtocol::Milter {
+        if settings.kind != HookProtocolConfig::Milter {
             return Ok(None);
         }
         if let Some(mut milter) = self.milter.take() {
@@ -63,7 +64,7 @@ impl HookParticipant {
         }
         let opened = async {
             let open =
-                MilterConnection::open(&settings.address, settings.timeout, client, size_max);
+                MilterConnection::open(&settings.address, settings.timeout.0, client, size_max);
             let mut milter = open.await?;
             milter.begin_mail(client, sender.clone());
             let answer = milter.exchange().await?;
@@ -108,7 +109,7 @@ impl HookParticipant {
         let Some(mut milter) = self.milter.take() else {
             return match &self.failure {
                 Some(_) => Ok(None),
-                None if settings.protocol != HookProtocol::Milter => Ok(None),
+                None if settings.kind != HookProtocolConfig::Milter => Ok(None),
                 // The caller cancelled an earlier request.
                 None => apply_failure_policy(hook, &mut self.failure, Err(HookError::Interrupted)),
             };
@@ -169,11 +170,11 @@ fn apply_failure_policy<T>(
     let settings = &hook.settings;
     let (hook, address) = (&settings.name, &settings.address);
     let (outcome, settled) = match settings.on_failure {
-        HookFailurePolicy::Accept => {
+        HookFailureConfig::Accept => {
             *failed = Some(error.to_string());
             ("accepted unfiltered", Ok(None))
         }
-        HookFailurePolicy::Defer => ("deferred", Err(reply::unavailable())),
+        HookFailureConfig::Defer => ("deferred", Err(reply::unavailable())),
     };
     match error {
         // One line in the log when the breaker opens is enough.

@@ -6,6 +6,9 @@ use std::{
     time::Duration,
 };
 
+use mailrook_config::{
+    HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig, TimeSpan,
+};
 use mailrook_types::{Address, Domain, ReversePath};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -14,9 +17,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{
-    HookAddress, HookClientInfo, HookFailurePolicy, HookProtocol, HookSettings, MailFrom, RcptTo,
-};
+use crate::{HookClientInfo, MailFrom, RcptTo};
 
 /// Command letter and data.
 pub(crate) type Packet = (u8, Vec<u8>);
@@ -26,7 +27,7 @@ pub(crate) type Script = fn(u8) -> Vec<(u8, &'static [u8])>;
 
 /// Fake hook. It stops when it is dropped.
 pub(crate) struct Filter {
-    pub(crate) place: HookAddress,
+    pub(crate) place: HookAddressConfig,
     heard: Arc<Mutex<Vec<Packet>>>,
     /// While true, it accepts connections and sends nothing.
     pub(crate) hangs: watch::Sender<bool>,
@@ -83,7 +84,7 @@ impl Filter {
             }
         });
         Filter {
-            place: HookAddress::Unix(path),
+            place: HookAddressConfig::Unix(path),
             heard,
             hangs,
             task,
@@ -101,7 +102,7 @@ impl Filter {
     }
 }
 
-fn place(listener: &TcpListener) -> HookAddress {
+fn place(listener: &TcpListener) -> HookAddressConfig {
     listener.local_addr().unwrap().into()
 }
 
@@ -159,15 +160,15 @@ async fn read_request(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<Vec<u8
     }
 }
 
-pub(crate) fn milter_at(place: &HookAddress) -> HookSettings {
-    HookSettings {
+pub(crate) fn milter_at(place: &HookAddressConfig) -> HookConfig {
+    HookConfig {
         name: "test".into(),
-        protocol: HookProtocol::Milter,
+        kind: HookProtocolConfig::Milter,
         address: place.clone(),
-        inbound: true,
-        submission: false,
-        timeout: Duration::from_secs(20),
-        on_failure: HookFailurePolicy::Accept,
+        applies_to: vec![HookMailSource::Inbound],
+        timeout: TimeSpan(Duration::from_secs(20)),
+        password_file: None,
+        on_failure: HookFailureConfig::Accept,
     }
 }
 

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use mailrook_config::{HookAddressConfig, HookConfig, HookFailureConfig, HookProtocolConfig};
 use tokio::time::timeout;
 
 use crate::{
-    CombinedChanges, CombinedVerdict, HookAddress, HookFailurePolicy, HookNote, HookProtocol,
-    HookSession, HookSettings, Hooks,
+    CombinedChanges, CombinedVerdict, HookNote, HookSession, Hooks,
     testing::{Filter, client, milter_at, recipient, sender},
 };
 
 const LETTER: Bytes = Bytes::from_static(b"From: a\r\n\r\nbody\r\n");
 
-fn visit(settings: Vec<HookSettings>) -> HookSession {
+fn visit(settings: Vec<HookConfig>) -> HookSession {
     Hooks::new(settings, 1_000)
         .unwrap()
         .begin_inbound_session()
@@ -88,7 +88,7 @@ async fn a_refusal_is_the_last_word() {
 }
 
 /// Address without a server.
-async fn nowhere() -> HookAddress {
+async fn nowhere() -> HookAddressConfig {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().into()
 }
@@ -103,7 +103,10 @@ async fn without_an_answer_mail_passes_marked_or_waits() {
     .await;
     // Listens, but never accepts.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let silent = (HookAddress::from(silent.local_addr().unwrap()), silent);
+    let silent = (
+        HookAddressConfig::from(silent.local_addr().unwrap()),
+        silent,
+    );
     for (place, why) in [
         (&gone, "cannot connect: "),
         (&closing.place, "the filter closed the connection"),
@@ -111,7 +114,7 @@ async fn without_an_answer_mail_passes_marked_or_waits() {
     ] {
         let mut settings = milter_at(place);
         if place == &silent.0 {
-            settings.timeout = Duration::from_millis(50);
+            settings.timeout.0 = Duration::from_millis(50);
         }
         let CombinedVerdict::Pass(CombinedChanges {
             octets: None,
@@ -126,7 +129,7 @@ async fn without_an_answer_mail_passes_marked_or_waits() {
             notes[0].failed && notes[0].text.starts_with(why),
             "{notes:?}"
         );
-        settings.on_failure = HookFailurePolicy::Defer;
+        settings.on_failure = HookFailureConfig::Defer;
         assert_eq!(
             text(send(&mut visit(vec![settings])).await),
             "451 4.3.0 content filter unavailable, try again later"
@@ -144,7 +147,7 @@ async fn a_question_that_was_given_up_is_a_failure() {
     })
     .await;
     let mut settings = milter_at(&filter.place);
-    settings.on_failure = HookFailurePolicy::Defer;
+    settings.on_failure = HookFailureConfig::Defer;
     let mut session = visit(vec![settings]);
     session.mail(&client(), &sender()).await.unwrap();
     let recipient = recipient("c@d.test");
@@ -165,7 +168,7 @@ async fn a_filter_that_was_restarted_is_found_again() {
     })
     .await;
     let mut settings = milter_at(&filter.place);
-    settings.on_failure = HookFailurePolicy::Defer;
+    settings.on_failure = HookFailureConfig::Defer;
     let mut session = visit(vec![settings]);
     for _ in 0..3 {
         assert_eq!(
@@ -195,10 +198,9 @@ async fn rspamd_is_asked_with_the_envelope() {
         .into_boxed_str(),
     );
     let rspamd = Filter::http(dir.path().join("rspamd"), answer);
-    let settings = HookSettings {
-        protocol: HookProtocol::Rspamd {
-            password_file: Some(password_file),
-        },
+    let settings = HookConfig {
+        kind: HookProtocolConfig::Rspamd,
+        password_file: Some(password_file),
         ..milter_at(&rspamd.place)
     };
     let mut session = visit(vec![settings]);
@@ -259,8 +261,9 @@ async fn a_site_says_which_mail_is_judged() {
     let hooks = Hooks::new(vec![milter_at(&address)], 1_000).unwrap();
     assert!(hooks.begin_inbound_session().is_some() && hooks.begin_submission_session().is_none());
     let password_file = Some("/nowhere/password".into());
-    let settings = HookSettings {
-        protocol: HookProtocol::Rspamd { password_file },
+    let settings = HookConfig {
+        kind: HookProtocolConfig::Rspamd,
+        password_file,
         ..milter_at(&address)
     };
     let error = Hooks::new(vec![settings], 1_000).unwrap_err().to_string();

@@ -12,9 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use mailrook_config::{
+    HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig, TimeSpan,
+};
 use mailrook_hooks::{
-    CombinedChanges, CombinedVerdict, HookAddress, HookClientInfo, HookFailurePolicy, HookNote,
-    HookProtocol, HookSession, HookSettings, Hooks, MailFrom, RcptTo, RecipientChange,
+    CombinedChanges, CombinedVerdict, HookClientInfo, HookNote, HookSession, Hooks, MailFrom,
+    RcptTo, RecipientChange,
 };
 use mailrook_smtp_proto::NotifyParameter;
 use mailrook_types::{Address, Domain, ReversePath};
@@ -92,15 +95,15 @@ impl Peer {
         self.dir.path().join("socket")
     }
 
-    fn settings(&self, kind: HookProtocol) -> HookSettings {
-        HookSettings {
+    fn settings(&self, kind: HookProtocolConfig) -> HookConfig {
+        HookConfig {
             name: "peer".into(),
-            protocol: kind,
-            address: HookAddress::Unix(self.socket()),
-            inbound: true,
-            submission: false,
-            timeout: Duration::from_secs(20),
-            on_failure: HookFailurePolicy::Defer,
+            kind,
+            address: HookAddressConfig::Unix(self.socket()),
+            applies_to: vec![HookMailSource::Inbound],
+            timeout: TimeSpan(Duration::from_secs(20)),
+            password_file: None,
+            on_failure: HookFailureConfig::Defer,
         }
     }
 }
@@ -110,7 +113,7 @@ fn write(dir: &TempDir, name: &str, text: &str) {
     fs::write(dir.path().join(name), text).unwrap();
 }
 
-fn visit(settings: Vec<HookSettings>) -> HookSession {
+fn visit(settings: Vec<HookConfig>) -> HookSession {
     Hooks::new(settings, 1 << 20)
         .unwrap()
         .begin_inbound_session()
@@ -187,7 +190,7 @@ async fn opendkim_verifies_what_opendkim_signed() {
     );
     let signer = Peer::start(signer, "/usr/sbin/opendkim", &["-f", "-x", "conf"]).await;
     let verifier = Peer::start(verifier, "/usr/sbin/opendkim", &["-f", "-x", "conf"]).await;
-    let settings = [&signer, &verifier].map(|peer| peer.settings(HookProtocol::Milter));
+    let settings = [&signer, &verifier].map(|peer| peer.settings(HookProtocolConfig::Milter));
     let mut session = visit(settings.into());
     let body = "x ".repeat(50_000);
     let letter = format!(
@@ -223,7 +226,7 @@ async fn libmilter_hears_and_changes_everything() {
     write(&dir, "everything.py", include_str!("peers/everything.py"));
     let socket = dir.path().join("socket").display().to_string();
     let peer = Peer::start(dir, "/usr/bin/python3", &["everything.py", &socket]).await;
-    let mut session = visit(vec![peer.settings(HookProtocol::Milter)]);
+    let mut session = visit(vec![peer.settings(HookProtocolConfig::Milter)]);
     begin(&mut session).await;
     rcpt(&mut session, "c@d.test").await.unwrap();
     assert_eq!(
@@ -275,9 +278,7 @@ async fn start_rspamd() -> Peer {
 #[ignore = "needs --system"]
 async fn rspamd_judges_by_the_envelope() {
     let peer = start_rspamd().await;
-    let mut session = visit(vec![peer.settings(HookProtocol::Rspamd {
-        password_file: None,
-    })]);
+    let mut session = visit(vec![peer.settings(HookProtocolConfig::Rspamd)]);
     let send = async |session: &mut HookSession, subject: &str| {
         begin(session).await;
         rcpt(session, "c@d.test").await.unwrap();
@@ -346,14 +347,13 @@ async fn what_is_stopped_is_not_asked_until_it_goes_on() {
     let socket = milter.path().join("socket").display().to_string();
     let milter = Peer::start(milter, "/usr/bin/python3", &["everything.py", &socket]).await;
     let rspamd = start_rspamd().await;
-    let password_file = None;
     for (peer, kind) in [
-        (milter, HookProtocol::Milter),
-        (rspamd, HookProtocol::Rspamd { password_file }),
+        (milter, HookProtocolConfig::Milter),
+        (rspamd, HookProtocolConfig::Rspamd),
     ] {
         let mut settings = peer.settings(kind);
-        settings.timeout = Duration::from_millis(400);
-        settings.on_failure = HookFailurePolicy::Accept;
+        settings.timeout.0 = Duration::from_millis(400);
+        settings.on_failure = HookFailureConfig::Accept;
         let hooks = Hooks::new(vec![settings], 1 << 20).unwrap();
         let is_resting = || hooks.statuses().all(|rest| rest.is_circuit_open);
         for (signal, rests) in [(Signal::STOP, true), (Signal::CONT, false)] {

@@ -12,7 +12,7 @@ use mailrook_net::BlockingPool;
 use mailrook_reports::DmarcResultCollector;
 use mailrook_store_api::SharedTables;
 
-use super::{WAITING_MAX, settings};
+use super::WAITING_MAX;
 
 /// Creates the filter on nodes that accept mail, which are those with a DNS resolver.
 ///
@@ -28,7 +28,7 @@ pub fn filter(
     let Some(dns) = dns.map(Arc::clone) else {
         return Ok(None);
     };
-    let hooks = config.hook.iter().map(settings::hook).collect();
+    let hooks = config.hook.clone();
     let size_max = config.smtp.message_size_max.as_usize();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let services = SpamFilterDependencies {

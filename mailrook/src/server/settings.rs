@@ -1,11 +1,9 @@
 //! Assembles the settings of each server from the tables of the configuration.
 
 use mailrook_config::{
-    Config, HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
-    JwksSourceConfig, NetworkSetting, OauthConfig, RelayConfig, RewriteConfig, RewriteScope,
-    TokenVerificationConfig,
+    Config, JwksSourceConfig, NetworkSetting, OauthConfig, RelayConfig, RewriteConfig,
+    RewriteScope, TokenVerificationConfig,
 };
-use mailrook_hooks::{HookAddress, HookFailurePolicy, HookProtocol, HookSettings};
 use mailrook_imap_server::MailAccessSettings;
 use mailrook_net::IpNetwork;
 use mailrook_oauth::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
@@ -86,38 +84,12 @@ fn relay_permission(relay: &RelayConfig, hostname: &Domain) -> RelayPermission {
     }
 }
 
-/// Builds the settings of an external filter from one `[[hook]]`.
-pub fn hook(hook: &HookConfig) -> HookSettings {
-    HookSettings {
-        name: hook.name.clone(),
-        protocol: match hook.kind {
-            HookProtocolConfig::Milter => HookProtocol::Milter,
-            HookProtocolConfig::Rspamd => HookProtocol::Rspamd {
-                password_file: hook.password_file.clone(),
-            },
-        },
-        address: match hook.address.clone() {
-            HookAddressConfig::Tcp { host, port } => HookAddress::Tcp { host, port },
-            HookAddressConfig::Unix(path) => HookAddress::Unix(path),
-        },
-        inbound: hook.applies_to.contains(&HookMailSource::Inbound),
-        submission: hook.applies_to.contains(&HookMailSource::Submission),
-        timeout: hook.timeout.0,
-        on_failure: match hook.on_failure {
-            HookFailureConfig::Accept => HookFailurePolicy::Accept,
-            HookFailureConfig::Defer => HookFailurePolicy::Defer,
-        },
-    }
-}
-
 /// Builds the DMARC and TLS report settings from `[reports]`; `None` if no reports are sent.
 pub fn reports(config: &Config) -> Option<ReportSettings> {
     let reports = &config.reports;
-    let organization = reports.organization.clone();
     Some(ReportSettings {
         sender: reports.from.clone()?,
-        organization: organization.unwrap_or_else(|| config.hostname.to_string()),
-        dmarc: reports.dmarc,
+        reports: reports.clone(),
         tls: config.outgoing.tls_reports,
         ..ReportSettings::new(config.hostname.clone())
     })
@@ -176,25 +148,6 @@ mod tests {
     }
 
     #[test]
-    fn hooks_keep_their_addresses_and_scopes() {
-        let config = parse(
-            "[[hook]]\nkind = \"milter\"\naddress = \"unix:/run/a.sock\"\n\
-             [[hook]]\nkind = \"rspamd\"\naddress = \"[::1]:11333\"\napplies_to = [\"submission\"]\n\
-             on_failure = \"defer\"\npassword_file = \"/secret\"\n",
-        );
-        let [first, second] = [0, 1].map(|n| hook(&config.hook[n]));
-        assert_eq!(first.address, HookAddress::Unix("/run/a.sock".into()));
-        assert_eq!(first.protocol, HookProtocol::Milter);
-        assert!(first.inbound && !first.submission);
-        assert_eq!(first.on_failure, HookFailurePolicy::Accept);
-        assert_eq!(second.address.to_string(), "[::1]:11333");
-        let password_file = Some("/secret".into());
-        assert_eq!(second.protocol, HookProtocol::Rspamd { password_file });
-        assert!(!second.inbound && second.submission);
-        assert_eq!(second.on_failure, HookFailurePolicy::Defer);
-    }
-
-    #[test]
     fn relays_write_for_their_first_sender() {
         let config = parse(
             "[[relay]]\nnetworks = [\"10.0.0.0/8\"]\nsenders = [\"scan@a.test\"]\nrecipients_per_hour = 0\n",
@@ -223,7 +176,11 @@ mod tests {
         let settings = reports(&some).unwrap();
         assert_eq!(settings.sender.to_string(), "reports@b.test");
         assert_eq!(
-            (settings.organization.as_str(), settings.dmarc, settings.tls),
+            (
+                settings.organization(),
+                settings.reports.dmarc,
+                settings.tls
+            ),
             ("m.test", false, true)
         );
     }

@@ -110,7 +110,7 @@ impl AggregateReportSender {
                 now >= day.end_plus(COUNTS_GRACE_PERIOD + SLOT_DURATION * u32::from(*slot))
             };
             let slots: Vec<u8> = (0..SLOT_COUNT).filter(is_due).collect();
-            if self.settings.dmarc {
+            if self.settings.reports.dmarc {
                 sent += self.send_due_dmarc_reports(day, &slots, now).await?;
             }
             if self.settings.tls {

@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
+use mailrook_config::ReportsConfig;
 use mailrook_routing::tlsrpt::storage::COMPLETE_AFTER;
 use mailrook_types::{Address, Domain};
 
 /// Settings for sending DMARC and TLS aggregate reports.
 #[derive(Clone, Debug)]
 pub struct ReportSettings {
-    /// Human-readable name of the reporting organisation.
-    pub organization: String,
+    /// Table `[reports]`.
+    pub reports: ReportsConfig,
     /// Host name of the site, which identifies it as the sender of the reports.
     pub hostname: Domain,
     /// Sender address. Reports are DKIM-signed for its domain.
     pub sender: Address,
     /// Queue lifetime of a report message.
     pub lifetime: Duration,
-    /// True to send DMARC reports.
-    pub dmarc: bool,
     /// True to send TLS reports.
     pub tls: bool,
 }
@@ -27,16 +26,21 @@ impl ReportSettings {
     pub fn new(hostname: Domain) -> ReportSettings {
         let sender = format!("postmaster@{hostname}");
         ReportSettings {
-            organization: hostname.to_string(),
+            reports: ReportsConfig::default(),
             // `postmaster` is a valid local part at any domain.
             sender: Address::parse(&sender)
                 .expect("postmaster at a valid domain is a valid address"),
             hostname,
             // RFC 8460 §4.3: delivery is tried for 24 hours.
             lifetime: Duration::from_secs(86_400),
-            dmarc: true,
             tls: true,
         }
+    }
+
+    /// Returns the human-readable name of the reporting organisation.
+    pub fn organization(&self) -> &str {
+        let configured = self.reports.organization.as_deref();
+        configured.unwrap_or(self.hostname.as_str())
     }
 }
 

@@ -4,18 +4,19 @@
 mod slow_clock;
 
 use bytes::Bytes;
+use mailrook_config::{HookAddressConfig, HookFailureConfig};
 use tokio::time::{Instant, sleep};
 
 use self::slow_clock::SlowClock;
 use super::*;
 use crate::{
-    CombinedVerdict, HookFailurePolicy, HookSession, HookStatus, Hooks,
+    CombinedVerdict, HookSession, HookStatus, Hooks,
     testing::{Filter, client, milter_at, recipient, sender},
 };
 
 const LETTER: Bytes = Bytes::from_static(b"From: a\r\n\r\nbody\r\n");
 
-fn hooks(settings: HookSettings) -> Hooks {
+fn hooks(settings: HookConfig) -> Hooks {
     Hooks::new(vec![settings], 1_000).unwrap()
 }
 
@@ -61,8 +62,8 @@ async fn until_resting(hooks: &Hooks, is_resting: bool) {
 const RESTS: &str = "not responding; bypassed until it recovers";
 
 /// Lets a hook hang and recover. Meanwhile it only gets probes.
-async fn hangs_and_comes_back(filter: &Filter, mut settings: HookSettings) {
-    settings.timeout = Duration::from_millis(400);
+async fn hangs_and_comes_back(filter: &Filter, mut settings: HookConfig) {
+    settings.timeout.0 = Duration::from_millis(400);
     let hooks = hooks(settings.clone());
     assert_eq!(send_on_slow_clock(&hooks).await, "judged");
     filter.hangs.send_replace(true);
@@ -75,7 +76,7 @@ async fn hangs_and_comes_back(filter: &Filter, mut settings: HookSettings) {
         assert_eq!(send(&hooks).await, RESTS);
     }
     assert!(
-        began.elapsed() < settings.timeout,
+        began.elapsed() < settings.timeout.0,
         "a hundred messages cost less than one"
     );
     tokio::time::resume();
@@ -96,11 +97,9 @@ async fn an_rspamd_that_hangs_costs_some_messages_and_not_all() {
     let dir = tempfile::tempdir().unwrap();
     let answer = "HTTP/1.1 200 OK\r\nContent-Length: 23\r\nConnection: close\r\n\r\n{\"action\": \"no action\"}";
     let filter = Filter::http(dir.path().join("rspamd"), answer);
-    let kind = HookProtocol::Rspamd {
-        password_file: None,
-    };
-    let settings = HookSettings {
-        protocol: kind,
+    let kind = HookProtocolConfig::Rspamd;
+    let settings = HookConfig {
+        kind,
         ..milter_at(&filter.place)
     };
     hangs_and_comes_back(&filter, settings).await;
@@ -111,8 +110,8 @@ async fn mail_that_waits_for_a_filter_is_put_off_at_once() {
     let filter = Filter::milter(|_| vec![(b'c', b"")]).await;
     filter.hangs.send_replace(true);
     let mut settings = milter_at(&filter.place);
-    settings.timeout = Duration::from_millis(100);
-    settings.on_failure = HookFailurePolicy::Defer;
+    settings.timeout.0 = Duration::from_millis(100);
+    settings.on_failure = HookFailureConfig::Defer;
     let hooks = hooks(settings);
     for _ in 0..3 {
         assert!(send(&hooks).await.starts_with("451 4.3.0 "));
@@ -131,7 +130,7 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
     });
     let filter = filter.await;
     let mut settings = milter_at(&filter.place);
-    settings.timeout = Duration::from_secs(2);
+    settings.timeout.0 = Duration::from_secs(2);
     let hooks = hooks(settings);
     let (mut other, mut state) = (
         hooks.begin_inbound_session().unwrap(),
@@ -158,12 +157,10 @@ async fn a_message_on_which_a_filter_hangs_switches_off_nothing() {
 const NO_ACTION: &str =
     "HTTP/1.1 200 OK\r\nContent-Length: 23\r\nConnection: close\r\n\r\n{\"action\": \"no action\"}";
 
-fn rspamd_at(socket: &std::path::Path) -> HookSettings {
-    HookSettings {
-        protocol: HookProtocol::Rspamd {
-            password_file: None,
-        },
-        ..milter_at(&crate::HookAddress::Unix(socket.to_owned()))
+fn rspamd_at(socket: &std::path::Path) -> HookConfig {
+    HookConfig {
+        kind: HookProtocolConfig::Rspamd,
+        ..milter_at(&HookAddressConfig::Unix(socket.to_owned()))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use mailrook_config::HookAddressConfig;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
@@ -10,7 +11,7 @@ use tokio::{
 
 use super::{MilterSession, MilterStep, MilterVerdict, negotiation, packet};
 use crate::{
-    HookAddress, HookClientInfo, MailFrom, RcptTo,
+    HookClientInfo, MailFrom, RcptTo,
     address::{HookStream, write_without_waiting},
     error::HookError,
     message::EditableMessage,
@@ -20,8 +21,10 @@ use crate::{
 const QUIT: &[u8] = b"\0\0\0\x01Q";
 
 /// Connects and negotiates options, which tests responsiveness without involving a message.
-pub(crate) async fn probe(address: &HookAddress) -> Result<(), HookError> {
-    let mut stream = address.connect().await.map_err(HookError::Connect)?;
+pub(crate) async fn probe(address: &HookAddressConfig) -> Result<(), HookError> {
+    let mut stream = crate::address::connect(address)
+        .await
+        .map_err(HookError::Connect)?;
     let mut offer = Vec::new();
     packet::write(&mut offer, b'O', &[&negotiation::offer()]);
     stream.write_all(&offer).await?;
@@ -46,12 +49,12 @@ pub(crate) struct MilterConnection {
 impl MilterConnection {
     /// Connects. Nothing is sent before `MAIL`.
     pub(crate) async fn open(
-        address: &HookAddress,
+        address: &HookAddressConfig,
         patience: Duration,
         client: &HookClientInfo,
         body_max: usize,
     ) -> Result<MilterConnection, HookError> {
-        let stream = timeout(patience, address.connect()).await;
+        let stream = timeout(patience, crate::address::connect(address)).await;
         let stream = stream.map_err(|_| HookError::Timeout)?;
         Ok(MilterConnection {
             stream: stream.map_err(HookError::Connect)?,

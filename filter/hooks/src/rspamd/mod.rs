@@ -9,12 +9,13 @@ use std::{fs, io, path::Path, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Request, StatusCode, header, http::request::Builder};
+use mailrook_config::{HookAddressConfig, HookConfig};
 use mailrook_net::send_http_request;
 use mailrook_types::ReversePath;
 use tokio::time::timeout;
 
 use crate::{
-    HookAddress, HookClientInfo, HookSettings, HookSetupError, MailFrom, RcptTo,
+    HookClientInfo, HookSetupError, MailFrom, RcptTo,
     error::HookError,
     message::{EditableMessage, MessageEdit},
 };
@@ -35,7 +36,7 @@ const MESSAGE_OFFSET: &str = "Message-Offset";
 const PASSWORD_BYTES_MAX: usize = 4 << 10;
 
 /// Checks whether rspamd responds.
-pub(crate) async fn ping(address: &HookAddress) -> Result<(), HookError> {
+pub(crate) async fn ping(address: &HookAddressConfig) -> Result<(), HookError> {
     exchange(address, Request::get("/ping"), Bytes::new(), 0)
         .await
         .map(drop)
@@ -43,7 +44,7 @@ pub(crate) async fn ping(address: &HookAddress) -> Result<(), HookError> {
 
 /// Client of one rspamd server.
 pub(crate) struct RspamdClient {
-    place: HookAddress,
+    place: HookAddressConfig,
     timeout: Duration,
     password: Option<String>,
 }
@@ -55,11 +56,8 @@ impl std::fmt::Debug for RspamdClient {
 }
 
 impl RspamdClient {
-    pub(crate) fn new(
-        settings: &HookSettings,
-        password_file: Option<&Path>,
-    ) -> Result<RspamdClient, HookSetupError> {
-        let password = password_file.map(|path| {
+    pub(crate) fn new(settings: &HookConfig) -> Result<RspamdClient, HookSetupError> {
+        let password = settings.password_file.as_deref().map(|path| {
             read_password(path).map_err(|error| HookSetupError::Password {
                 hook: settings.name.clone(),
                 path: path.to_owned(),
@@ -68,7 +66,7 @@ impl RspamdClient {
         });
         Ok(RspamdClient {
             place: settings.address.clone(),
-            timeout: settings.timeout,
+            timeout: settings.timeout.0,
             password: password.transpose()?,
         })
     }
@@ -148,12 +146,14 @@ impl RspamdClient {
 
 /// Sends a request. Returns the reply and the rewritten message, if any.
 async fn exchange(
-    address: &HookAddress,
+    address: &HookAddressConfig,
     request: Builder,
     body: Bytes,
     size_max: usize,
 ) -> Result<(Bytes, Option<Bytes>), HookError> {
-    let stream = address.connect().await.map_err(HookError::Connect)?;
+    let stream = crate::address::connect(address)
+        .await
+        .map_err(HookError::Connect)?;
     let answer = send_http_request(stream, request.header(header::HOST, "rspamd"), body).await?;
     if answer.status() != StatusCode::OK {
         return Err(HookError::Status(answer.status().as_u16()));

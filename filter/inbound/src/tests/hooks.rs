@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mailrook_hooks::{HookFailurePolicy, HookProtocol, HookSettings};
+use mailrook_config::{
+    HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig, TimeSpan,
+};
 use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
 use mailrook_types::Address;
 use tokio::{
@@ -18,7 +20,7 @@ const LETTER: &str = "From: a@good.test\nDate: Fri, 18 Dec 2026 12:00:00 +0000\n
 type Answers = &'static [(u8, &'static [u8])];
 
 /// Milter that accepts everything up to the end.
-async fn milter(answers: Answers) -> HookSettings {
+async fn milter(answers: Answers) -> HookConfig {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let place = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -26,14 +28,14 @@ async fn milter(answers: Answers) -> HookSettings {
             tokio::spawn(serve(stream, answers));
         }
     });
-    HookSettings {
+    HookConfig {
         name: "guard".into(),
-        protocol: HookProtocol::Milter,
+        kind: HookProtocolConfig::Milter,
         address: place.into(),
-        inbound: true,
-        submission: false,
-        timeout: Duration::from_secs(20),
-        on_failure: HookFailurePolicy::Defer,
+        applies_to: vec![HookMailSource::Inbound],
+        timeout: TimeSpan(Duration::from_secs(20)),
+        password_file: None,
+        on_failure: HookFailureConfig::Defer,
     }
 }
 

@@ -5,12 +5,13 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
-use mailrook_config::{SpamFilterConfig, TimeSpan};
+use mailrook_config::SpamFilterConfig;
+use mailrook_config::{HookConfig, TimeSpan};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupResult, QueryType, RecordData},
 };
-use mailrook_hooks::{HookSettings, Hooks};
+use mailrook_hooks::Hooks;
 use mailrook_net::{
     BlockingPool, ClientConnection, ConnectionLimiter, ConnectionLimits, LoginThrottle,
     LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownTrigger, Stream,
@@ -155,7 +156,7 @@ impl Rig {
     /// Server with the site's own filters, too.
     pub(crate) fn front_hooked(
         &self,
-        hooks: Vec<HookSettings>,
+        hooks: Vec<HookConfig>,
         adjust: impl FnOnce(&mut SpamFilterConfig),
     ) -> Front {
         let tables = self.twin.connect_process();

@@ -33,7 +33,7 @@ impl DmarcReport {
         let remark =
             format!("about {left_out} more rows were omitted to limit the size of the report");
         let xml = xml::write(&DmarcFeedback {
-            organization: &self.settings.organization,
+            organization: self.settings.organization(),
             email: &self.settings.sender.to_string(),
             id: &id,
             begin,

@@ -63,7 +63,7 @@ pub(crate) fn write_report(
     let submitter = settings.hostname.as_str();
     let (domain, day) = (&due_report.domain, due_report.day);
     let meta = TlsReportMetadata {
-        organization: settings.organization.clone(),
+        organization: settings.organization().to_owned(),
         contact: settings.sender.to_string(),
         submitter: DnsName::parse(submitter).map_err(|error| error.to_string())?,
         unique_id: due_report.public_id(),
