@@ -10,13 +10,16 @@ use mailrook_admin_api::{
     ImportedAccount, ImportedSecret,
 };
 use mailrook_auth::{import_hash, import_password};
-use mailrook_store_api::meta::{
-    AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
-    LEVEL_FOREIGN_PASSWORDS, LoginTarget, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal,
-    NewAccount, PolicySubject,
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{
+        AccountHome, AccountRecord, Credential, DomainAliasRefusal, ExternalHome, ForeignPassword,
+        LEVEL_FOREIGN_PASSWORDS, LoginTarget, MetaCommand, MetaRefusal, NewAccount, PolicySubject,
+        meta_query,
+    },
 };
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Number of accounts imported concurrently: enough to batch their Raft log writes, while leaving
 /// room for logins in the hashing pool.
@@ -38,15 +41,12 @@ impl RequestHandler {
             let text = format!("a request can import at most {IMPORTED_ACCOUNTS_MAX} accounts");
             return Err(AdminError::Invalid(text));
         }
-        match self.directory.query(MetaQuery::ClusterSettings).await? {
-            MetaAnswer::ClusterSettings(now) if now.feature_level >= LEVEL_FOREIGN_PASSWORDS => {}
-            MetaAnswer::ClusterSettings(_) => {
-                return Err(AdminError::Refused(format!(
-                    "importing accounts needs feature level {LEVEL_FOREIGN_PASSWORDS}, which the \
-                     cluster has once all nodes run this version"
-                )));
-            }
-            other => return Err(unexpected_answer(&other)),
+        let cluster = self.directory.read(meta_query::cluster_settings()).await?;
+        if cluster.feature_level < LEVEL_FOREIGN_PASSWORDS {
+            return Err(AdminError::Refused(format!(
+                "importing accounts needs feature level {LEVEL_FOREIGN_PASSWORDS}, which the \
+                 cluster has once all nodes run this version"
+            )));
         }
         let import = |account: ImportedAccount| async move {
             let outcome = self.import_account(account, dry_run).await;

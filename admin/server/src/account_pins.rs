@@ -1,4 +1,4 @@
-//! Account pins, which keep automatic rebalancing from undoing an administrator's `mailbox move`.
+//! Account pins, which keep automatic rebalancing from undoing an administrator's `cluster move`.
 //!
 //! A pin is a setting in the directory. An account that has moved but has no pin may have been
 //! moved by an older version, so it counts as pinned unless a second setting releases it. Automatic
@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::AdminReply;
-use mailrook_store_api::meta::{AccountMove, MetaAnswer, MetaCommand, MetaQuery};
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{AccountMove, MetaCommand, meta_query},
+};
 use mailrook_types::{AccountId, Address, Timestamp};
 
-use super::request_handler::{
-    AdminError, AdminResult, DONE, PAGE, RequestHandler, unexpected_answer,
-};
+use super::request_handler::{AdminError, AdminResult, DONE, PAGE, RequestHandler};
 
 /// Number of records read or written concurrently.
 pub(super) const RECORDS_AT_ONCE: usize = 16;
@@ -25,9 +26,9 @@ const MOVE_COOLDOWN: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Initiator of the move that placed an account on its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PlacedBy {
-    /// `mailbox move`, which pins the account.
+    /// `cluster move`, which pins the account.
     Administrator,
-    /// `rebalance`, which unpins the account.
+    /// `cluster rebalance`, which unpins the account.
     Rebalance,
     /// Automatic rebalancing, which leaves the account's pin unchanged.
     AutoRebalance,
@@ -70,15 +71,8 @@ impl RequestHandler {
     /// Lists the pinned accounts within one page of accounts.
     pub(super) async fn pins(&self, after: Option<Address>) -> AdminResult {
         self.require_moves().await?;
-        let query = MetaQuery::Accounts {
-            domain: None,
-            after,
-            limit: PAGE,
-        };
-        let page = match self.directory.query(query).await? {
-            MetaAnswer::Accounts(page) => page,
-            other => return Err(unexpected_answer(&other)),
-        };
+        let call = meta_query::accounts(None, after, PAGE);
+        let page = self.directory.read(call).await?;
         let next = page.last().map(|last| last.address.clone());
         let checks = stream::iter(page).map(|record| async move {
             let (has_moved, _) = self.last_move(record.id).await?;
@@ -97,7 +91,7 @@ impl RequestHandler {
         let (has_moved, _) = self.last_move(account).await?;
         if !self.is_pinned(account, has_moved).await? {
             return Err(AdminError::Refused(format!(
-                "{address} is not pinned: `mailrook mailbox move pins` lists the pinned accounts"
+                "{address} is not pinned: `mailrook cluster move pins` lists the pinned accounts"
             )));
         }
         self.unpin(account).await?;
@@ -132,14 +126,8 @@ impl RequestHandler {
         &self,
         account: AccountId,
     ) -> Result<(bool, Option<Box<AccountMove>>), AdminError> {
-        match self
-            .directory
-            .query(MetaQuery::LastAccountMove(account))
-            .await?
-        {
-            MetaAnswer::LastAccountMove { moved, last } => Ok((moved, last)),
-            other => Err(unexpected_answer(&other)),
-        }
+        let call = meta_query::last_account_move(account);
+        Ok(self.directory.read(call).await?)
     }
 
     async fn has_flag(&self, name: &str) -> Result<bool, AdminError> {

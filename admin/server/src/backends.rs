@@ -7,18 +7,19 @@ use mailrook_admin_api::{
     BackendLogin, BackendSecurity, BackendServer, BackendSetting, ClientAddressMethod,
     RESTORE_STAGING_PREFIX,
 };
-use mailrook_store_api::meta::{
-    AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
-    BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, Credential,
-    DeliveryProtocol, ExternalHome, ForeignPassword, MasterLoginStyle, MetaCommand, MetaRefusal,
-    MetaReply, NewAccount,
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{
+        AccountHome, AccountRecord, Backend, BackendCredentials, BackendDelivery, BackendEndpoint,
+        BackendRecord, BackendSecret, BackendTls, ClientAddressForwarding, Credential,
+        DeliveryProtocol, ExternalHome, ForeignPassword, MasterLoginStyle, MetaCommand,
+        MetaRefusal, NewAccount, meta_command,
+    },
 };
 use mailrook_types::{Address, Domain};
 use murder_proxy::{BackendConnector, check_backend, check_backend_login};
 
-use crate::request_handler::{
-    AdminError, AdminResult, RequestHandler, no_handler, unexpected_answer,
-};
+use crate::request_handler::{AdminError, AdminResult, RequestHandler, no_handler};
 
 impl RequestHandler {
     /// Handles a request about back ends.
@@ -68,15 +69,9 @@ impl RequestHandler {
         };
         apply(&mut backend, change).map_err(AdminError::Invalid)?;
         BackendConnector::new(backend.clone()).map_err(AdminError::Invalid)?;
-        let command = MetaCommand::PutBackend {
-            backend: Box::new(backend),
-            epoch_before,
-        };
-        match self.directory.command(command).await? {
-            MetaReply::Epoch(_) => self.show_backend(&name).await,
-            MetaReply::Refused(refusal) => Err(refusal.into()),
-            other => Err(unexpected_answer(&other)),
-        }
+        let call = meta_command::put_backend(Box::new(backend), epoch_before);
+        self.directory.write(call).await??;
+        self.show_backend(&name).await
     }
 
     pub(super) async fn list_backends(&self) -> AdminResult {

@@ -6,9 +6,12 @@ use mailrook_admin_api::{
     AdminReply, AdminRequest, ClusterNodeStatus, ClusterStatus, LocalClusterView,
     VerificationVerdict, list_shards,
 };
-use mailrook_store_api::meta::{
-    ClusterSettings, LEVEL_SITES, MetaAnswer, MetaCommand, MetaQuery, NodeRecord, NodeState,
-    SETTING_PREFERRED_ZONE,
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{
+        ClusterSettings, LEVEL_SITES, MetaCommand, NodeRecord, NodeState, SETTING_PREFERRED_ZONE,
+        meta_query,
+    },
 };
 use mailrook_types::{SHARDS_MAX, ShardId, Timestamp};
 use murder_proxy::ClientDrain;
@@ -16,9 +19,7 @@ use murder_proxy::ClientDrain;
 use super::{
     auto_rebalance::auto_rebalance_commands,
     node_name::find_node,
-    request_handler::{
-        AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler, unexpected_answer,
-    },
+    request_handler::{AdminError, AdminResult, ClusterHost, DONE, RequestHandler, no_handler},
 };
 
 /// Maximum number of nodes searched when resolving a name.
@@ -155,17 +156,10 @@ impl RequestHandler {
     }
 
     async fn node_named(&self, name: String) -> Result<NodeRecord, AdminError> {
-        let query = MetaQuery::Nodes {
-            after: None,
-            limit: NODES_MAX,
-        };
-        match self.directory.query(query).await? {
-            MetaAnswer::Nodes(nodes) => {
-                let members = nodes.into_iter().filter(|node| node.is_member());
-                find_node(members, |node| &node.name, &name)
-            }
-            other => Err(unexpected_answer(&other)),
-        }
+        let call = meta_query::nodes(None, NODES_MAX);
+        let nodes = self.directory.read(call).await?;
+        let members = nodes.into_iter().filter(|node| node.is_member());
+        find_node(members, |node| &node.name, &name)
     }
 }
 

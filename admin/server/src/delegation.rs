@@ -5,19 +5,19 @@ use std::collections::{HashMap, HashSet};
 use futures::{FutureExt, StreamExt, stream};
 use mailrook_admin_api::{AdminReply, DelegationReply, DelegationRequest, Grant, GrantPermission};
 use mailrook_store_api::{
-    SHARING_OWNERS_MAX,
+    DirectoryCalls, SHARING_OWNERS_MAX,
     delegation::{SendAs, Share, acl_group_key, address_of, grant_key},
     meta::{
-        LEVEL_POLICIES, MetaAnswer, MetaCommand, MetaQuery, MetaRefusal, NewAccount,
-        POLICY_CHANGES_MAX, PolicyChange, PolicyKey, PolicyKind, PolicyRecord, PolicySelection,
-        PolicySubject, SENDERS_MAX,
+        LEVEL_POLICIES, MetaCommand, MetaRefusal, NewAccount, POLICY_CHANGES_MAX, PolicyChange,
+        PolicyKey, PolicyKind, PolicyRecord, PolicySelection, PolicySubject, SENDERS_MAX,
+        meta_list,
     },
     policies::{self, Stored},
     shard::AclGrantee,
 };
 use mailrook_types::{AccountId, Address, Rights, RightsUpdate};
 
-use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Maximum grants per listing, about a megabyte.
 const LISTED_MAX: usize = 10_000;
@@ -130,30 +130,20 @@ impl RequestHandler {
                 address: record.address,
             });
         }
-        let (wanted, mut after) = (address.to_lowercase(), None);
-        loop {
-            let query = MetaQuery::Aliases {
-                domain: Some(address.domain.clone()),
-                after,
-                limit: PAGE,
-            };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::Aliases(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
-            let mut aliases = page.iter().map(|alias| &alias.address);
-            if let Some(alias) = aliases.find(|alias| alias.to_lowercase() == wanted) {
+        let wanted = address.to_lowercase();
+        let mut aliases = self
+            .directory
+            .list(meta_list::aliases(Some(address.domain.clone())));
+        while let Some(alias) = aliases.next_record().await? {
+            if alias.address.to_lowercase() == wanted {
                 return Ok(Party {
-                    subject: PolicySubject::Alias(alias.clone()),
-                    address: alias.clone(),
+                    subject: PolicySubject::Alias(alias.address.clone()),
+                    address: alias.address,
                 });
             }
-            after = page.last().map(|last| last.address.clone());
-            if after.is_none() {
-                let text = format!("there is no account or alias {address}");
-                return Err(AdminError::Refused(text));
-            }
         }
+        let text = format!("there is no account or alias {address}");
+        Err(AdminError::Refused(text))
     }
 
     /// Finds the distinct grantees of a request about `owner`.

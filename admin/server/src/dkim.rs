@@ -2,12 +2,16 @@
 //!
 //! Private keys are stored in the directory, and no request returns them.
 
-use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind};
+use mailrook_admin_api::{AdminReply, AdminRequest, DkimKey, DkimKeyKind, DnsRecord};
 use mailrook_doctor::examine_key;
 use mailrook_mailauth::{
     DkimAlgorithm, DkimKeyError, DkimKeyState, DkimSelectorKey, DomainDkimKeys,
 };
-use mailrook_store_api::meta::{MetaCommand, MetaRefusal};
+use mailrook_store_api::{
+    AccountDirectory,
+    meta::{MetaCommand, MetaRefusal},
+    shared_state::{Codec, Setting},
+};
 use mailrook_types::{Domain, Timestamp};
 use tokio::sync::Mutex;
 
@@ -17,9 +21,27 @@ use super::{
     request_handler::{AdminError, AdminResult, DONE, RequestHandler, no_handler},
 };
 
-/// Serializes the read-modify-write of a domain's keys on this node. A change by another node is
-/// detected, except within the round trip of the write; then the last write wins.
+/// Serializes the read-modify-write of a domain's keys on this node. [`replace_keys`] detects a
+/// change by another node; below feature level 14, it misses one within the round trip of its write.
 pub(super) static CHANGING: Mutex<()> = Mutex::const_new(());
+
+/// Stores a domain's keys by compare-and-set, provided that they still equal `before`.
+pub(super) async fn replace_keys(
+    directory: &dyn AccountDirectory,
+    before: &DomainDkimKeys,
+    keys: &DomainDkimKeys,
+) -> Result<(), AdminError> {
+    let name = DomainDkimKeys::setting_name(keys.domain());
+    let replace = |stored: Option<Vec<u8>>| {
+        if DomainDkimKeys::from_stored(keys.domain(), stored.as_deref())? != *before {
+            let text = "the DKIM keys were changed at the same time; try again";
+            return Err(AdminError::Unavailable(text.to_owned()));
+        }
+        Ok(keys.to_stored().map(|stored| stored.to_vec()))
+    };
+    let setting = Setting::new(&name, Codec::BYTES);
+    setting.update(directory, replace).await.map(drop)
+}
 
 fn algorithm_of(kind: DkimKeyKind) -> DkimAlgorithm {
     match kind {
@@ -99,7 +121,7 @@ impl RequestHandler {
                 done: true,
                 note: format!(
                     "The domain's mail is not signed yet because DKIM key generation failed: \
-                     {failure}. Run `mailrook dkim create {domain}`."
+                     {failure}. Run `mailrook domain dkim create {domain}`."
                 ),
             }),
         }
@@ -210,14 +232,7 @@ impl RequestHandler {
         before: &DomainDkimKeys,
         keys: &DomainDkimKeys,
     ) -> Result<(), AdminError> {
-        if self.keys(keys.domain()).await? != *before {
-            let text = "the DKIM keys were changed at the same time; try again";
-            return Err(AdminError::Unavailable(text.to_owned()));
-        }
-        let name = DomainDkimKeys::setting_name(keys.domain());
-        let value = keys.to_stored().map(|stored| stored.to_vec());
-        self.change(MetaCommand::PutSetting { name, value }).await?;
-        Ok(())
+        replace_keys(&*self.directory, before, keys).await
     }
 
     /// Reads a domain's DKIM keys.
@@ -235,6 +250,12 @@ impl RequestHandler {
     }
 
     pub(super) async fn records(&self, domain: &Domain) -> AdminResult {
+        let records = self.dns_records(domain).await?;
+        Ok(AdminReply::Records { records })
+    }
+
+    /// Returns the DNS records that a domain should publish.
+    pub(super) async fn dns_records(&self, domain: &Domain) -> Result<Vec<DnsRecord>, AdminError> {
         if !self.host.rewrites_domain(domain) {
             self.known_domain(domain).await?;
         }
@@ -258,7 +279,7 @@ impl RequestHandler {
         if let Some(site) = self.host.public_site() {
             records.extend(site.records(domain, &mx_hosts(status)));
         }
-        Ok(AdminReply::Records { records })
+        Ok(records)
     }
 }
 

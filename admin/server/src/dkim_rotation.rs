@@ -121,7 +121,7 @@ impl RequestHandler {
                     key.record_name(domain)
                 );
                 let advice = format!(
-                    "Publish the record that `mailrook dkim show {domain} {}` prints, as the only TXT record of that name.",
+                    "Publish the record that `mailrook domain dkim show {domain} {}` prints, as the only TXT record of that name.",
                     key.selector
                 );
                 findings.push(
@@ -218,7 +218,7 @@ impl RequestHandler {
             .filter(|key| key.state == DkimKeyState::Active);
         let Some(newest) = active.map(|key| key.since).max() else {
             return Err(AdminError::Refused(format!(
-                "{domain} has no active DKIM key to replace; run `mailrook dkim create {domain}`"
+                "{domain} has no active DKIM key to replace; run `mailrook domain dkim create {domain}`"
             )));
         };
         let stored = self.stored_schedule(domain).await?;

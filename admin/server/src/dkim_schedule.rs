@@ -2,7 +2,7 @@
 //!
 //! The schedule does not store a phase. Each step follows from the keys themselves: an active key is
 //! due by its age, and its successor is the newest `next` key of its algorithm. So a new leader, a
-//! repeated step and the manual `dkim` commands need no special handling. An active key is only ever
+//! repeated step and the manual `domain dkim` commands need no special handling. An active key is only ever
 //! replaced in the write that activates its successor.
 
 use std::{collections::BTreeMap, time::Duration};

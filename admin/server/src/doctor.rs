@@ -8,10 +8,10 @@ use mailrook_doctor::{
 };
 use mailrook_mailauth::DomainDkimKeys;
 use mailrook_smtp_server::local_domain;
-use mailrook_store_api::meta::{MetaAnswer, MetaQuery, RecipientResolution};
+use mailrook_store_api::meta::RecipientResolution;
 use mailrook_types::{Address, Domain};
 
-use super::request_handler::{AdminError, AdminResult, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, RequestHandler};
 
 /// Externally visible properties of the server, used as input to the checks.
 pub struct ExaminationInput {
@@ -93,10 +93,8 @@ impl RequestHandler {
     pub(super) async fn check_dns(&self, domain: &Domain) -> AdminResult {
         let mut facts = self.registered(domain).await?;
         // `registered` hides the reason why there are no records, such as an unknown domain.
-        if facts.records.is_empty()
-            && let AdminReply::Records { records } = self.records(domain).await?
-        {
-            facts.records = records;
+        if facts.records.is_empty() {
+            facts.records = self.dns_records(domain).await?;
         }
         let examined = self.host.examined().await;
         let site = examined.map_err(AdminError::Unavailable)?.site;
@@ -141,21 +139,15 @@ impl RequestHandler {
         let postmaster = postmaster.map_err(|error| AdminError::Invalid(error.to_string()))?;
         let is_ours = self.directory.resolve(&postmaster).await? != RecipientResolution::NotLocal
             || self.host.rewrites_domain(domain);
-        let stored = self
-            .directory
-            .query(MetaQuery::Setting(DomainDkimKeys::setting_name(domain)))
-            .await;
-        let keys = match stored {
-            Ok(MetaAnswer::Setting(stored)) => {
-                DomainDkimKeys::from_stored(domain, stored.as_deref())
-                    .map_err(|error| error.to_string())
-            }
-            Ok(other) => return Err(unexpected_answer(&other)),
+        let name = DomainDkimKeys::setting_name(domain);
+        let keys = match self.directory.setting(&name).await {
+            Ok(stored) => DomainDkimKeys::from_stored(domain, stored.as_deref())
+                .map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         // The other checks are still useful without the expected records.
-        let records = match self.records(domain).await {
-            Ok(AdminReply::Records { records }) if is_ours => records,
+        let records = match self.dns_records(domain).await {
+            Ok(records) if is_ours => records,
             _ => Vec::new(),
         };
         Ok(ServerDomainFacts {

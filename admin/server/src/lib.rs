@@ -57,6 +57,7 @@ mod staged_accounts;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod unfinished_list;
 
 pub use admin_listener::AdminListener;
 pub use admin_service::{AdminEntryPoint, StartupHost};

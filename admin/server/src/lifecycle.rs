@@ -10,6 +10,8 @@ use mailrook_admin_api::{AdminReply, DomainAliasChange, LifecycleReply, Lifecycl
 use mailrook_store_api::meta::{DomainRecord, LEVEL_DOMAIN_ALIASES, MetaCommand, MetaRefusal};
 use mailrook_types::{Address, Domain};
 
+#[cfg(test)]
+pub(crate) use self::unfinished_renames::RENAMES;
 pub use self::unfinished_renames::unfinished_renames;
 use crate::request_handler::{AdminError, AdminResult, RequestHandler};
 

@@ -5,12 +5,12 @@
 //! number of domains and matches, not on the number of addresses.
 
 use mailrook_store_api::{
-    AccountDirectory,
-    meta::{AccountRecord, AliasRecord, MetaAnswer, MetaQuery},
+    AccountDirectory, DirectoryCalls,
+    meta::{AccountRecord, AliasRecord, meta_query},
 };
 use mailrook_types::{Address, Domain};
 
-use super::request_handler::{AdminError, unexpected_answer};
+use super::request_handler::AdminError;
 
 /// Records per query of a search. A small domain takes one query, and a seek wastes little.
 const SEARCH_BATCH: u32 = 32;
@@ -46,17 +46,8 @@ impl AddressRange {
     ) -> Result<Vec<AccountRecord>, AdminError> {
         let fetch = |after, limit| async move {
             let domain = self.domain.clone();
-            match directory
-                .query(MetaQuery::Accounts {
-                    domain,
-                    after,
-                    limit,
-                })
-                .await?
-            {
-                MetaAnswer::Accounts(records) => Ok(records),
-                other => Err(unexpected_answer(&other)),
-            }
+            let call = meta_query::accounts(domain, after, limit);
+            Ok(directory.read(call).await?)
         };
         self.read(max, fetch, |record| &record.address).await
     }
@@ -69,17 +60,8 @@ impl AddressRange {
     ) -> Result<Vec<AliasRecord>, AdminError> {
         let fetch = |after, limit| async move {
             let domain = self.domain.clone();
-            match directory
-                .query(MetaQuery::Aliases {
-                    domain,
-                    after,
-                    limit,
-                })
-                .await?
-            {
-                MetaAnswer::Aliases(records) => Ok(records),
-                other => Err(unexpected_answer(&other)),
-            }
+            let call = meta_query::aliases(domain, after, limit);
+            Ok(directory.read(call).await?)
         };
         self.read(max, fetch, |record| &record.address).await
     }

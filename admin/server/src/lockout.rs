@@ -5,7 +5,7 @@
 //! open to the intruder. So does the lockout of a synced account, whose password only LDAP can change.
 
 use mailrook_admin_api::{
-    AccountLockout, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, FIRST_PASSWORD,
+    AccountLockout, AdminReply, AdminRequest, CHANGED_MAX, DeliveryState, FIRST_PASSWORD, Pages,
     QueueAction, QueueFilter, Secret, UnreachedShard,
 };
 use mailrook_auth::{
@@ -15,9 +15,7 @@ use mailrook_net::SessionEndMessage;
 use mailrook_store_api::meta::{Credential, MetaCommand};
 use mailrook_types::Address;
 
-use crate::request_handler::{
-    AdminError, AdminResult, RequestHandler, account_info, unexpected_answer,
-};
+use crate::request_handler::{AdminError, AdminResult, RequestHandler, account_info};
 
 impl RequestHandler {
     pub(super) async fn lock_out(&self, address: &Address, password: &Secret) -> AdminResult {
@@ -82,8 +80,7 @@ impl RequestHandler {
                 .push(format!("queued mail may not be held: {error}"));
         }
         match self.shares(address, None).await {
-            Ok(AdminReply::Shares { shares }) => lockout.shares = shares,
-            Ok(other) => return Err(unexpected_answer(&other)),
+            Ok(shares) => lockout.shares = shares,
             Err(error) => lockout
                 .failures
                 .push(format!("shared mailboxes are not listed: {error}")),
@@ -147,43 +144,21 @@ impl RequestHandler {
             ..QueueFilter::default()
         };
         let mut unreached: Vec<UnreachedShard> = Vec::new();
-        let mut after = None;
-        loop {
-            let filter = filter.clone();
-            let page = match self
-                .handle_queue(AdminRequest::QueueList {
-                    filter,
-                    after,
-                    limit: None,
-                })
-                .await?
-            {
-                AdminReply::QueuePage(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
+        let mut pages = Pages::new(AdminRequest::queue_list(filter, None, None));
+        while let Some(request) = pages.request() {
+            let reply = self.handle_queue(request.clone()).await?;
+            let page = pages.accept(reply)?;
             unreached.extend(page.unreached);
             for jobs in page.queued.chunks(CHANGED_MAX) {
                 let count = |state| jobs.iter().filter(|job| job.state == state).count() as u64;
-                let request = AdminRequest::QueueChange {
-                    jobs: jobs.iter().map(|job| job.id).collect(),
-                    change: QueueAction::Hold,
-                };
-                match self.handle_queue(request).await? {
-                    AdminReply::QueueChanged {
-                        changed_jobs,
-                        unreached: missed,
-                        ..
-                    } => {
-                        lockout.held_jobs += changed_jobs + count(DeliveryState::Held);
-                        lockout.sending_jobs += count(DeliveryState::Sending);
-                        unreached.extend(missed);
-                    }
-                    other => return Err(unexpected_answer(&other)),
-                }
-            }
-            after = page.next;
-            if after.is_none() {
-                break;
+                let ids = jobs.iter().map(|job| job.id).collect();
+                let hold = AdminRequest::queue_change(ids, QueueAction::Hold);
+                let held = hold
+                    .decoder
+                    .decode(self.handle_queue(hold.request).await?)?;
+                lockout.held_jobs += held.changed_jobs + count(DeliveryState::Held);
+                lockout.sending_jobs += count(DeliveryState::Sending);
+                unreached.extend(held.unreached);
             }
         }
         match unreached.pop() {

@@ -7,18 +7,19 @@ use mailrook_admin_api::{
     AccountMoveInfo, AccountMoveRequest, AccountMoveRequestOutcome, AccountMoveTarget, AdminReply,
     AdminRequest, ClusterStatus,
 };
-use mailrook_store_api::meta::{
-    AccountMove, AccountMoveState, AccountRecord, LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX,
-    MetaAnswer, MetaCommand, MetaQuery, MetaReply, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED,
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{
+        AccountMove, AccountMoveState, AccountRecord, LEVEL_ACCOUNT_MOVES, MOVES_PER_COMMAND_MAX,
+        MetaCommand, SETTING_MOVE_RATE, SETTING_MOVES_PAUSED, meta_command, meta_query,
+    },
 };
 use mailrook_types::{AccountId, Address, ShardId};
 
 use super::{
     account_pins::PlacedBy,
     node_name::find_node,
-    request_handler::{
-        AdminError, AdminResult, DONE, PAGE, RequestHandler, no_handler, unexpected_answer,
-    },
+    request_handler::{AdminError, AdminResult, DONE, PAGE, RequestHandler, no_handler},
 };
 
 /// Number of account addresses looked up concurrently.
@@ -127,10 +128,7 @@ impl RequestHandler {
 
     /// Returns the shards that can hold accounts, with their account counts.
     pub(super) async fn shards(&self) -> Result<Vec<(ShardId, u64)>, AdminError> {
-        match self.directory.query(MetaQuery::Shards).await? {
-            MetaAnswer::Shards(shards) => Ok(shards),
-            other => Err(unexpected_answer(&other)),
-        }
+        Ok(self.directory.read(meta_query::shards()).await?)
     }
 
     pub(super) async fn would_move(
@@ -183,12 +181,8 @@ impl RequestHandler {
     ) -> Result<Vec<AccountMoveRequest>, AdminError> {
         let mut all = self.would_move(records.clone(), to).await?;
         let ids = records.iter().map(|record| record.id).collect();
-        let ask = MetaCommand::MoveAccounts { accounts: ids, to };
-        let moves = match self.directory.command(ask).await? {
-            MetaReply::AccountMoves(moves) => moves,
-            MetaReply::Refused(refusal) => return Err(refusal.into()),
-            other => return Err(unexpected_answer(&other)),
-        };
+        let call = meta_command::move_accounts(ids, to);
+        let moves = self.directory.write(call).await??;
         let moves: HashMap<AccountId, AccountMove> =
             moves.into_iter().map(|of| (of.account, of)).collect();
         for (asked, record) in all.iter_mut().zip(&records) {
@@ -208,15 +202,8 @@ impl RequestHandler {
 
     pub(super) async fn moves(&self, pending: bool, after: Option<u64>) -> AdminResult {
         self.require_moves().await?;
-        let query = MetaQuery::AccountMoves {
-            pending,
-            after: after.unwrap_or_default(),
-            limit: PAGE,
-        };
-        let moves = match self.directory.query(query).await? {
-            MetaAnswer::AccountMoves(moves) => moves,
-            other => return Err(unexpected_answer(&other)),
-        };
+        let call = meta_query::account_moves(pending, after.unwrap_or_default(), PAGE);
+        let moves = self.directory.read(call).await?;
         self.moves_reply(moves).await
     }
 
@@ -229,15 +216,8 @@ impl RequestHandler {
         while let (Some(first), Some(last)) = (left.first(), left.last()) {
             let limit = u32::try_from((last - first).saturating_add(1)).unwrap_or(PAGE);
             let limit = limit.min(PAGE);
-            let query = MetaQuery::AccountMoves {
-                pending: false,
-                after: first.saturating_sub(1),
-                limit,
-            };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::AccountMoves(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
+            let call = meta_query::account_moves(false, first.saturating_sub(1), limit);
+            let page = self.directory.read(call).await?;
             let seen = match page.last() {
                 Some(last) if page.len() >= limit as usize => last.id,
                 _ => u64::MAX,
@@ -279,8 +259,8 @@ impl RequestHandler {
             return self.change(MetaCommand::PutSetting { name, value }).await;
         }
         for id in ids {
-            self.change_move(MetaCommand::PauseMove { id, paused })
-                .await?;
+            let call = meta_command::pause_move(id, paused);
+            self.directory.write(call).await??;
         }
         Ok(DONE)
     }
@@ -289,18 +269,10 @@ impl RequestHandler {
         self.require_moves().await?;
         for id in ids {
             let cause = "it was cancelled".to_owned();
-            self.change_move(MetaCommand::AbandonMove { id, cause })
-                .await?;
+            let call = meta_command::abandon_move(id, cause);
+            self.directory.write(call).await??;
         }
         Ok(DONE)
-    }
-
-    async fn change_move(&self, command: MetaCommand) -> Result<(), AdminError> {
-        match self.directory.command(command).await? {
-            MetaReply::AccountMove(_) => Ok(()),
-            MetaReply::Refused(refusal) => Err(refusal.into()),
-            other => Err(unexpected_answer(&other)),
-        }
     }
 
     pub(super) async fn set_move_rate(&self, bytes_per_second: Option<u64>) -> AdminResult {

@@ -10,12 +10,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AccountMoveRequest, AdminReply, ShardLoad};
 use mailrook_placement::{AccountUsage, PlannedAccountMove, plan_account_moves};
-use mailrook_store_api::meta::{AccountRecord, MOVES_PER_COMMAND_MAX, MetaAnswer, MetaQuery};
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{AccountRecord, MOVES_PER_COMMAND_MAX, meta_list},
+};
 use mailrook_types::{AccountId, ShardId};
 
 use super::{
     account_pins::PlacedBy,
-    request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer},
+    request_handler::{AdminError, AdminResult, RequestHandler},
     sessions::AccountLoads,
 };
 
@@ -34,7 +37,7 @@ impl RequestHandler {
     pub(super) async fn rebalance(&self, plan_only: bool) -> AdminResult {
         self.require_moves().await?;
         if self.moves_pending().await? && !plan_only {
-            let text = "account moves are already in progress (see `mailrook mailbox move list`); rebalance \
+            let text = "account moves are already in progress (see `mailrook cluster move list`); rebalance \
              after they finish";
             return Err(AdminError::Refused(text.to_owned()));
         }
@@ -92,25 +95,13 @@ impl RequestHandler {
     }
 
     pub(super) async fn moves_pending(&self) -> Result<bool, AdminError> {
-        let mut after = 0;
-        loop {
-            let query = MetaQuery::AccountMoves {
-                pending: true,
-                after,
-                limit: PAGE,
-            };
-            let moves = match self.directory.query(query).await? {
-                MetaAnswer::AccountMoves(moves) => moves,
-                other => return Err(unexpected_answer(&other)),
-            };
-            let Some(last) = moves.last() else {
-                return Ok(false);
-            };
-            if moves.iter().any(|of| !of.state.is_decided()) {
+        let mut moves = self.directory.list(meta_list::account_moves(true));
+        while let Some(pending) = moves.next_record().await? {
+            if !pending.state.is_decided() {
                 return Ok(true);
             }
-            after = last.id;
         }
+        Ok(false)
     }
 
     /// Collects the size and request load of every account.
@@ -124,21 +115,8 @@ impl RequestHandler {
             accounts: Vec::new(),
             records: HashMap::new(),
         };
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Accounts {
-                domain: None,
-                after: after.take(),
-                limit: PAGE,
-            };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::Accounts(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
-            let Some(last) = page.last() else {
-                return Ok(all);
-            };
-            after = Some(last.address.clone());
+        let mut accounts = self.directory.list(meta_list::accounts(None));
+        while let Some(page) = accounts.next_page().await? {
             let weighed = stream::iter(page).map(async |record: AccountRecord| {
                 let usage = self.mailstore.quota(record.id).await?.unwrap_or_default();
                 Ok::<_, AdminError>((record, usage.storage_bytes))
@@ -155,6 +133,7 @@ impl RequestHandler {
                 all.records.insert(record.id, record);
             }
         }
+        Ok(all)
     }
 }
 

@@ -2,10 +2,13 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{Finding, Severity};
-use mailrook_store_api::meta::{MetaAnswer, MetaQuery, RecipientResolution};
+use mailrook_store_api::{
+    DirectoryCalls,
+    meta::{RecipientResolution, meta_list},
+};
 use mailrook_types::{Address, Domain};
 
-use super::request_handler::{AdminError, PAGE, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, RequestHandler};
 
 /// Number of concurrent directory lookups; concurrent reads share a read barrier.
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -54,21 +57,11 @@ impl RequestHandler {
         &self,
         domain: &Domain,
     ) -> Result<Vec<(Address, Address)>, AdminError> {
-        let (mut dangling, mut after) = (Vec::new(), None);
-        loop {
-            let query = MetaQuery::Aliases {
-                domain: Some(domain.clone()),
-                after,
-                limit: PAGE,
-            };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::Aliases(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
-            let Some(last) = page.last() else {
-                return Ok(dangling);
-            };
-            after = Some(last.address.clone());
+        let mut dangling = Vec::new();
+        let mut aliases = self
+            .directory
+            .list(meta_list::aliases(Some(domain.clone())));
+        while let Some(page) = aliases.next_page().await? {
             let mut links = Vec::new();
             for alias in page {
                 links.extend(
@@ -82,6 +75,7 @@ impl RequestHandler {
             let found: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
             dangling.extend(found.into_iter().flatten());
         }
+        Ok(dangling)
     }
 
     async fn if_dangling(

@@ -216,11 +216,11 @@ pub(super) fn publish(
     for key in keys.keys() {
         let purpose = match key.state {
             DkimKeyState::Next => {
-                "next DKIM signing key; once this record is visible in DNS, run: mailrook dkim activate"
+                "next DKIM signing key; once this record is visible in DNS, run: mailrook domain dkim activate"
             }
             DkimKeyState::Active => "active DKIM signing key",
             DkimKeyState::Retired => {
-                "retired DKIM key, kept for mail still in transit; after a week, run: mailrook dkim remove"
+                "retired DKIM key, kept for mail still in transit; after a week, run: mailrook domain dkim remove"
             }
         };
         records.push(record(

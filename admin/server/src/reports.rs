@@ -11,9 +11,10 @@ use mailrook_reports::received::{
     read_reports,
 };
 use mailrook_store_api::{
+    DirectoryCalls,
     meta::{
-        LocalRecipient, MetaAnswer, MetaQuery, MetaRefusal, PolicyKey, PolicyKind, PolicySubject,
-        RecipientResolution,
+        LocalRecipient, MetaRefusal, PolicyKey, PolicyKind, PolicySubject, RecipientResolution,
+        meta_list,
     },
     policies::{self, Policy},
 };
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 
 use super::{
     report_summary::{summarize_dmarc, summarize_tls},
-    request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer},
+    request_handler::{AdminError, AdminResult, RequestHandler},
 };
 
 /// Interval between two passes over the report mailboxes.
@@ -145,30 +146,23 @@ impl RequestHandler {
                 found.insert(id, mailbox(account.address, true));
             }
         }
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Domains { after, limit: PAGE };
-            let page = match self.directory.query(query).await? {
-                MetaAnswer::Domains(page) if page.is_empty() => return Ok(found),
-                MetaAnswer::Domains(page) => page,
-                other => return Err(unexpected_answer(&other)),
+        let mut domains = self.directory.list(meta_list::domains());
+        while let Some(record) = domains.next_record().await? {
+            let domain = record.domain;
+            let Ok(postmaster) = Address::parse(&format!("postmaster@{domain}")) else {
+                continue;
             };
-            after = page.last().map(|last| last.domain.clone());
-            for domain in page.into_iter().map(|record| record.domain) {
-                let Ok(postmaster) = Address::parse(&format!("postmaster@{domain}")) else {
-                    continue;
-                };
-                for LocalRecipient {
-                    account, address, ..
-                } in self.recipients_of(&postmaster).await?
-                {
-                    let entry = found
-                        .entry(account)
-                        .or_insert_with(|| mailbox(address, false));
-                    entry.postmaster_of.push(domain.clone());
-                }
+            for LocalRecipient {
+                account, address, ..
+            } in self.recipients_of(&postmaster).await?
+            {
+                let entry = found
+                    .entry(account)
+                    .or_insert_with(|| mailbox(address, false));
+                entry.postmaster_of.push(domain.clone());
             }
         }
+        Ok(found)
     }
 
     async fn recipients_of(&self, address: &Address) -> Result<Vec<LocalRecipient>, AdminError> {

@@ -16,10 +16,10 @@ use mailrook_net::{BlockingPool, PoolOverloaded};
 use mailrook_sender::DsnGenerator;
 use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
-    AccountDirectory, MailQueue, Mailstore, SharedTables, StoreError,
+    AccountDirectory, DirectoryCalls, MailQueue, Mailstore, SharedTables, StoreError,
     meta::{
         AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, MetaAnswer,
-        MetaCommand, MetaQuery, MetaRefusal, MetaReply, NewAccount,
+        MetaCommand, MetaQuery, MetaRefusal, NewAccount, meta_command, meta_query,
     },
     quota::finite,
 };
@@ -283,7 +283,8 @@ impl RequestHandler {
                 rights,
             } => self.share(&owner, &mailbox, &with, &rights).await,
             AdminRequest::MailboxShares { owner, mailbox } => {
-                self.shares(&owner, mailbox.as_deref()).await
+                let shares = self.shares(&owner, mailbox.as_deref()).await?;
+                Ok(AdminReply::Shares { shares })
             }
             AdminRequest::MailboxSpecialUse {
                 address,
@@ -626,16 +627,11 @@ impl RequestHandler {
 
     async fn domains(&self, after: Option<Domain>, limit: Option<u32>) -> AdminResult {
         let limit = page_size(limit, PAGE)?;
-        match self
-            .directory
-            .query(MetaQuery::Domains { after, limit })
-            .await?
-        {
-            MetaAnswer::Domains(list) => Ok(AdminReply::Domains {
-                domains: list.into_iter().map(domain_info).collect(),
-            }),
-            other => Err(unexpected_answer(&other)),
-        }
+        let call = meta_query::domains(after, limit);
+        let list = self.directory.read(call).await?;
+        Ok(AdminReply::Domains {
+            domains: list.into_iter().map(domain_info).collect(),
+        })
     }
 
     async fn aliases(&self, range: AddressRange) -> AdminResult {
@@ -685,16 +681,17 @@ impl RequestHandler {
         refusal.into()
     }
 
+    /// Executes a command whose reply is the changed account, or carries nothing to report.
     pub(super) async fn change(&self, command: MetaCommand) -> AdminResult {
-        match self.directory.command(command).await? {
-            MetaReply::Done | MetaReply::Node(_) => Ok(DONE),
-            MetaReply::Account(record) | MetaReply::Removed(record) => Ok(AdminReply::Account {
+        let call = meta_command::edit(command);
+        match self.directory.write(call).await? {
+            Ok(None) => Ok(DONE),
+            Ok(Some(record)) => Ok(AdminReply::Account {
                 account: account_info(&record),
                 usage: None,
                 sieve: None,
             }),
-            MetaReply::Refused(refusal) => Err(self.explain(refusal).await),
-            other => Err(unexpected_answer(&other)),
+            Err(refusal) => Err(self.explain(refusal).await),
         }
     }
 }
@@ -702,12 +699,6 @@ impl RequestHandler {
 /// Error for an operation that is declared but not handled.
 pub(super) fn no_handler(request: &AdminRequest) -> AdminError {
     AdminError::Internal(format!("no handler for {}", request.operation_id()))
-}
-
-pub(super) fn unexpected_answer(answer: &dyn std::fmt::Debug) -> AdminError {
-    AdminError::Internal(format!(
-        "unexpected response from the directory: {answer:?}"
-    ))
 }
 
 pub(super) fn domain_info(record: DomainRecord) -> DomainInfo {

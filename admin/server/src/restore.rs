@@ -13,10 +13,9 @@ use mailrook_admin_api::{
 use mailrook_migrate_mailbox::{AccountMail, MailError, StoredUidl, Stores, Uidl};
 use mailrook_sieve_store::Forwarding;
 use mailrook_store_api::{
-    PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
+    DirectoryCalls, PreparedMessage, RestoreRequest, RestoredMessage, StoreError,
     meta::{
-        AccountRecord, Credential, MetaAnswer, MetaCommand, MetaQuery, MetaReply, NewAccount,
-        SecondFactor, TotpKey,
+        AccountRecord, Credential, MetaCommand, NewAccount, SecondFactor, TotpKey, meta_command,
     },
     shard::{
         AccountOperation, AccountOperationReply, AppendBatch, BodySource, CommandRefusal,
@@ -28,9 +27,7 @@ use mailrook_types::{
 };
 use tokio::task::{JoinError, spawn_blocking};
 
-use super::request_handler::{
-    AdminError, AdminResult, PAGE, RequestHandler, meta_scope, unexpected_answer,
-};
+use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, meta_scope};
 
 /// Maximum message bytes per store command, unless a single message is larger. Up to 384 KiB fit in
 /// one Raft log entry. More would be uploaded first, which hashes and stores every body twice.
@@ -47,7 +44,7 @@ fn restored(reply: RestoreReply) -> AdminResult {
 fn refused(refusal: CommandRefusal) -> AdminError {
     AdminError::Refused(match refusal {
         CommandRefusal::OverQuota => {
-            "the account would exceed its quota: raise it with `mailrook account quota`, then retry"
+            "the account would exceed its quota: raise it with `mailrook quota set`, then retry"
                 .to_owned()
         }
         other => other.to_string(),
@@ -87,13 +84,10 @@ impl RequestHandler {
                 .await;
         }
         if let RestoreStep::FindRestored { origin } = &step {
-            let query = MetaQuery::Setting(origin_setting(origin));
-            return match self.directory.query(query).await? {
-                MetaAnswer::Setting(id) => restored(RestoreReply::RestoredAs {
-                    id: id.map(|id| String::from_utf8_lossy(&id).into_owned()),
-                }),
-                other => Err(unexpected_answer(&other)),
-            };
+            let id = self.directory.setting(&origin_setting(origin)).await?;
+            return restored(RestoreReply::RestoredAs {
+                id: id.map(|id| String::from_utf8_lossy(&id).into_owned()),
+            });
         }
         if let RestoreStep::Policy { policy, add } = step {
             return restored(RestoreReply::Policy(
@@ -260,7 +254,8 @@ impl RequestHandler {
         second_factor: Option<RestoredSecondFactor>,
     ) -> AdminResult {
         let address = new.address.clone();
-        self.record_staging(&address).await?;
+        let staged = address.clone();
+        self.record_staging(&staged).await?;
         let mut commands = vec![MetaCommand::AddAccount(new)];
         if !enabled {
             // Disable the account before adding passwords, so that no login can succeed.
@@ -289,12 +284,10 @@ impl RequestHandler {
             commands.push(MetaCommand::SetSecondFactor { address, factor });
         }
         for command in commands {
-            match self.directory.command(command).await? {
-                MetaReply::Account(_) | MetaReply::Done => {}
-                MetaReply::Refused(refusal) => return Err(refusal.into()),
-                other => return Err(unexpected_answer(&other)),
-            }
+            self.directory.write(meta_command::edit(command)).await??;
         }
+        // A concurrent restore may have pruned the address before the account existed.
+        self.record_staging(&staged).await?;
         restored(RestoreReply::Done)
     }
 

@@ -4,12 +4,8 @@ use std::collections::BTreeMap;
 
 use mailrook_admin_api::{RestoreReply, RestoredCard};
 use mailrook_store_api::{
-    batch_card_writes,
-    shard::{
-        AccountOperation, AccountOperationReply, CardOutcome, CardWrite, CommandRefusal,
-        ContactsOperation,
-    },
-    unexpected_reply,
+    MailstoreCalls, batch_card_writes,
+    shard::{CardOutcome, CardWrite, CommandRefusal, ContactsOperation, account_operation},
 };
 use mailrook_types::AccountId;
 
@@ -43,15 +39,15 @@ impl RequestHandler {
         if add && missing > 0 {
             let mut sequence = self.mailstore.open_operation_sequence().await?;
             for writes in batch_card_writes(writes) {
-                let operation = AccountOperation::Contacts(ContactsOperation {
+                let operation = account_operation::contacts(ContactsOperation {
                     if_in_state: None,
                     writes,
                 });
-                let reply = (self.mailstore).execute_operation(&mut sequence, account, operation);
-                let outcomes = match reply.await?.map_err(refused)? {
-                    AccountOperationReply::Contacts(Some(result)) => result.outcomes,
-                    other => return Err(unexpected_reply(&other).into()),
-                };
+                let reply = (self.mailstore).write_account(&mut sequence, account, operation);
+                // Without `if_in_state`, the operation cannot fail its condition.
+                let changed = reply.await?.map_err(refused)?;
+                let stale = || AdminError::Internal("the address book has changed".to_owned());
+                let outcomes = changed.ok_or_else(stale)?.outcomes;
                 let full = outcomes.iter().filter(|of| **of == CardOutcome::NoSpace);
                 without_space += full.count() as u64;
             }

@@ -2,10 +2,10 @@
 
 use mailrook_admin_api::{AdminReply, MailboxShare, ShareGrantee};
 use mailrook_store_api::{
-    RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    MailstoreCalls, RevokedDomainAccess, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
     delegation::{AccountShares, DelegatedAccess, address_of},
     meta::{AccountRecord, MetaCommand, PolicySubject},
-    shard::{AccountOperation, AclGrantee, LEVEL_SHARING, MailboxRef},
+    shard::{AclGrantee, LEVEL_SHARING, MailboxRef, account_operation},
 };
 use mailrook_types::{AccountId, Address, MailboxId, MailboxName, Rights, RightsUpdate};
 
@@ -129,7 +129,7 @@ impl RequestHandler {
         }
         Err(AdminError::Refused(format!(
             "nothing changed: {} is an alias, and has no rights of its own to this mailbox; \
-             `mailrook mailbox shares` shows who has rights",
+             `mailrook share list` shows who has rights",
             party.address
         )))
     }
@@ -141,21 +141,14 @@ impl RequestHandler {
         grantee: AclGrantee,
         rights: Rights,
     ) -> Result<(), AdminError> {
-        let change = AccountOperation::SetAcl {
-            mailbox: MailboxRef::Id(id),
-            grantee,
-            update: RightsUpdate::Replace,
-            rights,
-        };
+        let change =
+            account_operation::set_acl(MailboxRef::Id(id), grantee, RightsUpdate::Replace, rights);
         let mut lane = self.mailstore.open_operation_sequence().await?;
         let changed = self
             .mailstore
-            .execute_operation(&mut lane, owner, change)
+            .write_account(&mut lane, owner, change)
             .await?;
-        match changed {
-            Ok(_) => Ok(()),
-            Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
-        }
+        changed.map_err(|refusal| AdminError::Refused(refusal.to_string()))
     }
 
     /// Changes an account's address. Mailboxes shared with everyone in the old domain must not
@@ -184,7 +177,11 @@ impl RequestHandler {
     }
 
     /// Lists the shares of all mailboxes of an account, or of one mailbox.
-    pub(super) async fn shares(&self, owner: &Address, mailbox: Option<&str>) -> AdminResult {
+    pub(super) async fn shares(
+        &self,
+        owner: &Address,
+        mailbox: Option<&str>,
+    ) -> Result<Vec<MailboxShare>, AdminError> {
         self.require_sharing().await?;
         let record = self.known_account(owner).await?;
         let list = self.mailstore.mailboxes(record.id).await?;
@@ -231,7 +228,7 @@ impl RequestHandler {
             }
         }
         match is_known {
-            true => Ok(AdminReply::Shares { shares }),
+            true => Ok(shares),
             false => {
                 let mailbox = mailbox.unwrap_or_default();
                 Err(AdminError::Refused(format!(

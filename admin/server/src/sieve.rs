@@ -294,12 +294,17 @@ fn had_effect(changed: SieveChanged) -> bool {
 
 /// Adds the script's name and a remedy to an error.
 fn script_error(error: SieveError, owner: &ScriptOwner, name: &str) -> AdminError {
+    let scope = match owner {
+        ScriptOwner::Account(address) => format!("--account {address}"),
+        ScriptOwner::Domain(domain) => format!("--domain {domain}"),
+        ScriptOwner::Site => "--site".to_owned(),
+    };
     match error {
         SieveError::NoSuchScript => AdminError::Refused(format!(
-            "{owner} has no script {name:?}; see `mailrook sieve list {owner}`"
+            "{owner} has no script {name:?}; see `mailrook sieve list {scope}`"
         )),
         SieveError::ScriptIsActive => AdminError::Refused(format!(
-            "the script {name:?} is active; first run `mailrook sieve deactivate {owner}`"
+            "the script {name:?} is active; first run `mailrook sieve deactivate {scope}`"
         )),
         other => other.into(),
     }

@@ -1,6 +1,9 @@
 //! Request that changes the special use of a mailbox (RFC 6154).
 
-use mailrook_store_api::shard::{AccountOperation, CommandRefusal, MailboxRef};
+use mailrook_store_api::{
+    MailstoreCalls,
+    shard::{CommandRefusal, MailboxRef, account_operation},
+};
 use mailrook_types::{Address, MailboxName, SpecialUse};
 
 use super::request_handler::{AdminError, AdminResult, DONE, RequestHandler};
@@ -24,16 +27,14 @@ impl RequestHandler {
         let name = MailboxName::parse(mailbox).map_err(|_| no_mailbox())?;
         let account = self.known_account(address).await?.id;
         let status = self.mailstore.status(account, MailboxRef::Name(name));
-        let operation = AccountOperation::SetSpecialUse {
-            mailbox: status.await?.ok_or_else(no_mailbox)?.id,
-            special_use,
-        };
+        let id = status.await?.ok_or_else(no_mailbox)?.id;
+        let operation = account_operation::set_special_use(id, special_use);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
         let outcome = self
             .mailstore
-            .execute_operation(&mut sequence, account, operation);
+            .write_account(&mut sequence, account, operation);
         match outcome.await? {
-            Ok(_) => Ok(DONE),
+            Ok(()) => Ok(DONE),
             Err(CommandRefusal::InboxIsFixed) => Err(AdminError::Refused(
                 "INBOX cannot have a special use".to_owned(),
             )),

@@ -4,14 +4,20 @@
 //! A directory setting lists the addresses, so that `status` need not search all domains for them.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_store_api::{AccountDirectory, meta::MetaCommand};
+use mailrook_store_api::{AccountDirectory, StoreFuture};
 use mailrook_types::Address;
 
-use super::request_handler::{AdminError, RequestHandler};
+use super::{
+    request_handler::{AdminError, RequestHandler},
+    unfinished_list::UnfinishedList,
+};
 
 /// Directory setting that lists the temporary addresses of restores, one per line. If an address
 /// has no account, its restore has finished.
-const SETTING: &str = "restore-staging";
+pub(super) const STAGED: UnfinishedList = UnfinishedList {
+    setting: "restore-staging",
+    is_unfinished: has_account,
+};
 
 /// Reports each staging account as an unfinished restore, for `status`. Returns nothing if the
 /// directory is unreachable, which is reported separately.
@@ -29,30 +35,28 @@ pub async fn unfinished_restores(directory: &dyn AccountDirectory) -> Vec<Findin
 }
 
 impl RequestHandler {
-    /// Records a staging address before its account is created, and removes the addresses of
-    /// finished restores.
+    /// Records a staging address before and after its account is created, and removes the
+    /// addresses of finished restores.
     pub(super) async fn record_staging(&self, address: &Address) -> Result<(), AdminError> {
-        let mut staged = staged_accounts(&*self.directory).await?;
-        staged.retain(|other| other != address);
-        staged.push(address.clone());
-        let lines: Vec<String> = staged.iter().map(Address::to_string).collect();
-        let put = MetaCommand::PutSetting {
-            name: SETTING.to_owned(),
-            value: Some(lines.join("\n").into_bytes()),
-        };
-        self.change(put).await.map(drop)
+        Ok(STAGED.record(&*self.directory, address.to_string()).await?)
     }
 }
 
 async fn staged_accounts(directory: &dyn AccountDirectory) -> Result<Vec<Address>, AdminError> {
-    let lines = directory.setting(SETTING).await?.unwrap_or_default();
     let mut staged = Vec::new();
-    for line in String::from_utf8_lossy(&lines).lines() {
-        if let Ok(address) = Address::parse(line)
-            && directory.account_by_address(&address).await?.is_some()
-        {
-            staged.push(address);
+    for name in STAGED.names(directory).await? {
+        if has_account(directory, &name).await? {
+            staged.extend(Address::parse(&name).ok());
         }
     }
     Ok(staged)
+}
+
+fn has_account<'a>(directory: &'a dyn AccountDirectory, name: &'a str) -> StoreFuture<'a, bool> {
+    Box::pin(async move {
+        let Ok(address) = Address::parse(name) else {
+            return Ok(false);
+        };
+        Ok(directory.account_by_address(&address).await?.is_some())
+    })
 }

@@ -39,6 +39,7 @@ use super::{
 
 mod queue;
 mod quota;
+mod racing_writers;
 mod reply_schemas;
 mod restore;
 mod rules;

@@ -101,9 +101,10 @@ impl RequestHandler {
         };
         terms.push(id.to_string());
         // The trace learns the queue ID at the first delivery attempt.
-        match Box::pin(self.handle_queue(AdminRequest::QueueShow { id })).await {
-            Ok(AdminReply::QueuedMessage { queued_message }) => terms.push(queued_message.log_id),
-            Ok(_) | Err(AdminError::Refused(_)) => {}
+        let show = AdminRequest::queue_show(id);
+        match Box::pin(self.handle_queue(show.request)).await {
+            Ok(reply) => terms.push(show.decoder.decode(reply)?.log_id),
+            Err(AdminError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
         Ok(terms)

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use mailrook_admin_api::{FolderRestoreReport, RecoveryPoint, RestoredFolder};
 use mailrook_admin_cli::{CliError, Context};
-use mailrook_admin_server::{FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
+use mailrook_admin_server::{AdminError, FolderRestoreHost, FolderRestoreTask, RestoreMonitor};
 use mailrook_backup::{BackupCatalog, BackupReader, BackupTarget, Identity};
 use mailrook_backup_service::{SettingsError, cache_dir, configured_access};
 use mailrook_config::Config;
@@ -93,10 +93,10 @@ impl FolderRestoreHost for FolderRestorer {
         self.config.cluster.name.to_string()
     }
 
-    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, String> {
-        let target = self.target().map_err(|error| error.to_string())?;
+    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, AdminError> {
+        let target = self.target().map_err(admin_refusal)?;
         let listed = BackupCatalog::open(&target).and_then(|catalog| catalog.snapshots());
-        let snapshots = listed.map_err(|error| error.to_string())?;
+        let snapshots = listed.map_err(admin_refusal)?;
         let mut points = Vec::from_iter(snapshots.iter().map(|snapshot| RecoveryPoint {
             id: snapshot.id.to_string(),
             at: Timestamp(snapshot.recovery_point_ms()),
@@ -109,9 +109,13 @@ impl FolderRestoreHost for FolderRestorer {
         &self,
         task: FolderRestoreTask,
         monitor: &RestoreMonitor,
-    ) -> Result<FolderRestoreReport, String> {
-        (self.restore(&task, monitor)).map_err(|error| error.to_string())
+    ) -> Result<FolderRestoreReport, AdminError> {
+        (self.restore(&task, monitor)).map_err(admin_refusal)
     }
+}
+
+fn admin_refusal(error: impl std::fmt::Display) -> AdminError {
+    AdminError::Refused(error.to_string())
 }
 
 /// Finds the live account in the backup, even if it was renamed or restored since.

@@ -5,13 +5,11 @@
 
 use std::collections::HashMap;
 
+use mailrook_store_api::{DirectoryCalls, meta::meta_list};
 use mailrook_types::{Address, Domain};
 
 use super::ScopedHandler;
-use crate::{
-    listing::AddressRange,
-    request_handler::{AdminError, PAGE},
-};
+use crate::request_handler::AdminError;
 
 /// Maximum number of memberships in the scope's aliases, nested ones included. It leaves half of
 /// the directory's limit for the aliases of other domains.
@@ -38,14 +36,11 @@ impl ScopedHandler<'_> {
         let mut groups: HashMap<Member, Vec<Member>> = HashMap::new();
         let domains = Vec::from_iter(self.scope.records().map(|of| of.domain.clone()));
         for domain in domains {
-            let mut range = AddressRange {
-                domain: Some(domain),
-                ..AddressRange::default()
-            };
-            loop {
-                let page = range.aliases(&*self.handler.directory, PAGE).await?;
-                let Some(last) = page.last() else { break };
-                range.after = Some(last.address.clone());
+            let mut aliases = self
+                .handler
+                .directory
+                .list(meta_list::aliases(Some(domain)));
+            while let Some(page) = aliases.next_page().await? {
                 for alias in &page {
                     for target in &alias.targets {
                         let of_target = groups.entry(self.member(target)).or_default();

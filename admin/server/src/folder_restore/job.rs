@@ -13,7 +13,8 @@ use std::{sync::Arc, thread, time::Duration};
 use mailrook_admin_api::{FolderRestoreJob, FolderRestoreReport, FolderRestoreState};
 use mailrook_store_api::{
     SharedTables,
-    shard::{SharedTableOp, SharedTableReply, limits::TABLE_ENTRY_BYTES_MAX},
+    shard::limits::TABLE_ENTRY_BYTES_MAX,
+    shared_state::{Codec, Expiry, Lease, LeaseRow, LeaseTerms, Table, Token},
     table_ids::FOLDER_RESTORES,
 };
 use mailrook_types::Timestamp;
@@ -40,17 +41,25 @@ const LEASE: Duration = Duration::from_secs(60);
 const WRITE_WINDOW: Duration = Duration::from_secs(20);
 /// Time for which a job's result is kept.
 const RETENTION: Duration = Duration::from_secs(3600);
+const LEASE_TERMS: LeaseTerms = LeaseTerms {
+    duration: LEASE,
+    renew_interval: HEARTBEAT,
+    stop_after: Some(WRITE_WINDOW),
+    expiry: Expiry::Stored,
+};
 /// Maximum size of each of a restore report's three lists, so that a job fits into a table entry.
 const LIST_BYTES_MAX: usize = TABLE_ENTRY_BYTES_MAX / 4;
 /// Maximum length of an error, which may list all folders of an account.
 const ERROR_BYTES_MAX: usize = 4096;
+
+const JOBS: Table<StoredJob> = Table::new(FOLDER_RESTORES, Codec::JSON);
 
 type Outcome = Result<FolderRestoreReport, String>;
 
 /// Link between the thread of a restore and its supervisor.
 pub struct RestoreMonitor {
     step: watch::Sender<String>,
-    renewed: watch::Sender<Instant>,
+    deadline: watch::Sender<Option<Instant>>,
 }
 
 impl RestoreMonitor {
@@ -61,7 +70,7 @@ impl RestoreMonitor {
 
     /// True if no other restore can be running. To be checked before each write.
     pub fn holds_lease(&self) -> bool {
-        self.renewed.borrow().elapsed() < WRITE_WINDOW
+        self.deadline.borrow().is_some_and(|at| Instant::now() < at)
     }
 }
 
@@ -77,12 +86,12 @@ pub(super) async fn start(
     job: FolderRestoreJob,
     work: impl FnOnce(&RestoreMonitor) -> Outcome + Send + 'static,
 ) -> Result<JoinHandle<()>, AdminError> {
+    let lease = acquire_lease(&tables, &job).await?;
     let monitor = Arc::new(RestoreMonitor {
         step: watch::Sender::new(FIRST_STEP.to_owned()),
-        renewed: watch::Sender::new(Instant::now()),
+        deadline: watch::Sender::new(lease.deadline()),
     });
-    let supervisor = Supervisor { tables, job };
-    supervisor.swap_lease(None, from_now(LEASE)).await?;
+    let supervisor = Supervisor { tables, job, lease };
     supervisor.save().await?;
     let (sender, outcome) = oneshot::channel();
     let shared = Arc::clone(&monitor);
@@ -92,6 +101,28 @@ pub(super) async fn start(
     Ok(tokio::spawn(supervisor.run(monitor, outcome)))
 }
 
+/// Takes the lease for the job's kind, or names the job that holds it.
+async fn acquire_lease(
+    tables: &Arc<dyn SharedTables>,
+    job: &FolderRestoreJob,
+) -> Result<Lease<LeaseRow, Token>, AdminError> {
+    let kind = match job.dry_run {
+        true => "preview",
+        false => "restore",
+    };
+    let row = LeaseRow::new(Arc::clone(tables), FOLDER_RESTORES, kind.as_bytes());
+    let mut lease = Lease::new(row, Token(job.id.clone().into_bytes()), LEASE_TERMS);
+    if lease.try_acquire().await? {
+        return Ok(lease);
+    }
+    Err(AdminError::Refused(format!(
+        "another {kind} is running (job {}): try again when it has ended, or in {} s if its node \
+         has stopped",
+        String::from_utf8_lossy(lease.value().unwrap_or_default()),
+        LEASE.as_secs()
+    )))
+}
+
 /// Reads a restore job. A job whose lease has expired counts as failed.
 pub(super) async fn find(
     tables: &dyn SharedTables,
@@ -99,12 +130,12 @@ pub(super) async fn find(
     now: Timestamp,
 ) -> Result<FolderRestoreJob, AdminError> {
     let stored = match u64::from_str_radix(id, 16) {
-        Ok(_) => tables.get(FOLDER_RESTORES, job_key(id)).await?,
+        Ok(_) => JOBS.get(tables, &job_key(id)).await?,
         Err(_) => None,
     };
     let unknown = "there is no such restore job; results are kept for an hour";
     let stored = stored.ok_or_else(|| AdminError::Refused(unknown.to_owned()))?;
-    let StoredJob { mut job, updated } = serde_json::from_slice(&stored).map_err(internal)?;
+    let StoredJob { mut job, updated } = stored;
     if matches!(job.state, FolderRestoreState::Running(_)) && now.distance(updated) > LEASE {
         job.state = FolderRestoreState::Failed(format!(
             "{} stopped or lost contact with the cluster during the job. Start it again: nothing \
@@ -118,6 +149,7 @@ pub(super) async fn find(
 struct Supervisor {
     tables: Arc<dyn SharedTables>,
     job: FolderRestoreJob,
+    lease: Lease<LeaseRow, Token>,
 }
 
 impl Supervisor {
@@ -127,9 +159,8 @@ impl Supervisor {
             if let Ok(outcome) = timeout(HEARTBEAT, &mut outcome).await {
                 break outcome.unwrap_or(Err("internal error: see the node's log".to_owned()));
             }
-            let asked = Instant::now();
-            if self.swap_lease(Some(&id), from_now(LEASE)).await.is_ok() {
-                monitor.renewed.send_replace(asked);
+            if let Ok(true) = self.lease.renew().await {
+                monitor.deadline.send_replace(self.lease.deadline());
                 self.job.state = FolderRestoreState::Running(monitor.step.borrow().clone());
                 // The next heartbeat tries again.
                 let _ = self.save().await;
@@ -138,7 +169,7 @@ impl Supervisor {
         self.job.state = self.final_state(outcome);
         // Release first, so that a client that sees the result can start the next job. After an
         // error, the lease expires.
-        let _ = self.swap_lease(Some(&id), Timestamp(1)).await;
+        let _ = self.lease.release().await;
         if let Err(error) = self.save().await {
             warn!(id, %error, "cannot store the result of a folder restore");
         }
@@ -164,42 +195,13 @@ impl Supervisor {
         }
     }
 
-    /// Gives this job the lease until `expires`, provided that `holder` has it now.
-    async fn swap_lease(&self, holder: Option<&str>, expires: Timestamp) -> Result<(), AdminError> {
-        let kind = match self.job.dry_run {
-            true => "preview",
-            false => "restore",
-        };
-        let swap = SharedTableOp::CompareAndPut {
-            expected: holder.map(Vec::from),
-            value: self.job.id.clone().into_bytes(),
-            expires: Some(expires),
-        };
-        let change = (FOLDER_RESTORES, kind.into(), swap);
-        match self.tables.update(vec![change]).await?.pop() {
-            Some(SharedTableReply::Done(_)) => Ok(()),
-            Some(SharedTableReply::Mismatch(other)) => Err(AdminError::Refused(format!(
-                "another {kind} is running (job {}): try again when it has ended, or in {} s if \
-                 its node has stopped",
-                String::from_utf8_lossy(&other.unwrap_or_default()),
-                LEASE.as_secs()
-            ))),
-            other => Err(mailrook_store_api::unexpected_reply(&other).into()),
-        }
-    }
-
     async fn save(&self) -> Result<(), AdminError> {
         let stored = StoredJob {
             job: self.job.clone(),
             updated: Timestamp::now(),
         };
-        let put = SharedTableOp::Put {
-            value: serde_json::to_vec(&stored).map_err(internal)?,
-            expires: Some(from_now(RETENTION)),
-        };
-        let change = (FOLDER_RESTORES, job_key(&self.job.id), put);
-        self.tables.update(vec![change]).await?;
-        Ok(())
+        let put = JOBS.put(&job_key(&self.job.id), &stored, Some(from_now(RETENTION)));
+        Ok(put.apply(&*self.tables).await?)
     }
 }
 

@@ -19,18 +19,18 @@ use super::request_handler::{AdminError, AdminResult, RequestHandler, account_in
 /// Limits concurrent snapshot listings, so that a hanging repository blocks only a few threads.
 static LISTINGS: Semaphore = Semaphore::const_new(2);
 
-/// Reader of the configured backup repository. Errors are texts for the administrator.
+/// Reader of the configured backup repository.
 pub trait FolderRestoreHost: Send + Sync + 'static {
     /// Name of this node.
     fn node(&self) -> String;
     /// Lists the snapshots, newest first. This call blocks.
-    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, String>;
+    fn snapshots(&self) -> Result<Vec<RecoveryPoint>, AdminError>;
     /// Compares the backup with the account's mail, or restores from it. This call blocks.
     fn run(
         &self,
         task: FolderRestoreTask,
         monitor: &RestoreMonitor,
-    ) -> Result<FolderRestoreReport, String>;
+    ) -> Result<FolderRestoreReport, AdminError>;
 }
 
 /// Validated request for a preview or restore.
@@ -84,7 +84,7 @@ impl RequestHandler {
             host.snapshots()
         });
         let snapshots = listed.await.map_err(internal)?;
-        (snapshots.map(FolderRestoreReply::Snapshots)).map_err(AdminError::Refused)
+        snapshots.map(FolderRestoreReply::Snapshots)
     }
 
     async fn start_folder_restore(
@@ -119,7 +119,9 @@ impl RequestHandler {
             dry_run,
             state: FolderRestoreState::Running(job::FIRST_STEP.to_owned()),
         };
-        let work = move |monitor: &RestoreMonitor| host.run(task, monitor);
+        let work = move |monitor: &RestoreMonitor| {
+            host.run(task, monitor).map_err(|error| error.to_string())
+        };
         job::start(Arc::clone(&self.tables), job.clone(), work).await?;
         Ok(FolderRestoreReply::Job(Box::new(job)))
     }

@@ -6,16 +6,16 @@ use std::collections::HashSet;
 
 use mailrook_admin_api::{DomainRecordCounts, DomainRenamePlan, DomainRenameProgress};
 use mailrook_store_api::{
-    SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
+    DirectoryCalls, SHARING_OWNERS_MAX, ShareAudience, SharingOwners,
     meta::{
-        DomainAliasRefusal, DomainRecord, MetaAnswer, MetaCommand, MetaQuery, MetaReply,
-        PolicyKind, PolicySelection, SETTING_ABUSE, SETTING_POSTMASTER,
+        DomainAliasRefusal, DomainRecord, PolicyKind, PolicySelection, SETTING_ABUSE,
+        SETTING_POSTMASTER, meta_command, meta_list,
     },
     policies,
 };
 use mailrook_types::{Address, Domain};
 
-use crate::request_handler::{AdminError, PAGE, RequestHandler, unexpected_answer};
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Maximum number of conflicts that a rename plan lists.
 const CONFLICTS_MAX: usize = 50;
@@ -78,15 +78,12 @@ impl RequestHandler {
         }
         self.copy_sharing_owners(&from, &to).await?;
         self.record_rename(&to).await?;
-        let command = MetaCommand::RenameDomain {
-            from: from.clone(),
-            to: to.clone(),
-        };
-        let step = match self.directory.command(command).await? {
-            MetaReply::DomainRenamed(step) => step,
-            MetaReply::Refused(refusal) => return Err(refusal.into()),
-            other => return Err(unexpected_answer(&other)),
-        };
+        let call = meta_command::rename_domain(from.clone(), to.clone());
+        let step = self.directory.write(call).await??;
+        if !step.is_complete {
+            // A concurrent rename may have pruned the name before this step.
+            self.record_rename(&to).await?;
+        }
         let mut warnings = self.ensure_dkim_keys(&to).await?;
         if let Some(seconds) = self
             .dkim_schedule(&from)
@@ -95,7 +92,7 @@ impl RequestHandler {
             && self.dkim_schedule(&to).await?.is_none()
         {
             warnings.push(format!(
-                "The DKIM keys of {from} rotate, but those of {to} do not: run `mailrook dkim rotate \
+                "The DKIM keys of {from} rotate, but those of {to} do not: run `mailrook domain dkim rotate \
                  {to} --every {}d`.",
                 seconds / 86_400
             ));
@@ -184,28 +181,16 @@ impl Planner<'_> {
 
     async fn check_accounts(&mut self) -> Result<(), AdminError> {
         for domain in [self.from, self.to] {
-            let mut after = None;
-            loop {
-                let query = MetaQuery::Accounts {
-                    domain: Some(domain.clone()),
-                    after: after.take(),
-                    limit: PAGE,
-                };
-                let page = match self.handler.directory.query(query).await? {
-                    MetaAnswer::Accounts(page) if page.is_empty() => break,
-                    MetaAnswer::Accounts(page) => page,
-                    other => return Err(unexpected_answer(&other)),
-                };
-                for record in page {
-                    self.plan.accounts += u64::from(domain == self.from);
-                    self.check_address("account", &record.address);
-                    if domain == self.from && !self.plan.has_begun {
-                        match self.handler.check_rename_at_backend(&record).await {
-                            Err(AdminError::Refused(why)) => self.plan.conflicts.push(why),
-                            other => other?,
-                        }
+            let mut accounts =
+                (self.handler.directory).list(meta_list::accounts(Some(domain.clone())));
+            while let Some(record) = accounts.next_record().await? {
+                self.plan.accounts += u64::from(domain == self.from);
+                self.check_address("account", &record.address);
+                if domain == self.from && !self.plan.has_begun {
+                    match self.handler.check_rename_at_backend(&record).await {
+                        Err(AdminError::Refused(why)) => self.plan.conflicts.push(why),
+                        other => other?,
                     }
-                    after = Some(record.address);
                 }
             }
         }
@@ -213,27 +198,15 @@ impl Planner<'_> {
     }
 
     async fn check_aliases(&mut self) -> Result<(), AdminError> {
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Aliases {
-                domain: None,
-                after: after.take(),
-                limit: PAGE,
-            };
-            let page = match self.handler.directory.query(query).await? {
-                MetaAnswer::Aliases(page) if page.is_empty() => return Ok(()),
-                MetaAnswer::Aliases(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
-            for alias in page {
-                self.plan.aliases += u64::from(alias.address.domain == *self.from);
-                self.check_address("alias", &alias.address);
-                for target in alias.targets {
-                    self.check_target(format_args!("the alias {}", alias.address), target);
-                }
-                after = Some(alias.address);
+        let mut aliases = self.handler.directory.list(meta_list::aliases(None));
+        while let Some(alias) = aliases.next_record().await? {
+            self.plan.aliases += u64::from(alias.address.domain == *self.from);
+            self.check_address("alias", &alias.address);
+            for target in alias.targets {
+                self.check_target(format_args!("the alias {}", alias.address), target);
             }
         }
+        Ok(())
     }
 
     /// Checks the postmaster settings and the catch-alls for conflicts with the rename.
@@ -244,24 +217,13 @@ impl Planner<'_> {
                 self.check_target(format_args!("the setting {name}"), target);
             }
         }
-        let mut after = None;
-        loop {
-            let query = MetaQuery::Domains {
-                after: after.take(),
-                limit: PAGE,
-            };
-            let page = match self.handler.directory.query(query).await? {
-                MetaAnswer::Domains(page) if page.is_empty() => return Ok(()),
-                MetaAnswer::Domains(page) => page,
-                other => return Err(unexpected_answer(&other)),
-            };
-            for record in page {
-                if let Some(target) = record.catch_all {
-                    self.check_target(format_args!("the catch-all of {}", record.domain), target);
-                }
-                after = Some(record.domain);
+        let mut domains = self.handler.directory.list(meta_list::domains());
+        while let Some(record) = domains.next_record().await? {
+            if let Some(target) = record.catch_all {
+                self.check_target(format_args!("the catch-all of {}", record.domain), target);
             }
         }
+        Ok(())
     }
 
     /// Warns of rules and relay hosts whose text names the old domain, which a rename cannot rewrite.

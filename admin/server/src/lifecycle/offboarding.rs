@@ -4,8 +4,7 @@
 //! repetition interrupts nothing. Unlike a lockout, it sets no new password and holds no mail.
 
 use mailrook_admin_api::{
-    AdminReply, ForwardingInfo, Offboarding, OffboardingRequest, OffboardingStep, SessionsEnded,
-    StepOutcome,
+    ForwardingInfo, Offboarding, OffboardingRequest, OffboardingStep, SessionsEnded, StepOutcome,
 };
 use mailrook_auth::{REVOCATION_DELAY_MAX, has_second_factor, turn_off_second_factor};
 use mailrook_net::SessionEndMessage;
@@ -20,7 +19,7 @@ use mailrook_store_api::{
 use mailrook_types::{Address, Rights};
 
 use super::references::is_acl_group;
-use crate::request_handler::{AdminError, RequestHandler, unexpected_answer};
+use crate::request_handler::{AdminError, RequestHandler};
 
 /// Result of an offboarding step: whether a change was needed, and the resulting state.
 struct StepResult {
@@ -297,10 +296,7 @@ impl Offboarder<'_> {
             ));
             return Ok(());
         }
-        let shares = match handler.shares(user, None).await? {
-            AdminReply::Shares { shares } => shares,
-            other => return Err(unexpected_answer(&other)),
-        };
+        let shares = handler.shares(user, None).await?;
         // Shares of the whole account were described with the other policy records.
         for share in shares.into_iter().filter(|share| share.mailbox != "*") {
             let (mailbox, with, rights) = (share.mailbox, share.with, share.rights);

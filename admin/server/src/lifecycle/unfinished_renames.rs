@@ -3,14 +3,20 @@
 //! A directory setting lists the new names, so that `status` need not read all domains.
 
 use mailrook_admin_api::{Finding, Severity, Subsystem};
-use mailrook_store_api::{AccountDirectory, StoreError, meta::MetaCommand};
+use mailrook_store_api::{AccountDirectory, StoreError, StoreFuture};
 use mailrook_types::Domain;
 
-use crate::request_handler::{AdminError, RequestHandler};
+use crate::{
+    request_handler::{AdminError, RequestHandler},
+    unfinished_list::UnfinishedList,
+};
 
 /// Directory setting that lists the new names of renamed domains, one per line. Each domain's
 /// record says whether its rename is complete.
-const SETTING: &str = "domain-renames";
+pub(crate) const RENAMES: UnfinishedList = UnfinishedList {
+    setting: "domain-renames",
+    is_unfinished: is_renaming,
+};
 
 /// Reports each incomplete rename, for `status`. Returns nothing if the directory is unreachable,
 /// which is reported separately.
@@ -29,32 +35,33 @@ pub async fn unfinished_renames(directory: &dyn AccountDirectory) -> Vec<Finding
 }
 
 impl RequestHandler {
-    /// Records a domain's new name before a rename step, and drops the names of completed renames.
+    /// Records a domain's new name before and after a rename step, and drops the names of completed
+    /// renames.
     pub(super) async fn record_rename(&self, to: &Domain) -> Result<(), AdminError> {
-        let renames = renames(&*self.directory).await?;
-        let mut names: Vec<&str> = renames.iter().map(|(_, new)| new.as_str()).collect();
-        if names.contains(&to.as_str()) {
-            return Ok(());
-        }
-        names.push(to.as_str());
-        let put = MetaCommand::PutSetting {
-            name: SETTING.to_owned(),
-            value: Some(names.join("\n").into_bytes()),
-        };
-        self.change(put).await.map(drop)
+        Ok(RENAMES.record(&*self.directory, to.to_string()).await?)
     }
 }
 
 /// Lists the old and the new name of each incomplete rename.
 async fn renames(directory: &dyn AccountDirectory) -> Result<Vec<(Domain, Domain)>, StoreError> {
-    let lines = directory.setting(SETTING).await?.unwrap_or_default();
     let mut renames = Vec::new();
-    for line in String::from_utf8_lossy(&lines).lines() {
-        if let Ok(new) = Domain::parse(line)
-            && let Some(record) = directory.domain_record(&new).await?
-        {
-            renames.extend(record.renaming_from.map(|old| (old, record.domain)));
-        }
+    for name in RENAMES.names(directory).await? {
+        renames.extend(rename_to(directory, &name).await?);
     }
     Ok(renames)
+}
+
+async fn rename_to(
+    directory: &dyn AccountDirectory,
+    name: &str,
+) -> Result<Option<(Domain, Domain)>, StoreError> {
+    let Ok(new) = Domain::parse(name) else {
+        return Ok(None);
+    };
+    let record = directory.domain_record(&new).await?;
+    Ok(record.and_then(|record| Some((record.renaming_from?, record.domain))))
+}
+
+fn is_renaming<'a>(directory: &'a dyn AccountDirectory, name: &'a str) -> StoreFuture<'a, bool> {
+    Box::pin(async move { Ok(rename_to(directory, name).await?.is_some()) })
 }

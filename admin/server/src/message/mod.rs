@@ -9,14 +9,14 @@ use mailrook_admin_api::{
     MessageRequest, MessageSearch, UnsearchedMail,
 };
 use mailrook_store_api::{
-    BODY_READ_MAX,
-    meta::{AccountRecord, MetaAnswer, MetaQuery, MetaRefusal},
-    shard::{AccountOperation, AccountOperationReply, MailboxRef},
+    BODY_READ_MAX, DirectoryCalls, MailstoreCalls,
+    meta::{AccountRecord, MetaRefusal, meta_list, meta_query},
+    shard::{MailboxRef, account_operation},
 };
 use mailrook_types::{Address, Domain, Uid, UidSet};
 
 use self::{criteria::Criteria, scan::Scan};
-use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler, unexpected_answer};
+use super::request_handler::{AdminError, AdminResult, PAGE, RequestHandler};
 
 impl RequestHandler {
     pub(super) async fn handle_message(&self, request: MessageRequest) -> AdminResult {
@@ -67,15 +67,8 @@ impl RequestHandler {
         after: &Option<Address>,
     ) -> Result<Vec<AccountRecord>, AdminError> {
         if search.accounts.is_empty() {
-            let query = MetaQuery::Accounts {
-                domain: search.domain.clone(),
-                after: after.clone(),
-                limit: PAGE,
-            };
-            return match self.directory.query(query).await? {
-                MetaAnswer::Accounts(accounts) => Ok(accounts),
-                other => Err(unexpected_answer(&other)),
-            };
+            let call = meta_query::accounts(search.domain.clone(), after.clone(), PAGE);
+            return Ok(self.directory.read(call).await?);
         }
         if search.domain.is_some() || search.accounts.len() > PAGE as usize {
             let text = format!("a search can cover either a domain or at most {PAGE} accounts");
@@ -97,30 +90,23 @@ impl RequestHandler {
         &self,
         only: Option<&Domain>,
     ) -> Result<Vec<UnsearchedMail>, AdminError> {
-        let (mut unsearched, mut after) = (Vec::new(), None);
-        let mut is_known = false;
-        loop {
-            let query = MetaQuery::Domains { after, limit: PAGE };
-            let domains = match self.directory.query(query).await? {
-                MetaAnswer::Domains(domains) if domains.is_empty() => break,
-                MetaAnswer::Domains(domains) => domains,
-                other => return Err(unexpected_answer(&other)),
-            };
-            after = domains.last().map(|record| record.domain.clone());
-            for record in domains {
-                if only.is_some_and(|only| *only != record.domain) {
-                    continue;
-                }
-                if let (Some(alias), Some(domain)) = (only, &record.alias_of) {
-                    let text = format!("{alias} is an alias of {domain}; search that domain");
-                    return Err(AdminError::Refused(text));
-                }
-                is_known = true;
-                unsearched.extend(record.backend.map(|backend| UnsearchedMail {
-                    account: format!("@{}", record.domain),
-                    reason: format!("users without an account in this cluster are hosted on the back end {backend}"),
-                }));
+        let (mut unsearched, mut is_known) = (Vec::new(), false);
+        let mut domains = self.directory.list(meta_list::domains());
+        while let Some(record) = domains.next_record().await? {
+            if only.is_some_and(|only| *only != record.domain) {
+                continue;
             }
+            if let (Some(alias), Some(domain)) = (only, &record.alias_of) {
+                let text = format!("{alias} is an alias of {domain}; search that domain");
+                return Err(AdminError::Refused(text));
+            }
+            is_known = true;
+            unsearched.extend(record.backend.map(|backend| UnsearchedMail {
+                account: format!("@{}", record.domain),
+                reason: format!(
+                    "users without an account in this cluster are hosted on the back end {backend}"
+                ),
+            }));
         }
         match only.filter(|_| !is_known) {
             Some(domain) => Err(MetaRefusal::NoSuchDomain(domain.clone()).into()),
@@ -194,13 +180,12 @@ impl RequestHandler {
         self.check_location(location).await?;
         let (store, mailbox) = (&*self.mailstore, location.mailbox_id);
         let mut sequence = store.open_operation_sequence().await?;
-        let remove = AccountOperation::Remove { mailbox, uids };
+        let remove = account_operation::remove(mailbox, uids);
         match store
-            .execute_operation(&mut sequence, location.account_id, remove)
+            .write_account(&mut sequence, location.account_id, remove)
             .await?
         {
-            Ok(AccountOperationReply::Expunged { uids, .. }) => Ok(uids),
-            Ok(other) => Err(mailrook_store_api::unexpected_reply(&other).into()),
+            Ok(expunged) => Ok(expunged.uids),
             Err(refusal) => Err(AdminError::Refused(refusal.to_string())),
         }
     }

@@ -5,10 +5,11 @@ use std::{collections::HashMap, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use mailrook_admin_api::{AutoexpungeInfo, LimitSetting, QuotaReply};
 use mailrook_store_api::{
+    MailstoreCalls,
     meta::{AccountRecord, PolicyKind, PolicySubject},
     policies::{self, Policy, Stored},
     quota::finite,
-    shard::{AccountOperation, AccountOperationReply, CommandRefusal},
+    shard::{CommandRefusal, account_operation},
 };
 use mailrook_types::{AccountId, Address, Domain, MailboxId, SpecialUse, Timestamp, Uid, UidSet};
 use serde::{Deserialize, Serialize};
@@ -206,12 +207,12 @@ impl RequestHandler {
         mailbox: MailboxId,
         uids: UidSet,
     ) -> Result<u64, AdminError> {
-        let change = AccountOperation::Remove { mailbox, uids };
+        let change = account_operation::remove(mailbox, uids);
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let outcome = (self.mailstore).execute_operation(&mut sequence, account, change);
+        let outcome = (self.mailstore).write_account(&mut sequence, account, change);
         match outcome.await? {
-            Ok(AccountOperationReply::Expunged { uids, .. }) => Ok(uids.len()),
-            Ok(_) | Err(CommandRefusal::NoSuchAccount | CommandRefusal::NoSuchMailbox) => Ok(0),
+            Ok(expunged) => Ok(expunged.uids.len()),
+            Err(CommandRefusal::NoSuchAccount | CommandRefusal::NoSuchMailbox) => Ok(0),
             Err(refusal) => Err(AdminError::Refused(format!(
                 "cannot expunge expired mail: {refusal}"
             ))),

@@ -5,14 +5,18 @@
 
 use std::time::Duration;
 
-use mailrook_store_api::SharedTables;
+use mailrook_store_api::{
+    SharedTables,
+    shared_state::{Codec, Table},
+    table_ids::QUOTA_SWEEP,
+};
 use mailrook_types::{Timestamp, millis};
 use serde::{Deserialize, Serialize};
 
-use super::{encode, load, save};
 use crate::request_handler::AdminError;
 
 const KEY: &[u8] = b"expiry-clock";
+const CLOCK: Table<ExpiryClock> = Table::new(QUOTA_SWEEP, Codec::JSON);
 
 /// Interval at which the time is recorded.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -35,7 +39,7 @@ impl ExpiryClock {
         tables: &dyn SharedTables,
         now: Timestamp,
     ) -> Result<ExpiryClock, AdminError> {
-        let mut clock = match load::<ExpiryClock>(tables, KEY).await? {
+        let mut clock = match CLOCK.get(tables, KEY).await? {
             Some(clock) if now.distance(clock.seen) < RECORD_INTERVAL => return Ok(clock),
             Some(clock) => clock,
             None => ExpiryClock {
@@ -44,15 +48,15 @@ impl ExpiryClock {
             },
         };
         clock.observe(now);
-        save(tables, KEY, Some(encode(&clock))).await?;
+        CLOCK.put(KEY, &clock, None).apply(tables).await?;
         Ok(clock)
     }
 
     /// Deletes the clock while no autoexpunge is configured, so that this period does not become a
     /// gap.
     pub(super) async fn stop(tables: &dyn SharedTables) -> Result<(), AdminError> {
-        match load::<ExpiryClock>(tables, KEY).await? {
-            Some(_) => save(tables, KEY, None).await,
+        match CLOCK.get(tables, KEY).await? {
+            Some(_) => Ok(CLOCK.delete(KEY).apply(tables).await?),
             None => Ok(()),
         }
     }

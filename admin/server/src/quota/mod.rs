@@ -12,14 +12,10 @@ mod warnings;
 
 use mailrook_admin_api::{AdminReply, LimitSetting, QuotaRequest};
 use mailrook_store_api::{
-    SharedTables,
     meta::{MetaRefusal, PolicyChange, PolicyKey, PolicySubject},
     policies::{self, Policy},
-    shard::SharedTableOp,
-    table_ids::QUOTA_SWEEP,
 };
 use mailrook_types::Domain;
-use serde::{Serialize, de::DeserializeOwned};
 
 pub use sweep::{QUOTA_SWEEP_TICK, QuotaSummary, QuotaSweeper, quota_summary};
 pub(crate) use usage::{ShardTask, run_on_shards};
@@ -141,37 +137,4 @@ fn shown(stored: Option<u64>, is_site: bool) -> LimitSetting {
 
 fn contended() -> AdminError {
     AdminError::Unavailable("the setting is being changed by someone else; try again".to_owned())
-}
-
-fn encode(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("quota records contain no maps")
-}
-
-fn decode<T: DeserializeOwned>(stored: &[u8]) -> Result<T, AdminError> {
-    serde_json::from_slice(stored)
-        .map_err(|error| AdminError::Internal(format!("cannot decode a quota record: {error}")))
-}
-
-/// Reads a record of the quota sweep's state from its cluster-wide table.
-async fn load<T: DeserializeOwned>(
-    tables: &dyn SharedTables,
-    key: &[u8],
-) -> Result<Option<T>, AdminError> {
-    let stored = tables.get(QUOTA_SWEEP, key.to_vec()).await?;
-    stored.as_deref().map(decode).transpose()
-}
-
-/// Writes a record of the quota sweep's state; `None` deletes it.
-async fn save(
-    tables: &dyn SharedTables,
-    key: &[u8],
-    value: Option<Vec<u8>>,
-) -> Result<(), AdminError> {
-    let change = value.map_or(SharedTableOp::Delete, |value| SharedTableOp::Put {
-        value,
-        expires: None,
-    });
-    let changes = vec![(QUOTA_SWEEP, key.to_vec(), change)];
-    tables.update(changes).await?;
-    Ok(())
 }

@@ -13,6 +13,8 @@ use mailrook_store_api::{
     meta::{AccountRecord, LEVEL_POLICIES, PolicyKind},
     policies::PolicyCache,
     shard::QuotaLimit,
+    shared_state::{Codec, Table},
+    table_ids::QUOTA_SWEEP,
 };
 use mailrook_types::{Address, Domain, SpecialUse, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -20,9 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     autoexpunge::{Autoexpunge, ExpiryRules},
-    encode,
     expiry_clock::ExpiryClock,
-    load, save,
     usage::{ShardTask, run_on_shards, used_percent},
     warnings::NEARLY_FULL_PERCENT,
 };
@@ -50,6 +50,7 @@ const FULL_PERCENT: u64 = 99;
 const NAMED_MAX: usize = 5;
 
 const KEY: &[u8] = b"sweep";
+const RECORD: Table<SweepRecord> = Table::new(QUOTA_SWEEP, Codec::JSON);
 
 /// State of the sweep on the leader of the meta group.
 pub struct QuotaSweeper {
@@ -150,7 +151,7 @@ impl QuotaSweeper {
         if !self.is_due(admin, now).await? {
             return Ok(None);
         }
-        let before: SweepRecord = load(&*admin.tables, KEY).await?.unwrap_or_default();
+        let before = RECORD.get(&*admin.tables, KEY).await?.unwrap_or_default();
         let mut pass = before.unfinished.clone().unwrap_or_else(|| Pass {
             expires_mail: (self.expired_at).is_none_or(|at| now.distance(at) >= EXPIRY_PAUSE),
             ..Pass::default()
@@ -163,7 +164,7 @@ impl QuotaSweeper {
             record.summary = pass.summary.clone();
         }
         if record != before {
-            save(&*admin.tables, KEY, Some(encode(&record))).await?;
+            RECORD.put(KEY, &record, None).apply(&*admin.tables).await?;
         }
         Ok(is_finished.then_some(pass))
     }
@@ -275,7 +276,7 @@ impl QuotaSummary {
             count => format!("{count} accounts are full or nearly full; the fullest are {named}."),
         };
         let advice = "Mail that does not fit is deferred. See `mailrook account list --fullest`, \
-                      and raise a quota with `mailrook account quota`.";
+                      and raise a quota with `mailrook quota set`.";
         Some(Finding::new(Severity::Advice, "quota", host, found).with_advice(advice))
     }
 }
@@ -283,6 +284,6 @@ impl QuotaSummary {
 /// Reads the result of the last pass; `None` if the store does not answer, which other checks
 /// report.
 pub async fn quota_summary(tables: &dyn SharedTables) -> Option<QuotaSummary> {
-    let read = timeout(SUMMARY_TIMEOUT, load::<SweepRecord>(tables, KEY)).await;
+    let read = timeout(SUMMARY_TIMEOUT, RECORD.get(tables, KEY)).await;
     Some(read.ok()?.ok()?.unwrap_or_default().summary)
 }

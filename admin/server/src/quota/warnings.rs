@@ -8,22 +8,17 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_config::ByteSize;
 use mailrook_store_api::{
-    AdoptionRequest, PreparedMessage,
+    AdoptionRequest, MailstoreCalls, PreparedMessage,
     meta::AccountRecord,
-    shard::{
-        AccountOperationReply, AdoptionOutcome, AdoptionReply, MailboxRef, MessageOrigin,
-        QuotaUsage, SharedTableOp, SharedTableReply, UidChoice,
-    },
+    shard::{AdoptionOutcome, MailboxRef, MessageOrigin, QuotaUsage, UidChoice},
+    shared_state::{Codec, Table},
     table_ids::QUOTA_WARNINGS,
 };
 use mailrook_types::{AccountId, Address, Flags, MailboxName, Timestamp};
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::{
-    decode, encode,
-    usage::{percent, used_percent},
-};
+use super::usage::{percent, used_percent};
 use crate::request_handler::{AdminError, RequestHandler};
 
 /// Usage at which the first warning is sent, in percent.
@@ -32,6 +27,9 @@ const FILLING_PERCENT: u64 = 80;
 pub(super) const NEARLY_FULL_PERCENT: u64 = 95;
 /// Percentage points by which usage must fall below a threshold before its warning is repeated.
 const HYSTERESIS_PERCENT: u64 = 5;
+
+/// Warning state of each account.
+const WARNINGS: Table<Warned> = Table::new(QUOTA_WARNINGS, Codec::JSON);
 
 /// Lifetime of a warning record, so that the records of removed accounts expire.
 const RECORD_LIFETIME: Duration = Duration::from_secs(180 * 86_400);
@@ -79,16 +77,15 @@ impl RequestHandler {
         usage: &QuotaUsage,
         now: Timestamp,
     ) -> Result<(), AdminError> {
-        let mut stored = self.tables.get(QUOTA_WARNINGS, key(record.id)).await?;
-        let before: Option<Warned> = stored.as_deref().map(decode).transpose()?;
-        let before = before.unwrap_or_default();
+        let row = WARNINGS.read(&*self.tables, &key(record.id)).await?;
+        let (before, mut stored) = (row.value.unwrap_or_default(), row.stored);
         let state = before.next(used_percent(usage).unwrap_or(0), now);
         if state != before {
             if !self.swap_warned(record.id, stored, state, now).await? {
                 // Another node has just decided, and sends the warning.
                 return Ok(());
             }
-            stored = Some(encode(&state));
+            stored = Some(WARNINGS.encode(&state));
         }
         if state.is_pending {
             self.store_warning(record, usage, state).await?;
@@ -109,14 +106,9 @@ impl RequestHandler {
         state: Warned,
         now: Timestamp,
     ) -> Result<bool, AdminError> {
-        let change = SharedTableOp::CompareAndPut {
-            expected,
-            value: encode(&state),
-            expires: Some(now.saturating_add(RECORD_LIFETIME)),
-        };
-        let changes = vec![(QUOTA_WARNINGS, key(account), change)];
-        let replies = self.tables.update(changes).await?;
-        Ok(matches!(replies[..], [SharedTableReply::Done(_)]))
+        let expires = Some(now.saturating_add(RECORD_LIFETIME));
+        let change = WARNINGS.compare_and_put(&key(account), expected, &state, expires);
+        Ok(change.apply(&*self.tables).await?.is_written())
     }
 
     async fn store_warning(
@@ -142,11 +134,9 @@ impl RequestHandler {
             messages: vec![(uid, message, Flags::default(), time)],
         };
         let mut sequence = self.mailstore.open_operation_sequence().await?;
-        let outcome = (self.mailstore).adopt_messages(&mut sequence, record.id, request);
+        let outcome = (self.mailstore).adopt(&mut sequence, record.id, request);
         let why = match outcome.await? {
-            Ok(AccountOperationReply::Adopted(AdoptionReply::Added(added)))
-                if !added.outcomes.contains(&AdoptionOutcome::UidUnavailable) =>
-            {
+            Ok(added) if !added.outcomes.contains(&AdoptionOutcome::UidUnavailable) => {
                 info!(user = %record.address, threshold, "stored a quota warning");
                 return Ok(());
             }

@@ -24,15 +24,15 @@ pub async fn sending_problems(directory: &dyn AccountDirectory) -> Vec<Finding> 
         let HoldInfo { user, reason, .. } = hold;
         let found = format!("Outbound mail of {user} is on hold: {reason}.");
         Finding::new(Severity::Warning, "sending", user, found).with_advice(format!(
-            "Review it with `mailrook queue list --user {user}`. If the password was stolen, run \
-             `mailrook account lockout {user}`. Then run `mailrook sending release {user}`, with \
-             --delete to delete the mail."
+            "Review it with `mailrook queue list --account {user}`. If the password was stolen, run \
+             `mailrook account lockout {user}`. Then run `mailrook queue release --account {user} \
+             --ongoing`, with --delete to delete the mail."
         ))
     };
     let more = (omitted > 0).then(|| {
         let found = format!("More accounts are on hold: {omitted}.");
         Finding::new(Severity::Warning, "sending", &"site", found)
-            .with_advice("`mailrook sending holds` lists them.")
+            .with_advice("`mailrook queue holds` lists them.")
     });
     (holds.iter().map(problem).chain(more))
         .map(|finding| finding.in_subsystem(Subsystem::Sending))

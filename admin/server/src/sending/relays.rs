@@ -47,7 +47,7 @@ pub(super) fn checked_relay(
         _ if port == 0 => "the port must be between 1 and 65535",
         _ if has_bad_login => "the user name and the password must each be one non-empty line",
         RelayTls::Never if relay.login.is_some() => {
-            "a password is sent only over TLS: choose another --tls, or leave out --user"
+            "a password is sent only over TLS: choose another --tls, or leave out --login"
         }
         RelayTls::Never if relay.has_implicit_tls() => {
             "port 465 uses implicit TLS: choose another port or another --tls"

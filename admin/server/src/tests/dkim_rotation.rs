@@ -65,7 +65,7 @@ impl Site {
         self.ask(request).await.unwrap();
     }
 
-    /// Sends `dkim rotate`, and returns whether it changed something.
+    /// Sends `domain dkim rotate`, and returns whether it changed something.
     async fn rotate(&self, operation: &str, mut request: Value) -> Result<bool, AdminError> {
         (request["command"], request["operation"]) = (json!("dkim-rotation"), json!(operation));
         Ok(self.ask(request).await?["dkim_rotation"]["changed"] == true)

@@ -509,4 +509,13 @@ calls! {
         MetaReply::Transacted(outcomes) => Ok(outcomes),
         MetaReply::Refused(refusal) => Err(refusal),
     }
+
+    /// Sends any command that changes an account or a node, or returns nothing. Returns the account
+    /// that it has changed or removed.
+    pub fn edit(command: MetaCommand) -> Result<Option<Box<AccountRecord>>, MetaRefusal> {
+        command;
+        MetaReply::Done | MetaReply::Node(_) => Ok(None),
+        MetaReply::Account(record) | MetaReply::Removed(record) => Ok(Some(record)),
+        MetaReply::Refused(refusal) => Err(refusal),
+    }
 }

@@ -206,7 +206,7 @@ const OTHER_TASKS: Record<string, Task> = {
     await site.act("Remove");
     await site.act("Rotate keys", { "Start a rotation now": true });
     await site.act("Stop rotation");
-    await assert.rejects(site.act("Activate"), /mailrook dkim activate/, "the key's record is not published");
+    await assert.rejects(site.act("Activate"), /mailrook domain dkim activate/, "the key's record is not published");
     expectParsed(await site.fixture.page.locator("dialog .command code").innerText());
     const { dkim_keys } = await site.api("dkim-list", { domain: "spare.example" });
     assert.deepEqual(dkim_keys.map(({ algorithm, state }) => `${algorithm} ${state}`).sort(), [
