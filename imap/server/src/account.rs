@@ -1,9 +1,9 @@
 //! The account that a session is logged in to, and the operations on it.
 
 use mailrook_store_api::{
-    AppendRequest, Mailstore, MessageLocation, OperationTracker,
+    AppendRequest, Mailstore, MessageLocation, OperationTracker, StoreError,
     meta::AccountRecord,
-    shard::{AccountOperation, AccountOperationReply, AppendResult},
+    shard::{AccountOperation, AccountOperationCall, AccountOperationReply, AppendResult},
 };
 use mailrook_types::{AccountId, Domain, MailboxId, ModSeq, Timestamp};
 use tokio::time::Instant;
@@ -105,6 +105,17 @@ impl LoggedInAccount {
         let sequence =
             LoggedInAccount::open_operation_sequence(&mut self.operation_sequence, store).await?;
         Ok(store.execute_operation(sequence, owner, change).await??)
+    }
+
+    /// Like [`LoggedInAccount::apply_operation_to`], for an operation whose result is needed.
+    pub(crate) async fn call<T>(
+        &mut self,
+        store: &dyn Mailstore,
+        owner: AccountId,
+        call: AccountOperationCall<T>,
+    ) -> Result<T, CommandError> {
+        let reply = self.apply_operation_to(store, owner, call.request).await?;
+        Ok(call.decoder.decode(reply).map_err(StoreError::from)?)
     }
 
     /// Appends messages to a mailbox of this or another account, and removes the `replaced` message

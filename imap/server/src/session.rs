@@ -11,7 +11,7 @@ use mailrook_imap_proto::{
 };
 use mailrook_store_api::{
     AccountDirectory, AccountWatch,
-    shard::{AccountOperation, AccountOperationReply, limits::KEYWORDS_MAX},
+    shard::{AccountOperationCall, limits::KEYWORDS_MAX},
 };
 use mailrook_types::{
     AccountId, Keyword, MailboxId, MailboxName, ModSeq, Rights, Uid, UidSet, UidValidity,
@@ -292,15 +292,13 @@ impl ImapSession {
     }
 
     /// Executes an operation on the account of the selected mailbox, exactly once.
-    pub(crate) async fn apply_to_selected(
+    pub(crate) async fn apply_to_selected<T>(
         &mut self,
-        change: AccountOperation,
-    ) -> Result<AccountOperationReply, CommandError> {
+        call: AccountOperationCall<T>,
+    ) -> Result<T, CommandError> {
         let owner = self.selected()?.account;
         let store = Arc::clone(&self.context.store);
-        self.account()?
-            .apply_operation_to(&*store, owner, change)
-            .await
+        self.account()?.call(&*store, owner, call).await
     }
 
     /// Replaces the selected mailbox, and returns the previous one.

@@ -9,7 +9,7 @@ use mailrook_imap_proto::{
     command::{CopyOrMoveCommand, Tag},
     response::{ImapResponseCode, ResponseStatus},
 };
-use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, CopyResult, MailboxRef};
+use mailrook_store_api::shard::{CopyResult, MailboxRef, account_operation};
 use mailrook_types::{MailboxName, Rights, UidSet};
 
 use self::across_accounts::CrossAccountCopier;
@@ -133,27 +133,16 @@ async fn copy_within_account(
     let (account, mailbox) = (selected.account, selected.id);
     let to = MailboxRef::Name(to.name.clone());
     let copy = match is_move {
-        true => AccountOperation::Copy {
-            mailbox,
-            uids,
-            to,
-            remove_originals: true,
-        },
-        false => AccountOperation::CopyWithTrashRoom { mailbox, uids, to },
+        true => account_operation::copy(mailbox, uids, to, true),
+        false => account_operation::copy_with_trash_room(mailbox, uids, to),
     };
     let store = Arc::clone(&session.context.store);
     let Some(own) = &mut session.account else {
         return Err(TaggedResponse::bad("log in first").into());
     };
     // The store applies the operation atomically.
-    let change = own.apply_operation_to(&*store, account, copy);
-    let copied = Progress::new(&session.context)
+    let change = own.call(&*store, account, copy);
+    Progress::new(&session.context)
         .report_while(&mut session.stream, tag, change)
-        .await?;
-    match copied? {
-        AccountOperationReply::Copied(copied) => Ok(copied),
-        _ => Err(TaggedResponse::no("internal error")
-            .with_code(ImapResponseCode::ServerBug)
-            .into()),
-    }
+        .await?
 }

@@ -2,7 +2,7 @@
 //! command, together with those of other sessions.
 
 use mailrook_imap_proto::{command::SequenceSet, response::ImapResponseCode};
-use mailrook_store_api::shard::{AccountOperation, AccountOperationReply};
+use mailrook_store_api::shard::account_operation;
 
 use mailrook_types::Rights;
 
@@ -18,22 +18,18 @@ pub(crate) async fn run(session: &mut ImapSession, uids: Option<&SequenceSet>) -
         return Err(read_only_reply().into());
     }
     require_rights(selected.rights, Rights::EXPUNGE)?;
-    let expunge = AccountOperation::Expunge {
-        mailbox: selected.id,
-        uids: uids.map(|set| selected.resolve(set, true)).transpose()?,
-    };
-    let reply = session.apply_to_selected(expunge).await?;
+    let uids = uids.map(|set| selected.resolve(set, true)).transpose()?;
+    let expunge = account_operation::expunge(selected.id, uids);
+    let expunged = session.apply_to_selected(expunge).await?;
     let done = TaggedResponse::ok("EXPUNGE completed");
-    Ok(match reply {
-        AccountOperationReply::Expunged { uids, modseq } if uids.is_empty() => {
-            session.skip_to_own_operation(modseq, false);
-            done
-        }
+    if expunged.uids.is_empty() {
+        session.skip_to_own_operation(expunged.modseq, false);
+        return Ok(done);
+    }
+    Ok(match session.enabled.condstore {
         // RFC 7162 §3.2.7, §3.2.8
-        AccountOperationReply::Expunged { modseq, .. } if session.enabled.condstore => {
-            done.with_code(ImapResponseCode::HighestModSeq(modseq))
-        }
-        _ => done,
+        true => done.with_code(ImapResponseCode::HighestModSeq(expunged.modseq)),
+        false => done,
     })
 }
 

@@ -18,9 +18,7 @@ use mailrook_imap_proto::{
 };
 use mailrook_store_api::{
     BodyReadAhead, Mailstore, StoreError,
-    shard::{
-        AccountOperation, AccountOperationReply, LEVEL_EMAILS, MessageIndexEntry, StoreFlagsResult,
-    },
+    shard::{LEVEL_EMAILS, MessageIndexEntry, StoreFlagsResult, account_operation},
 };
 use mailrook_types::{
     FlagUpdate, Flags, MessageId, ModSeq, Rights, SystemFlags, ThreadId, Uid, UidSet,
@@ -487,27 +485,27 @@ impl<'s> Fetcher<'s> {
         if unseen.is_empty() {
             return Ok(None);
         }
-        let change = AccountOperation::StoreFlags {
-            mailbox: self.selected.id,
-            uids: unseen,
-            unchanged_since: None,
-            update: FlagUpdate::Add,
-            flags: Flags::system(SystemFlags::SEEN),
-        };
+        let change = account_operation::store_flags(
+            self.selected.id,
+            unseen,
+            None,
+            FlagUpdate::Add,
+            Flags::system(SystemFlags::SEEN),
+        );
         let stored = match self
             .account
-            .apply_operation_to(self.store, self.selected.account, change)
+            .call(self.store, self.selected.account, change)
             .await
         {
-            Ok(AccountOperationReply::FlagsStored(stored)) => stored,
+            Ok(stored) => stored,
             // It is unknown whether the flags were set; a retry of the command will show.
             Err(CommandError::Store(error @ StoreError::Unavailable(_))) => {
                 return Err(CommandError::Store(error));
             }
-            other => {
+            Err(error) => {
                 // Reading can still succeed, for example if the write failed because the disk is
                 // full.
-                tracing::warn!(?other, "cannot mark messages as seen");
+                tracing::warn!(?error, "cannot mark messages as seen");
                 return Ok(None);
             }
         };

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use mailrook_imap_proto::response::{ImapResponseCode, ObjectId, ResponseStatus};
-use mailrook_store_api::shard::{AccountOperation, AccountOperationReply, MailboxRef, NewMailbox};
+use mailrook_store_api::shard::{
+    AccountOperation, AccountOperationReply, MailboxRef, NewMailbox, account_operation,
+};
 use mailrook_types::{AccountId, MailboxName, Rights, SpecialUse};
 
 use crate::{
@@ -47,14 +49,14 @@ pub(crate) async fn create(
         special_use,
         subscribed: false,
     };
-    match change(session, target.owner, AccountOperation::CreateMailbox(new)).await? {
-        AccountOperationReply::Created(id) => {
-            let owner = target.guest.is_some().then_some(target.owner);
-            let id = ObjectId { owner, id };
-            Ok(TaggedResponse::ok("CREATE completed").with_code(ImapResponseCode::MailboxId(id)))
-        }
-        _ => Ok(TaggedResponse::ok("CREATE completed")),
-    }
+    let create = account_operation::create_mailbox(new);
+    let id = session
+        .account()?
+        .call(&*store, target.owner, create)
+        .await?;
+    let owner = target.guest.is_some().then_some(target.owner);
+    let id = ObjectId { owner, id };
+    Ok(TaggedResponse::ok("CREATE completed").with_code(ImapResponseCode::MailboxId(id)))
 }
 
 pub(crate) async fn delete(session: &mut ImapSession, mailbox: &str) -> CommandResult {

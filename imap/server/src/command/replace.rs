@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::{command::ReplacedMessage, response::ImapResponseCode};
 use mailrook_store_api::{
-    AppendRequest, Mailstore, MessageLocation, StoreError,
-    shard::{AccountOperation, AccountOperationReply, AppendResult, MailboxRef},
+    AppendRequest, Mailstore, MessageLocation,
+    shard::{AppendResult, MailboxRef, account_operation},
 };
 use mailrook_types::{AccountId, BlobHash, Flags, MailboxName, ModSeq, UidSet};
 use tokio::time::Instant;
@@ -122,11 +122,8 @@ async fn remove(
     uids: UidSet,
 ) -> Result<ModSeq, CommandError> {
     let mailbox = replaced.mailbox;
-    let removal = AccountOperation::Remove { mailbox, uids };
-    match session.apply_to_selected(removal).await? {
-        AccountOperationReply::Expunged { modseq, .. } => Ok(modseq),
-        _ => Err(StoreError::Internal("unexpected reply to a message removal".to_owned()).into()),
-    }
+    let removal = account_operation::remove(mailbox, uids);
+    Ok(session.apply_to_selected(removal).await?.modseq)
 }
 
 /// Finds the message appended by an earlier attempt, if it still exists in the same mailbox.

@@ -6,9 +6,7 @@ use mailrook_bayes::UserMailAction;
 use mailrook_imap_proto::{
     command::StoreCommand, response::ImapResponseCode, writer::ImapResponseWriter,
 };
-use mailrook_store_api::shard::{
-    AccountOperation, AccountOperationReply, LEVEL_UNDELETE, StoreFlagsResult,
-};
+use mailrook_store_api::shard::{LEVEL_UNDELETE, StoreFlagsResult, account_operation};
 use mailrook_types::{FlagUpdate, Flags, Rights, SystemFlags, UidSet};
 
 use super::{expunge::read_only_reply, select::INDEX_PAGE};
@@ -105,27 +103,16 @@ async fn change(
             .await
             .unwrap_or(false);
     let change = match tracks_undelete {
-        true => AccountOperation::StoreFlagsWithUndelete {
+        true => account_operation::store_flags_with_undelete(
             mailbox,
             uids,
             unchanged_since,
             update,
             flags,
-        },
-        false => AccountOperation::StoreFlags {
-            mailbox,
-            uids,
-            unchanged_since,
-            update,
-            flags,
-        },
+        ),
+        false => account_operation::store_flags(mailbox, uids, unchanged_since, update, flags),
     };
-    match session.apply_to_selected(change).await? {
-        AccountOperationReply::FlagsStored(stored) => Ok(stored),
-        _ => Err(TaggedResponse::no("internal error")
-            .with_code(ImapResponseCode::ServerBug)
-            .into()),
-    }
+    session.apply_to_selected(change).await
 }
 
 /// In another user's mailbox, changes the flags that the user's rights allow and leaves the rest

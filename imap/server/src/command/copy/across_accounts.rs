@@ -16,11 +16,8 @@ use std::{sync::Arc, time::Duration};
 
 use mailrook_imap_proto::response::ImapResponseCode;
 use mailrook_store_api::{
-    AppendRequest, BodyReadAhead, Mailstore, PreparedMessage, StoreError,
-    shard::{
-        AccountOperation, AccountOperationReply, CopyResult, MailboxRef, MessageDetail,
-        MessageIndexEntry,
-    },
+    AppendRequest, BodyReadAhead, Mailstore, PreparedMessage,
+    shard::{CopyResult, MailboxRef, MessageDetail, MessageIndexEntry, account_operation},
 };
 use mailrook_types::{AccountId, MailboxId, ModSeq, Rights, Uid, UidSet};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
@@ -261,21 +258,9 @@ impl CrossAccountCopier<'_> {
     /// Removes the originals. If another session has already removed some of them, their copies are
     /// kept: that user may have seen both and deleted the originals as duplicates.
     async fn remove_originals(&mut self, copied: &CopyResult) -> Result<ModSeq, CommandError> {
-        let removal = AccountOperation::Remove {
-            mailbox: self.selected.id,
-            uids: copied.from.clone(),
-        };
+        let removal = account_operation::remove(self.selected.id, copied.from.clone());
         let (store, owner) = (&*self.context.store, self.selected.account);
-        match self
-            .account
-            .apply_operation_to(store, owner, removal)
-            .await?
-        {
-            AccountOperationReply::Expunged { modseq, .. } => Ok(modseq),
-            _ => {
-                Err(StoreError::Internal("unexpected reply to a message removal".to_owned()).into())
-            }
-        }
+        Ok(self.account.call(store, owner, removal).await?.modseq)
     }
 
     /// Removes redundant copies. On failure they are left in place, since a duplicate is better
@@ -285,9 +270,9 @@ impl CrossAccountCopier<'_> {
             return;
         }
         let mailbox = copied.mailbox;
-        let removal = AccountOperation::Remove { mailbox, uids };
+        let removal = account_operation::remove(mailbox, uids);
         let store = &*self.context.store;
-        if let Err(failure) = self.account.apply_operation_to(store, owner, removal).await {
+        if let Err(failure) = self.account.call(store, owner, removal).await {
             tracing::warn!(?failure, "cannot remove redundant message copies");
         }
     }
@@ -361,7 +346,7 @@ impl<'c> Batch<'c> {
     /// Memory for a message in KiB: twice its size, as its raw and its prepared form exist at the
     /// same time.
     fn needed_kib(&self, entry: &MessageIndexEntry) -> u32 {
-        let all = self.context.settings.append_memory_max >> 10;
+        let all = self.context.settings.imap.memory_max.as_usize() >> 10;
         let needed = (u64::from(entry.size) * 2).div_ceil(1 << 10);
         let saturated = |kib: u64| u32::try_from(kib).unwrap_or(u32::MAX);
         saturated(needed).min(saturated(all as u64))
@@ -430,12 +415,9 @@ impl<'c> Batch<'c> {
         if all.to.last() > appended.uids.first() {
             // These copies are from an earlier attempt with an unknown outcome. They must be
             // recreated, because COPYUID pairs UIDs in ascending order.
-            let earlier = AccountOperation::Remove {
-                mailbox: all.mailbox,
-                uids: appended.uids,
-            };
+            let earlier = account_operation::remove(all.mailbox, appended.uids);
             appended = account.append_to(store, to.owner, None, again).await?;
-            if let Err(failure) = account.apply_operation_to(store, to.owner, earlier).await {
+            if let Err(failure) = account.call(store, to.owner, earlier).await {
                 tracing::warn!(?failure, "cannot remove redundant message copies");
             }
         }
