@@ -27,6 +27,7 @@ pub mod guest_access;
 mod job_batches;
 mod mail_queue;
 mod mailstore;
+pub mod message_scan;
 mod operation_fingerprint;
 mod operation_sequence;
 pub mod policies;

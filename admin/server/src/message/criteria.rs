@@ -1,17 +1,22 @@
 //! Criteria of a message search. Texts match as in IMAP SEARCH: as substrings, in any letter case.
 
+use std::ops::Range;
+
 use mailrook_admin_api::MessageSearch;
 use mailrook_mime::{fold_case, parse_header_fields, parse_message_ids};
-use mailrook_search::{EnvelopeField, EnvelopeMatcher, MatchResult, MessageMatcher};
-use mailrook_types::{Address, BodyPart, Domain, Envelope, MailboxName, Timestamp};
+use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher};
+use mailrook_store_api::{ParsedMessageDetail, message_scan::ScanQuery};
+use mailrook_types::{Address, Domain, Envelope, MailboxName, Timestamp};
 
 /// Maximum length of a search text: a line of a message (RFC 5322 §2.1.1).
 const TEXT_BYTES_MAX: usize = 998;
 
 /// Conditions that a message must all meet.
 pub(super) struct Criteria {
-    /// Text conditions, each of which holds if any of its matchers does.
-    texts: Vec<Vec<MessageMatcher>>,
+    /// Matchers of all text conditions. They are the scan's first tests; the last is `message_id`.
+    matchers: Vec<MessageMatcher>,
+    /// Matchers of each text condition, which holds if any of them does.
+    texts: Vec<Range<usize>>,
     /// `Message-ID` to match. It bypasses the search signature, which does not cover an ID that
     /// this server added.
     message_id: Option<String>,
@@ -24,6 +29,11 @@ pub(super) struct Criteria {
 impl Criteria {
     pub(super) fn new(search: &MessageSearch) -> Result<Criteria, String> {
         for (name, text) in search.texts() {
+            let name = match name {
+                "from" => "sender",
+                "to" => "recipient",
+                other => other,
+            };
             // An empty text matches all mail, and usually comes from an unset shell variable.
             if mailrook_search::fold_for_search(unbracketed(text)).is_empty() {
                 return Err(format!("--{name} is empty"));
@@ -33,7 +43,7 @@ impl Criteria {
             }
         }
         if (search.since.zip(search.before)).is_some_and(|(since, before)| since >= before) {
-            return Err("--since must be earlier than --before".to_owned());
+            return Err("--since must be earlier than --until".to_owned());
         }
         let recipients = [EnvelopeField::To, EnvelopeField::Cc, EnvelopeField::Bcc];
         let subject = |text: &str| MessageMatcher::for_envelope(EnvelopeField::Subject, text);
@@ -43,8 +53,14 @@ impl Criteria {
             (search.subject.as_deref()).map(|text| vec![subject(text.trim())]),
             (search.text.as_deref()).map(|text| vec![MessageMatcher::for_text(text.trim())]),
         ];
+        let (mut matchers, mut ranges) = (Vec::new(), Vec::new());
+        for any in texts.into_iter().flatten() {
+            ranges.push(matchers.len()..matchers.len() + any.len());
+            matchers.extend(any);
+        }
         Ok(Criteria {
-            texts: texts.into_iter().flatten().collect(),
+            matchers,
+            texts: ranges,
             message_id: (search.message_id.as_ref()).map(|id| bare_id(id.as_bytes())),
             since: search.since,
             before: search.before,
@@ -60,50 +76,49 @@ impl Criteria {
         self.since.is_none_or(|since| date >= since) && self.before.is_none_or(|end| date < end)
     }
 
-    pub(super) fn has_texts(&self) -> bool {
-        !self.texts.is_empty()
+    /// Returns the test results of a message that has not been read.
+    pub(super) fn unknown_results(&self) -> Box<[MatchResult]> {
+        vec![MatchResult::Unknown; self.matchers.len() + 1].into()
+    }
+}
+
+impl ScanQuery for Criteria {
+    fn text_test(&self, test: usize) -> Option<&MessageMatcher> {
+        self.matchers.get(test)
     }
 
-    /// True if a message with this search signature cannot match.
-    pub(super) fn excludes(&self, signature: &[u8]) -> bool {
-        let fails = |matcher: &MessageMatcher| matcher.test_signature(signature) == MatchResult::No;
-        self.texts.iter().any(|any| any.iter().all(fails))
+    /// Tests the `Message-ID`. The test runs even without one, so that every match has an envelope.
+    fn test_detail(&self, _: usize, prefix: &[u8], detail: &ParsedMessageDetail) -> bool {
+        self.message_id.is_none() || self.message_id == message_id(prefix, &detail.envelope)
     }
 
-    /// Tests a message without its body. Returns `None` if it does not match, and otherwise the
-    /// conditions that are left to [`Criteria::matches_content`].
-    pub(super) fn test_metadata(
+    fn decide(&self, _: usize, results: &[MatchResult]) -> Option<bool> {
+        let id_test = self.matchers.len()..results.len();
+        let mut decided = Some(true);
+        for any in self.texts.iter().cloned().chain([id_test]) {
+            let any = &results[any];
+            if any.iter().all(|result| *result == MatchResult::No) {
+                return Some(false);
+            }
+            if !any.contains(&MatchResult::Yes) {
+                decided = None;
+            }
+        }
+        decided
+    }
+
+    fn evaluate(
         &self,
-        signature: Option<&[u8]>,
-        prefix: &[u8],
-        envelope: &Envelope,
-    ) -> Option<Vec<usize>> {
-        if self.message_id.is_some() && self.message_id != message_id(prefix, envelope) {
-            return None;
-        }
-        let mut fields = EnvelopeMatcher::new(envelope);
-        let mut test = |matcher: &MessageMatcher| {
-            let result = signature.map_or(MatchResult::Unknown, |of| matcher.test_signature(of));
-            match matcher.test_prefix(result, prefix) {
-                MatchResult::Unknown => matcher.test_envelope(&mut fields),
-                decided => Some(decided == MatchResult::Yes),
-            }
-        };
-        let mut open = Vec::new();
-        for (at, any) in self.texts.iter().enumerate() {
-            let results: Vec<Option<bool>> = any.iter().map(&mut test).collect();
-            match (results.contains(&Some(true)), results.contains(&None)) {
-                (true, _) => {}
-                (false, true) => open.push(at),
-                (false, false) => return None,
-            }
-        }
-        Some(open)
-    }
-
-    pub(super) fn matches_content(&self, open: &[usize], raw: &[u8], structure: &BodyPart) -> bool {
-        let holds = |matcher: &MessageMatcher| matcher.matches(raw, structure);
-        open.iter().all(|at| self.texts[*at].iter().any(holds))
+        _: usize,
+        results: &[MatchResult],
+        run: &mut dyn FnMut(usize) -> bool,
+    ) -> bool {
+        self.texts.iter().all(|any| {
+            results[any.clone()].contains(&MatchResult::Yes)
+                || any
+                    .clone()
+                    .any(|test| results[test] == MatchResult::Unknown && run(test))
+        })
     }
 }
 

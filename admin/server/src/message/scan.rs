@@ -1,19 +1,21 @@
 //! One page of a message search: accounts in order, their mailboxes by ID, and messages by UID.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use mailrook_admin_api::{
     FoundMessage, MailboxLocation, MessageCursor, MessagePage, UnsearchedMail,
 };
 use mailrook_mime::decode_header;
-use mailrook_search::SearchedParts;
 use mailrook_store_api::{
-    BODY_READ_MAX, Mailstore, ParsedMessageDetail, StoreError,
+    Mailstore, StoreError,
+    message_scan::{
+        MessageScan, RuntimePool, ScanCandidate, ScanError, ScanLimits, ScanSource, Verdict,
+    },
     meta::AccountRecord,
-    shard::{MessageDetail, MessageIndexEntry},
+    shard::MessageIndexEntry,
 };
-use mailrook_types::{AccountId, Envelope, SystemFlags, Uid, UidSet};
-use tokio::{task::spawn_blocking, time::Instant};
+use mailrook_types::{Envelope, SystemFlags, Uid, UidSet};
+use tokio::time::Instant;
 
 use super::criteria::{Criteria, message_id};
 use crate::request_handler::PAGE;
@@ -24,6 +26,14 @@ const PAGE_TIME: Duration = Duration::from_secs(15);
 
 /// Number of index entries, signatures or details that are read at once.
 const BATCH: u32 = 1024;
+
+const LIMITS: ScanLimits = ScanLimits {
+    signature_page: BATCH,
+    detail_page: BATCH,
+    // A page of results can end after any message, so verdicts must be in order.
+    in_flight: 1,
+    reads_header_first: false,
+};
 
 /// Maximum length of a sender or a subject in the results, in characters.
 const TEXT_CHARS_MAX: usize = 300;
@@ -155,94 +165,69 @@ impl<'a> Scan<'a> {
         location: &MailboxLocation,
         entries: &[MessageIndexEntry],
     ) -> Result<Option<Uid>, StoreError> {
-        let (store, account, mailbox) = (self.store, location.account_id, location.mailbox_id);
-        let mut uids = UidSet::new();
-        for entry in entries {
+        let mailbox = location.mailbox_id;
+        let mut candidates = Vec::new();
+        for (at, entry) in entries.iter().enumerate() {
             if self.criteria.covers_date(entry.internal_date) {
-                uids.insert(entry.uid);
+                candidates.push(ScanCandidate {
+                    at,
+                    mailbox,
+                    uid: entry.uid,
+                    results: self.criteria.unknown_results(),
+                });
             }
         }
-        let mut signatures = HashMap::new();
-        if self.criteria.has_texts() && !uids.is_empty() {
-            let found = store.signatures(account, mailbox, uids.clone(), BATCH);
-            signatures.extend(found.await?.unwrap_or_default());
-            for (uid, signature) in &signatures {
-                if self.criteria.excludes(signature) {
-                    uids.remove(*uid);
-                }
+        let scan = MessageScan {
+            store: self.store,
+            account: location.account_id,
+            source: ScanSource::Mailbox(mailbox),
+            query: self.criteria.clone(),
+            limits: LIMITS,
+            memory: None,
+            pool: &RuntimePool,
+        };
+        let mut last = None;
+        let mut report = |verdict: Verdict| {
+            let entry = &entries[verdict.at];
+            self.record(location, entry, verdict)?;
+            if !self.is_full() {
+                return Ok(ControlFlow::Continue(()));
             }
+            last = Some(entry.uid);
+            Ok(ControlFlow::Break(()))
+        };
+        match scan.run(candidates, &mut report).await {
+            Ok(()) | Err(ScanError::MailboxGone) => Ok(last),
+            Err(error) => Err(error.into()),
         }
-        while !uids.is_empty() {
-            let details = store.details(account, mailbox, uids.clone(), BATCH).await?;
-            let details = details.unwrap_or_default();
-            let Some(last) = details.last() else { break };
-            uids = uids.difference(&UidSet::from_range(Uid::MIN..=last.uid));
-            for detail in &details {
-                let uid = detail.uid;
-                let Ok(at) = entries.binary_search_by_key(&uid, |entry| entry.uid) else {
-                    continue;
-                };
-                let signature = signatures.get(&uid).map(Vec::as_slice);
-                match self.test_message(account, detail, signature).await {
-                    Ok(None) => {}
-                    Ok(Some(envelope)) => {
-                        let message = found(location, &entries[at], &detail.prefix, &envelope);
-                        self.page.messages.push(message);
-                    }
-                    Err(error @ (StoreError::Damaged(_) | StoreError::Internal(_))) => {
-                        self.page.unsearched.push(UnsearchedMail {
-                            account: location.account.to_string(),
-                            reason: format!("{}, UID {uid}: {error}", location.mailbox),
-                        });
-                    }
-                    Err(error) => return Err(error),
-                }
-                if self.is_full() {
-                    return Ok(Some(uid));
-                }
-            }
-        }
-        Ok(None)
     }
 
-    /// Returns the envelope of a message if it matches.
-    async fn test_message(
-        &self,
-        account: AccountId,
-        detail: &MessageDetail,
-        signature: Option<&[u8]>,
-    ) -> Result<Option<Envelope>, StoreError> {
-        let parsed = ParsedMessageDetail::decode(&detail.detail);
-        let ParsedMessageDetail {
-            envelope,
-            mut structure,
-            ..
-        } = parsed.map_err(|error| StoreError::Damaged(error.to_string()))?;
-        let open = (self.criteria).test_metadata(signature, &detail.prefix, &envelope);
-        let open = match open {
-            None => return Ok(None),
-            Some(open) if open.is_empty() => return Ok(Some(envelope)),
-            Some(open) => open,
-        };
-        let parts = SearchedParts::new(&structure, detail.body_size);
-        let mut raw = Vec::with_capacity(parts.len());
-        for range in parts.ranges() {
-            for start in (range.start..range.end).step_by(BODY_READ_MAX as usize) {
-                let end = range.end.min(start.saturating_add(BODY_READ_MAX));
-                let read = self.store.read_body(account, detail.hash, start, end);
-                raw.extend_from_slice(&read.await?);
+    /// Adds a match to the page. A damaged message is reported, and does not end the search.
+    fn record(
+        &mut self,
+        location: &MailboxLocation,
+        entry: &MessageIndexEntry,
+        verdict: Verdict,
+    ) -> Result<(), ScanError> {
+        match verdict.is_match {
+            Ok(false) => {}
+            Ok(true) => {
+                let (prefix, envelope) = verdict
+                    .headers
+                    .expect("the criteria decode the details of every match");
+                self.page
+                    .messages
+                    .push(found(location, entry, &prefix, &envelope));
             }
+            Err(ScanError::Store(error @ (StoreError::Damaged(_) | StoreError::Internal(_)))) => {
+                self.page.unsearched.push(UnsearchedMail {
+                    account: location.account.to_string(),
+                    reason: format!("{}, UID {}: {error}", location.mailbox, entry.uid),
+                });
+            }
+            Err(error) => return Err(error),
         }
-        if raw.len() != parts.len() {
-            return Err(StoreError::Damaged("the body is incomplete".to_owned()));
-        }
-        parts.rebase(&mut structure);
-        let criteria = Arc::clone(&self.criteria);
-        let matches = spawn_blocking(move || criteria.matches_content(&open, &raw, &structure));
-        match matches.await {
-            Ok(matches) => Ok(matches.then_some(envelope)),
-            Err(error) => Err(StoreError::Internal(error.to_string())),
-        }
+        Ok(())
     }
 }
 

@@ -105,7 +105,7 @@ async fn each_criterion_selects_its_messages() {
         assert_eq!(subjects, expected, "{search}");
     }
     for (search, cause) in [
-        (json!({"from": " <> "}), "--from is empty"),
+        (json!({"from": " <> "}), "--sender is empty"),
         (json!({"since": 2, "before": 1}), "earlier than"),
         (json!({"domain": "c.test"}), "c.test"),
         (json!({"accounts": ["joe@a.test"]}), "joe@a.test"),
@@ -258,4 +258,13 @@ async fn a_journal_follows_its_account_and_keeps_it_from_removal() {
         true
     );
     assert!(server.ask(remove).await["refused"].is_null());
+}
+
+#[tokio::test]
+async fn text_is_found_at_the_end_of_a_body_that_needs_several_reads() {
+    let server = site().await;
+    let filler = "just another line of text\r\n".repeat(200_000);
+    let text = format!("Subject: long\r\n\r\n{filler}the needle\r\n");
+    deliver(&server, (ANN, "INBOX"), 1, "", &text).await;
+    assert_eq!(found(&server, json!({"text": "the needle"})).await.len(), 1);
 }

@@ -3,15 +3,14 @@
 //!
 //! `program` compiles the search keys into tests, ordered by cost. `bounds` narrows the candidates
 //! by flags, keywords and dates without reading the other messages. `scan` narrows them by the search
-//! index, reads them in pages and runs the cheapest tests first: on index entries, then on search
-//! signatures, details, and finally the text. `verify` reads whatever message data is still needed.
+//! index, reads their index entries in pages, and passes those that remain undecided to the store's
+//! `message_scan`.
 
 mod bounds;
 mod program;
 mod resources;
 mod scan;
 mod thread_ids;
-mod verify;
 
 use std::{io::Write as _, ops::Range, sync::Arc};
 
@@ -23,7 +22,7 @@ use mailrook_types::{ModSeq, Timestamp, Uid, UidSet};
 
 pub(crate) use self::{
     bounds::ReceivedDateCache,
-    resources::{SEARCH_MEMORY_KIB, acquire_search_memory, run_on_blocking_pool},
+    resources::{SEARCH_MEMORY_KIB, run_on_blocking_pool},
     scan::{ResultLimit, SearchResult},
 };
 use self::{

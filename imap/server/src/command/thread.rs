@@ -14,7 +14,7 @@ use mailrook_types::{Uid, UidSet};
 
 pub(crate) use self::messages::ThreadCache;
 use self::messages::{ThreadableMessages, read_threadable_messages};
-use super::search::{PreparedSearch, ResultLimit, acquire_search_memory, run_on_blocking_pool};
+use super::search::{PreparedSearch, ResultLimit, run_on_blocking_pool};
 use crate::{
     command_result::{CommandError, CommandResult, TaggedResponse},
     session::ImapSession,
@@ -53,7 +53,7 @@ async fn build_threads(
     let context = Arc::clone(&session.context);
     let count = usize::try_from(found.len()).unwrap_or(usize::MAX);
     let len = count.saturating_mul(BYTES_PER_MESSAGE);
-    let reading = acquire_search_memory(&context, len).await?;
+    let reading = context.search_memory.acquire(len).await;
     let known = read_threadable_messages(session, tag, &found).await?;
     let last = known.last_result.lock().clone();
     if let Some(last) = last.filter(|last| last.algorithm == algorithm && last.found == found) {
@@ -63,7 +63,7 @@ async fn build_threads(
     drop(reading);
     let references = known.references().min(count.saturating_mul(REFERENCES_MAX));
     let len = len.saturating_add(references * BYTES_PER_REFERENCE);
-    let _memory = acquire_search_memory(&context, len).await?;
+    let _memory = context.search_memory.acquire(len).await;
     let work = ThreadingInput {
         known,
         found,

@@ -35,11 +35,11 @@ use mailrook_bayes::JunkTrainer;
 use mailrook_cache::Cache;
 use mailrook_jmap::{Arguments, CallContext, Invocation, MethodError, MethodErrorType, Methods};
 use mailrook_store_api::{
-    AccountDirectory, Mailstore, SharedTables, StoreError, shard::LEVEL_EMAILS,
+    AccountDirectory, Mailstore, SharedTables, StoreError, message_scan::SearchMemory,
+    shard::LEVEL_EMAILS,
 };
 use mailrook_types::{AccountId, MailboxName, MessageId, ModSeq};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 pub use crate::{
     blob::{Blob, UploadSource},
@@ -75,7 +75,7 @@ pub struct MailMethods {
     tracking_accounts: Cache<AccountId, ()>,
     indexes: IndexCache,
     sort_keys: SortKeyCache,
-    search_memory: Arc<Semaphore>,
+    search_memory: SearchMemory,
 }
 
 impl MailMethods {
@@ -95,7 +95,7 @@ impl MailMethods {
             tracking_accounts: Cache::new(TRACKING_ACCOUNTS_MAX),
             indexes: IndexCache::default(),
             sort_keys: SortKeyCache::default(),
-            search_memory: Arc::new(Semaphore::new(SEARCH_MEMORY_KIB as usize)),
+            search_memory: SearchMemory::new(SEARCH_MEMORY_KIB),
         }
     }
 

@@ -6,7 +6,7 @@
 
 use mailrook_imap_proto::command::{Date, SearchKey, SequenceSet};
 use mailrook_search::{EnvelopeField, MatchResult, MessageMatcher, TextQuery};
-use mailrook_store_api::shard::MessageIndexEntry;
+use mailrook_store_api::{ParsedMessageDetail, message_scan::ScanQuery, shard::MessageIndexEntry};
 use mailrook_types::{Keyword, ModSeq, SystemFlags, Timestamp, UidSet};
 
 use super::bounds::SearchBounds;
@@ -158,18 +158,6 @@ impl SearchProgram {
         decide(&self.root, results)
     }
 
-    /// True if the message matches. Calls `ask` to run tests with unknown results, as few as
-    /// possible.
-    pub(super) fn evaluate(
-        &self,
-        results: &[TestResult],
-        mut ask: impl FnMut(usize, &SearchTest) -> bool,
-    ) -> bool {
-        evaluate(&self.root, results, &mut |test| {
-            ask(test, &self.tests[test])
-        })
-    }
-
     /// Runs the tests that need only the index entry.
     pub(super) fn run_index_tests(
         &self,
@@ -182,6 +170,36 @@ impl SearchProgram {
                 *result = test.holds(entry, number, &self.saved).into();
             }
         }
+    }
+}
+
+impl ScanQuery for SearchProgram {
+    fn text_test(&self, test: usize) -> Option<&MessageMatcher> {
+        match &self.tests[test] {
+            SearchTest::Text(matcher) => Some(matcher),
+            SearchTest::Index(_) | SearchTest::Sent(_) => None,
+        }
+    }
+
+    fn test_detail(&self, test: usize, _: &[u8], detail: &ParsedMessageDetail) -> bool {
+        match &self.tests[test] {
+            SearchTest::Sent(test) => detail.sent.is_some_and(|sent| test.holds(sent.local_day())),
+            // The index tests have results already, and the scan runs the text tests.
+            SearchTest::Index(_) | SearchTest::Text(_) => false,
+        }
+    }
+
+    fn decide(&self, _: usize, results: &[TestResult]) -> Option<bool> {
+        decide(&self.root, results)
+    }
+
+    fn evaluate(
+        &self,
+        _: usize,
+        results: &[TestResult],
+        run: &mut dyn FnMut(usize) -> bool,
+    ) -> bool {
+        evaluate(&self.root, results, run)
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use mailrook_imap_proto::response::ImapResponseCode;
-use tokio::sync::OwnedSemaphorePermit;
+use mailrook_store_api::message_scan::{ScanError, SearchJob, SearchJobResult, SearchPool};
+use tokio::sync::Semaphore;
 
 use crate::{
     MailAccessContext,
-    command_result::{CommandError, TaggedResponse},
+    command_result::{CommandError, MAILBOX_GONE, TaggedResponse},
 };
 
 /// Memory budget in KiB for messages held by all searches in this process. A message larger than
@@ -19,6 +21,9 @@ const POOL_TRIES: u32 = 100;
 
 /// Delay between attempts to submit a job to the blocking pool.
 const POOL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Maximum number of messages that one search has on the blocking pool at a time, for fairness.
+const POOL_JOBS_MAX: usize = 8;
 
 /// Runs a computation on the blocking pool, so that it does not stall the I/O threads.
 pub(crate) async fn run_on_blocking_pool<W, R>(
@@ -38,20 +43,46 @@ where
         }
         tokio::time::sleep(POOL_PAUSE).await;
     }
-    let reply = TaggedResponse::no("too many concurrent searches, try again later");
-    Err(reply.with_code(ImapResponseCode::Unavailable).into())
+    Err(too_many_searches())
 }
 
-/// Acquires `len` bytes of the search memory budget. Callers must not already hold any, or they
-/// could deadlock.
-pub(crate) async fn acquire_search_memory(
-    context: &MailAccessContext,
-    len: usize,
-) -> Result<OwnedSemaphorePermit, CommandError> {
-    let units = u32::try_from(len.div_ceil(1 << 10)).unwrap_or(u32::MAX);
-    // The semaphore lives as long as the process, and is never closed.
-    Arc::clone(&context.search_memory)
-        .acquire_many_owned(units.min(SEARCH_MEMORY_KIB))
-        .await
-        .map_err(|_| CommandError::CloseSession("server shutting down, please reconnect"))
+fn too_many_searches() -> CommandError {
+    let reply = TaggedResponse::no("too many concurrent searches, try again later");
+    reply.with_code(ImapResponseCode::Unavailable).into()
+}
+
+impl From<ScanError> for CommandError {
+    fn from(error: ScanError) -> CommandError {
+        match error {
+            ScanError::Store(error) => error.into(),
+            ScanError::MailboxGone => MAILBOX_GONE,
+            ScanError::Overloaded => too_many_searches(),
+        }
+    }
+}
+
+/// One search's share of the blocking pool.
+pub(super) struct PoolShare<'a> {
+    context: &'a MailAccessContext,
+    /// Free slots. The semaphore is never closed.
+    slots: Semaphore,
+}
+
+impl PoolShare<'_> {
+    pub(super) fn new(context: &MailAccessContext) -> PoolShare<'_> {
+        PoolShare {
+            context,
+            slots: Semaphore::new(POOL_JOBS_MAX),
+        }
+    }
+}
+
+impl SearchPool for PoolShare<'_> {
+    fn run(&self, job: SearchJob) -> BoxFuture<'_, Result<SearchJobResult, ScanError>> {
+        Box::pin(async move {
+            let _slot = self.slots.acquire().await;
+            let result = run_on_blocking_pool(self.context, job, SearchJob::run).await;
+            result.map_err(|_| ScanError::Overloaded)
+        })
+    }
 }

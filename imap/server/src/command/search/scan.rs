@@ -2,27 +2,26 @@
 //!
 //! Each page is fully evaluated before the next is read. Regardless of mailbox size, a search
 //! therefore holds only one page of index entries, one page of signatures or details, and the texts
-//! for which `verify` has acquired memory.
+//! for which it has acquired memory.
 
 use std::sync::Arc;
 
-use futures::stream::{FuturesUnordered, StreamExt};
 use mailrook_net::SessionEndSignal;
-use mailrook_search::EnvelopeMatcher;
 use mailrook_store_api::{
-    CandidateFilter, Mailstore, ParsedMessageDetail, shard::MessageIndexEntry,
+    CandidateFilter, Mailstore,
+    message_scan::{MessageScan, ScanCandidate, ScanLimits, ScanSource},
+    shard::MessageIndexEntry,
 };
-use mailrook_types::{AccountId, MailboxId, ModSeq, Uid, UidSet};
+use mailrook_types::{AccountId, MailboxId, ModSeq, UidSet};
 
 use super::{
     bounds::SearchBounds,
     program::{SearchProgram, SearchTest, TestResult},
-    verify::{self, Candidate},
+    resources::PoolShare,
 };
 use crate::{
     MailAccessContext,
     command_result::{CommandError, MAILBOX_GONE},
-    detail_pages::{DetailPages, decode_detail},
     progress::Progress,
     sequence_map::SequenceMap,
     session::SelectedMailbox,
@@ -33,24 +32,18 @@ use crate::{
 /// there are many pages.
 pub(super) const INDEX_PAGE: u32 = if cfg!(test) { 64 } else { 4_096 };
 
-/// Number of search signatures read per page: 2 MiB if all have the maximum size.
-const SIGNATURE_PAGE: u32 = if cfg!(test) { 16 } else { 256 };
-
-/// Number of message details read per page: usually half a megabyte, and never more than the store
-/// returns at once.
-const DETAIL_PAGE: u32 = if cfg!(test) { 5 } else { 512 };
-
-/// Maximum number of messages read concurrently, and thus per round trip to another node.
-const IN_FLIGHT_MAX: usize = 64;
-
-/// Maximum number of messages that one search has on the blocking pool at a time, for fairness.
-const POOL_JOBS_MAX: usize = 8;
+const LIMITS: ScanLimits = ScanLimits {
+    // 2 MiB if all have the maximum size.
+    signature_page: if cfg!(test) { 16 } else { 256 },
+    // Usually half a megabyte, and never more than the store returns at once.
+    detail_page: if cfg!(test) { 5 } else { 512 },
+    // Concurrent reads share a round trip to another node.
+    in_flight: 64,
+    reads_header_first: true,
+};
 
 /// Number of search tests to run before yielding to other tasks: about a millisecond.
 const TESTS_PER_TURN: usize = 64 << 10;
-
-/// Number of envelope bytes to search before yielding to other tasks: well under a millisecond.
-const BYTES_PER_TURN: usize = 256 << 10;
 
 /// Search of a mailbox in progress.
 pub(super) struct MailboxScan {
@@ -94,14 +87,6 @@ struct Matches {
     pages: Vec<UidSet>,
     count: u64,
     mod_seq: Option<ModSeq>,
-}
-
-/// Message whose index entry is not enough to decide whether it matches the search.
-struct UndecidedMessage {
-    /// Index of the message in its page.
-    at: usize,
-    uid: Uid,
-    results: Box<[TestResult]>,
 }
 
 impl MailboxScan {
@@ -219,10 +204,21 @@ impl MailboxScan {
         bounds.note_dates(selected, &self.context.received_dates, &entries);
         let (mut hits, mut pending) = self.run_index_tests(&selected.sequence_map, &entries).await;
         if let Some(filter) = filter {
-            let location = |message: &UndecidedMessage| (self.mailbox, message.uid);
+            let location = |message: &ScanCandidate| (self.mailbox, message.uid);
             Box::pin(filter.retain(&mut pending, location)).await?;
         }
-        self.run_remaining_tests(pending, &mut hits).await?;
+        if !pending.is_empty() {
+            let scan = MessageScan {
+                store: self.store(),
+                account: self.account,
+                source: ScanSource::Mailbox(self.mailbox),
+                query: self.program.clone(),
+                limits: LIMITS,
+                memory: Some(&self.context.search_memory),
+                pool: &PoolShare::new(&self.context),
+            };
+            Box::pin(scan.mark_matches(pending, &mut hits)).await?;
+        }
         let mut uids = UidSet::new();
         for (entry, _) in entries.iter().zip(hits).filter(|(_, hit)| *hit) {
             uids.insert(entry.uid);
@@ -273,7 +269,7 @@ impl MailboxScan {
         &self,
         view: &SequenceMap,
         entries: &[MessageIndexEntry],
-    ) -> (Vec<bool>, Vec<UndecidedMessage>) {
+    ) -> (Vec<bool>, Vec<ScanCandidate>) {
         let mut results = self.results();
         let messages_per_turn = (TESTS_PER_TURN / results.len().max(1)).max(1);
         let mut hits = vec![false; entries.len()];
@@ -286,8 +282,9 @@ impl MailboxScan {
             self.program.run_index_tests(entry, number, &mut results);
             match self.program.decide(&results) {
                 Some(hit) => hits[at] = hit,
-                None => pending.push(UndecidedMessage {
+                None => pending.push(ScanCandidate {
                     at,
+                    mailbox: self.mailbox,
                     uid: entry.uid,
                     results: results.clone(),
                 }),
@@ -295,156 +292,4 @@ impl MailboxScan {
         }
         (hits, pending)
     }
-
-    /// Evaluates the messages for which the index tests were inconclusive.
-    async fn run_remaining_tests(
-        &self,
-        mut pending: Vec<UndecidedMessage>,
-        hits: &mut [bool],
-    ) -> Result<(), CommandError> {
-        let is_text = |(_, test): (usize, &SearchTest)| matches!(test, SearchTest::Text(_));
-        if self.program.tests().any(is_text) {
-            self.run_signature_tests(&mut pending, hits).await?;
-        }
-        let pool_share = Arc::new(tokio::sync::Semaphore::new(POOL_JOBS_MAX));
-        let mut verifying = FuturesUnordered::new();
-        let uids = pending.iter().map(|pending| pending.uid).collect();
-        let mut pages = DetailPages::new(self.account, self.mailbox, uids, DETAIL_PAGE);
-        while let Some(details) = pages.next(self.store()).await? {
-            let last = details.last().map(|detail| detail.uid);
-            let later = pending.partition_point(|pending| Some(pending.uid) <= last);
-            let later = pending.split_off(later);
-            let page = std::mem::replace(&mut pending, later);
-            // Missing messages have been expunged in the meantime and do not match.
-            for (mut pending, detail) in join(page, details, |detail| detail.uid) {
-                self.run_prefix_tests(&mut pending.results, &detail.prefix);
-                if let Some(hit) = self.program.decide(&pending.results) {
-                    hits[pending.at] = hit;
-                    continue;
-                }
-                let decoded = decode_detail(&detail)?;
-                self.run_detail_tests(&mut pending.results, &decoded).await;
-                if let Some(hit) = self.program.decide(&pending.results) {
-                    hits[pending.at] = hit;
-                    continue;
-                }
-                while verifying.len() >= IN_FLIGHT_MAX {
-                    take(verifying.next().await, hits)?;
-                }
-                let candidate = Candidate {
-                    at: pending.at,
-                    account: self.account,
-                    mailbox: self.mailbox,
-                    detail,
-                    structure: decoded.structure,
-                    results: pending.results,
-                    pool_share: Arc::clone(&pool_share),
-                };
-                let (context, program) = (Arc::clone(&self.context), Arc::clone(&self.program));
-                verifying.push(verify::verify(context, program, candidate));
-            }
-            tokio::task::yield_now().await;
-        }
-        while !verifying.is_empty() {
-            take(verifying.next().await, hits)?;
-        }
-        Ok(())
-    }
-
-    /// Excludes messages whose search signatures show that they do not contain the text.
-    async fn run_signature_tests(
-        &self,
-        pending: &mut Vec<UndecidedMessage>,
-        hits: &mut [bool],
-    ) -> Result<(), CommandError> {
-        let mut left = Vec::with_capacity(pending.len());
-        for page in pages(std::mem::take(pending), SIGNATURE_PAGE) {
-            let uids = page.iter().map(|pending| pending.uid).collect();
-            let signatures = self
-                .store()
-                .signatures(self.account, self.mailbox, uids, SIGNATURE_PAGE)
-                .await?
-                .ok_or(MAILBOX_GONE)?;
-            for (mut pending, (_, signature)) in join(page, signatures, |(uid, _)| *uid) {
-                for (index, test) in self.program.tests() {
-                    if let SearchTest::Text(test) = test {
-                        pending.results[index] = test.test_signature(&signature);
-                    }
-                }
-                match self.program.decide(&pending.results) {
-                    Some(hit) => hits[pending.at] = hit,
-                    None => left.push(pending),
-                }
-            }
-            tokio::task::yield_now().await;
-        }
-        *pending = left;
-        Ok(())
-    }
-
-    /// Runs tests on the header fields added at delivery.
-    fn run_prefix_tests(&self, results: &mut [TestResult], prefix: &[u8]) {
-        for (index, test) in self.program.tests() {
-            if let SearchTest::Text(test) = test {
-                results[index] = test.test_prefix(results[index], prefix);
-            }
-        }
-    }
-
-    /// Runs tests on the stored details: the sent date and the envelope.
-    async fn run_detail_tests(&self, results: &mut [TestResult], detail: &ParsedMessageDetail) {
-        let mut texts = EnvelopeMatcher::new(&detail.envelope);
-        for (index, test) in self.program.tests() {
-            let result = &mut results[index];
-            let answer = match test {
-                _ if *result != TestResult::Unknown => None,
-                SearchTest::Index(_) => None,
-                SearchTest::Sent(test) => {
-                    Some(detail.sent.is_some_and(|sent| test.holds(sent.local_day())))
-                }
-                SearchTest::Text(test) => test.test_envelope(&mut texts),
-            };
-            if let Some(holds) = answer {
-                *result = holds.into();
-            }
-            if texts.should_yield(BYTES_PER_TURN) {
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-}
-
-fn take(
-    verified: Option<Result<(usize, bool), CommandError>>,
-    hits: &mut [bool],
-) -> Result<(), CommandError> {
-    if let Some((at, hit)) = verified.transpose()? {
-        hits[at] = hit;
-    }
-    Ok(())
-}
-
-fn pages(pending: Vec<UndecidedMessage>, len: u32) -> impl Iterator<Item = Vec<UndecidedMessage>> {
-    let mut pending = pending.into_iter();
-    std::iter::from_fn(move || {
-        let page: Vec<UndecidedMessage> = pending.by_ref().take(len as usize).collect();
-        (!page.is_empty()).then_some(page)
-    })
-}
-
-/// Joins messages with their store results by UID. Both lists are in ascending order.
-fn join<T>(
-    page: Vec<UndecidedMessage>,
-    answers: Vec<T>,
-    uid: impl Fn(&T) -> Uid,
-) -> impl Iterator<Item = (UndecidedMessage, T)> {
-    let mut answers = answers.into_iter().peekable();
-    page.into_iter().filter_map(move |pending| {
-        while answers
-            .next_if(|answer| uid(answer) < pending.uid)
-            .is_some()
-        {}
-        let answer = answers.next_if(|answer| uid(answer) == pending.uid)?;
-        Some((pending, answer))
-    })
 }

@@ -13,7 +13,7 @@ use mailrook_store_api::Mailstore;
 use mailrook_types::{AccountId, MailboxId, Uid, UidSet};
 
 use crate::{
-    command::search::{acquire_search_memory, run_on_blocking_pool},
+    command::search::run_on_blocking_pool,
     command_result::CommandError,
     message_summaries::{MESSAGES_PER_TURN, MessageSummaryPages, SummaryFields},
     progress::Progress,
@@ -79,7 +79,7 @@ pub(super) async fn sort_messages(
     let len = count
         .saturating_mul(len_each)
         .saturating_add(known.memory_bytes());
-    let _memory = acquire_search_memory(&context, len).await?;
+    let _memory = context.search_memory.acquire(len).await;
     let existing = selected.possible_uids();
     let progress = Progress::new(&context);
     let reader = SortTableReader {

@@ -1,5 +1,7 @@
 //! `Email/query` (RFC 8621 §4.4).
 
+use std::sync::Arc;
+
 use mailrook_jmap::{
     Arguments, CallContext, Comparator, Filter, Invocation, MethodError, QueryArguments,
     QueryResponse,
@@ -10,7 +12,7 @@ use rustc_hash::FxHashSet;
 
 use super::{
     EmailCondition, EmailFilter, first_page,
-    scan::{Candidate, MessageScan},
+    scan::{Candidate, EmailScan},
     sort::EmailOrder,
 };
 use crate::{
@@ -33,7 +35,7 @@ const FIRST_BATCH: usize = 64;
 const BATCH_MAX: usize = 16_384;
 
 /// Maximum number of messages that are read at once.
-const PAGE_MAX: usize = 1_024;
+pub(super) const PAGE_MAX: usize = 1_024;
 
 /// Runs `Email/query`.
 pub(crate) async fn query(
@@ -143,10 +145,10 @@ impl EmailSearch<'_> {
         };
         let is_in_order = order.by_received_alone().is_some();
         if !filter.message_tests.is_empty() {
-            let scan = MessageScan {
+            let scan = EmailScan {
                 store,
                 account: account.id,
-                filter: &filter,
+                filter: Arc::new(filter),
                 memory: &methods.search_memory,
             };
             // If the messages still have to be sorted, the search cannot stop early.
@@ -180,7 +182,7 @@ impl EmailSearch<'_> {
     /// Evaluates emails in batches until enough match.
     async fn keep_matches(
         &self,
-        scan: &MessageScan<'_>,
+        scan: &EmailScan<'_>,
         candidates: Vec<Candidate>,
         wanted: usize,
     ) -> Result<Vec<Candidate>, StoreError> {
