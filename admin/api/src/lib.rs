@@ -33,6 +33,7 @@ mod erasure;
 mod folder_restore;
 mod journal;
 mod json;
+mod known_fields;
 mod lifecycle;
 mod lockout;
 mod message;

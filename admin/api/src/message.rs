@@ -148,6 +148,7 @@ pub struct MessagePage {
     pub searched_mailboxes: u64,
     pub unsearched: Vec<UnsearchedMail>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub next: Option<MessageCursor>,
 }
 

@@ -223,7 +223,9 @@ pub enum RuleChange {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleInfo {
     pub id: String,
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub scope: RuleScope,
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub conditions: RuleConditions,
     /// One-line description of the rule's conditions.
     pub description: String,

@@ -106,7 +106,9 @@ impl fmt::Display for ForwardingInfo {
 pub struct AccountSieveInfo {
     /// Scripts, ascending by name.
     pub scripts: Vec<SieveScriptInfo>,
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub vacation: VacationInfo,
+    #[serde(deserialize_with = "crate::known_fields::deserialize")]
     pub forwarding: ForwardingInfo,
     /// Reasons why some forwarding targets are skipped at delivery.
     #[serde(default)]
