@@ -101,8 +101,13 @@ pub(crate) async fn run(
 impl Drop for ShardQueueWorker {
     /// Frees the runner's capacity for the jobs whose results this worker will not store.
     fn drop(&mut self) {
-        let claims = self.claims.get_mut().values();
-        let jobs = claims.map(|claim| claim.jobs_left).sum();
+        let claims = self.claims.get_mut();
+        // The restarted worker claims these jobs again. Until then, each would occupy a connection
+        // while it waits for a renewal that never comes.
+        if std::thread::panicking() {
+            claims.values().for_each(|claim| claim.lease.mark_lost());
+        }
+        let jobs = claims.values().map(|claim| claim.jobs_left).sum();
         self.shared.remove_active_jobs(jobs);
     }
 }
