@@ -8,11 +8,10 @@ use mailrook_dns::Resolve;
 use mailrook_filter::{SpamFilter, SpamFilterDependencies};
 use mailrook_hooks::{HookStatus, Hooks};
 use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_net::BlockingPool;
 use mailrook_reports::DmarcResultCollector;
 use mailrook_store_api::SharedTables;
 
-use super::WAITING_MAX;
+use super::services::cpu_pool;
 
 /// Creates the filter on nodes that accept mail, which are those with a DNS resolver.
 ///
@@ -30,14 +29,13 @@ pub fn filter(
     };
     let hooks = config.hook.clone();
     let size_max = config.smtp.message_size_max.as_usize();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let services = SpamFilterDependencies {
         dns,
         shared,
         classifier: words,
         hooks: Hooks::new(hooks, size_max).map_err(|error| error.to_string())?,
         reports,
-        blocking_pool: BlockingPool::new(cores, WAITING_MAX),
+        blocking_pool: cpu_pool(),
     };
     let filter = SpamFilter::new(config.filter.clone(), &config.hostname, services);
     let filter = filter.map_err(|error| format!("hostname: {error}"))?;

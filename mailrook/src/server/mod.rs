@@ -53,7 +53,7 @@ use mailrook_store_api::meta::FeatureLevels;
 use mailrook_supervisor::{ShutdownSignal, ShutdownTrigger, Supervisor};
 use mailrook_trace::Recorder;
 use outgoing::OutgoingMail;
-use services::{Services, WAITING_MAX};
+use services::Services;
 use tracing::{info, warn};
 use web::NodeSite;
 

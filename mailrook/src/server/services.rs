@@ -19,7 +19,7 @@ use super::{
 
 /// Maximum number of CPU-bound tasks (password hashing, message preparation) waiting for a core. At
 /// 20 ms each on two cores, the last one waits 10 s, which mail clients tolerate.
-pub(super) const WAITING_MAX: usize = 1_000;
+const WAITING_MAX: usize = 1_000;
 
 /// The open store, and the services on top of it.
 pub(super) struct Services {
