@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use mailrook_shard::{
-    AccountOperation, AdoptionAnswer, AdoptionChange, AdoptionOperation, AdoptionQuery,
-    AppendBatch, BodySource, LEVEL_ADOPTION, MailboxRef, MailboxStatus, NewMessage,
-    ReplacementMessage, StoredUidl, UidChoice, adoption_query, shard_query,
+    AccountOperation, AdoptionChange, AdoptionOperation, AppendBatch, BodySource, LEVEL_ADOPTION,
+    MailboxRef, MailboxStatus, NewMessage, ReplacementMessage, StoredUidl, UidChoice,
+    adoption_query,
 };
 use mailrook_types::{
     AccountId, Flags, MailboxId, MailboxName, ModSeq, Timestamp, Uid, UidValidity,
@@ -57,16 +57,6 @@ impl AdoptionRequest {
 
 /// Typed wrappers for queries. They return `None` if the account or the mailbox does not exist.
 impl dyn Mailstore {
-    /// Runs a query about adopted mail. Requires feature level [`LEVEL_ADOPTION`].
-    pub async fn query_adoption(
-        &self,
-        account: AccountId,
-        query: AdoptionQuery,
-    ) -> Result<Option<AdoptionAnswer>, StoreError> {
-        self.read_account(account, shard_query::adoption(account, query))
-            .await
-    }
-
     /// Returns the counters of INBOX, and the MODSEQ of the last change to a stored UIDL (zero if
     /// the account never had a stored UIDL).
     pub async fn maildrop_status(

@@ -40,8 +40,3 @@ impl From<UnexpectedReply> for StoreError {
         StoreError::Internal(error.to_string())
     }
 }
-
-/// Returns the error for a reply whose kind does not match the request.
-pub fn unexpected_reply(answer: &dyn std::fmt::Debug) -> StoreError {
-    StoreError::Internal(format!("unexpected reply: {answer:?}"))
-}

@@ -54,7 +54,7 @@ pub use detail_head::{DetailHead, StoredAddresses};
 pub use directory::AccountDirectory;
 pub use directory_pages::DirectoryPages;
 pub use domain_access::RevokedDomainAccess;
-pub use error::{StoreError, unexpected_reply};
+pub use error::StoreError;
 pub use job_batches::batch_jobs;
 pub use mail_queue::{EnqueueReceipt, JobReportWithDsn, MailQueue, OutgoingMessage, Transmission};
 pub use mailstore::{

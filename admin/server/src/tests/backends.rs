@@ -2,10 +2,7 @@
 
 use mailrook_admin_api::AdminClient;
 use mailrook_migrate_mailbox::AccountMail;
-use mailrook_store_api::{
-    AccountDirectory, Mailstore,
-    shard::{AdoptionAnswer, AdoptionQuery},
-};
+use mailrook_store_api::{AccountDirectory, Mailstore, MailstoreCalls, shard::adoption_query};
 use serde_json::{Value, json};
 
 use super::start;
@@ -104,10 +101,10 @@ async fn a_home_is_set_and_shown() {
         .id;
     let store: &dyn Mailstore = &server.twin;
     let fence = store
-        .query_adoption(id, AdoptionQuery::Fence)
+        .read_account(id, adoption_query::fence(id))
         .await
         .unwrap();
-    assert!(matches!(fence, Some(AdoptionAnswer::Fence(Some(fence))) if fence.is_exclusive));
+    assert!(matches!(fence, Some(Some(fence)) if fence.is_exclusive));
     server.ask(home(None)).await;
     assert!(!import.fence().await.unwrap().unwrap().is_exclusive);
 }

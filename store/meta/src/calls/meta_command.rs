@@ -45,20 +45,6 @@ calls! {
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
-    /// Removes a domain without accounts and aliases.
-    pub fn remove_domain(domain: Domain) -> Result<(), MetaRefusal> {
-        MetaCommand::RemoveDomain(domain);
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Sets the recipient of mail for a domain's unknown users.
-    pub fn set_catch_all(domain: Domain, target: Option<Address>) -> Result<(), MetaRefusal> {
-        MetaCommand::SetCatchAll { domain, target };
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
     /// Adds an account.
     pub fn add_account(account: NewAccount) -> Result<Box<AccountRecord>, MetaRefusal> {
         MetaCommand::AddAccount(account);
@@ -70,31 +56,6 @@ calls! {
     pub fn remove_account(address: Address) -> Result<Box<AccountRecord>, MetaRefusal> {
         MetaCommand::RemoveAccount(address);
         MetaReply::Removed(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Changes an account's address.
-    pub fn rename_account(from: Address, to: Address) -> Result<Box<AccountRecord>, MetaRefusal> {
-        MetaCommand::RenameAccount { from, to };
-        MetaReply::Account(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Enables or disables an account's logins.
-    pub fn set_enabled(address: Address, enabled: bool) -> Result<Box<AccountRecord>, MetaRefusal> {
-        MetaCommand::SetEnabled { address, enabled };
-        MetaReply::Account(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Sets an account's quota.
-    pub fn set_quota(
-        address: Address,
-        storage_bytes: Option<u64>,
-        messages: Option<u64>,
-    ) -> Result<Box<AccountRecord>, MetaRefusal> {
-        MetaCommand::SetQuota { address, storage_bytes, messages };
-        MetaReply::Account(record) => Ok(record),
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
@@ -121,13 +82,6 @@ calls! {
     /// Adds targets to an alias.
     pub fn add_alias(address: Address, targets: Vec<Address>) -> Result<(), MetaRefusal> {
         MetaCommand::AddAlias { address, targets };
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Removes targets from an alias, or the whole alias.
-    pub fn remove_alias(address: Address, targets: Vec<Address>) -> Result<(), MetaRefusal> {
-        MetaCommand::RemoveAlias { address, targets };
         MetaReply::Done => Ok(()),
         MetaReply::Refused(refusal) => Err(refusal),
     }
@@ -163,20 +117,6 @@ calls! {
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
-    /// Starts or stops draining a node.
-    pub fn set_node_draining(node: NodeId, draining: bool) -> Result<Box<NodeRecord>, MetaRefusal> {
-        MetaCommand::SetNodeDraining { node, draining };
-        MetaReply::Node(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Removes a node without replicas.
-    pub fn remove_node(node: NodeId) -> Result<Box<NodeRecord>, MetaRefusal> {
-        MetaCommand::RemoveNode(node);
-        MetaReply::Node(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
     /// Adds a join token.
     pub fn add_join_token(secret_hash: [u8; 32], expires: Timestamp) -> Result<(), MetaRefusal> {
         MetaCommand::AddJoinToken { secret_hash, expires };
@@ -192,27 +132,6 @@ calls! {
     ) -> Result<ShardPlacement, MetaRefusal> {
         MetaCommand::SetReplicas { shard, epoch_before, replicas };
         MetaReply::Shard(placement) => Ok(placement),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Adds shards to the placement.
-    pub fn add_shards(to: u32) -> Result<(), MetaRefusal> {
-        MetaCommand::AddShards { to };
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Sets the number of replicas per group.
-    pub fn set_copies(copies: u8) -> Result<(), MetaRefusal> {
-        MetaCommand::SetCopies(copies);
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Sets the delay before an unreachable node's replicas are replaced.
-    pub fn set_heal_after(ms: u64) -> Result<(), MetaRefusal> {
-        MetaCommand::SetHealAfter { ms };
-        MetaReply::Done => Ok(()),
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
@@ -244,13 +163,6 @@ calls! {
     /// Begins a CA rotation, and returns the epoch of the CAs.
     pub fn begin_ca_rotation(epoch_before: u64, successor: CaKeyPair) -> Result<u64, MetaRefusal> {
         MetaCommand::BeginCaRotation { epoch_before, successor };
-        MetaReply::Epoch(epoch) => Ok(epoch),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Advances a CA rotation, and returns the epoch of the CAs.
-    pub fn advance_ca_rotation(epoch_before: u64) -> Result<u64, MetaRefusal> {
-        MetaCommand::AdvanceCaRotation { epoch_before };
         MetaReply::Epoch(epoch) => Ok(epoch),
         MetaReply::Refused(refusal) => Err(refusal),
     }
@@ -420,13 +332,6 @@ calls! {
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
-    /// Removes an unused back end.
-    pub fn remove_backend(name: String) -> Result<(), MetaRefusal> {
-        MetaCommand::RemoveBackend(name);
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
     /// Sets the server that holds an account's mail.
     pub fn set_home(
         account: AccountId,
@@ -435,13 +340,6 @@ calls! {
     ) -> Result<Box<AccountRecord>, MetaRefusal> {
         MetaCommand::SetHome { account, epoch_before, home };
         MetaReply::Account(record) => Ok(record),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Sets the back end for a domain's unknown users.
-    pub fn set_domain_backend(domain: Domain, backend: Option<String>) -> Result<(), MetaRefusal> {
-        MetaCommand::SetDomainBackend { domain, backend };
-        MetaReply::Done => Ok(()),
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
@@ -475,28 +373,10 @@ calls! {
         MetaReply::Refused(refusal) => Err(refusal),
     }
 
-    /// Makes a domain an alias of another.
-    pub fn add_domain_alias(alias: Domain, primary: Domain) -> Result<(), MetaRefusal> {
-        MetaCommand::AddDomainAlias { alias, primary };
-        MetaReply::Done => Ok(()),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
     /// Performs one step of a domain's rename.
     pub fn rename_domain(from: Domain, to: Domain) -> Result<DomainRenameStep, MetaRefusal> {
         MetaCommand::RenameDomain { from, to };
         MetaReply::DomainRenamed(step) => Ok(step),
-        MetaReply::Refused(refusal) => Err(refusal),
-    }
-
-    /// Changes an account's address, optionally keeping the old one as an alias.
-    pub fn rename_account_with_alias(
-        from: Address,
-        to: Address,
-        keep_old_address: bool,
-    ) -> Result<Box<AccountRecord>, MetaRefusal> {
-        MetaCommand::RenameAccountWithAlias { from, to, keep_old_address };
-        MetaReply::Account(record) => Ok(record),
         MetaReply::Refused(refusal) => Err(refusal),
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The calls that take `after` return one page; [`meta_list`](crate::meta_list) reads all pages.
 
-use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, Timestamp, calls};
+use mailrook_types::{AccountId, Address, Domain, NodeId, ShardId, calls};
 
 use crate::{
     AccountMove, AccountRecord, AliasRecord, BackendRecord, ClusterCaRecord, ClusterSettings,
@@ -85,12 +85,6 @@ calls! {
         MetaAnswer::Nodes(page) => page,
     }
 
-    /// Looks up a member node by name.
-    pub fn node(name: String) -> Option<Box<NodeRecord>> {
-        MetaQuery::Node(name);
-        MetaAnswer::Node(record) => record,
-    }
-
     /// Looks up a current or removed node by ID.
     pub fn node_by_id(id: NodeId) -> Option<Box<NodeRecord>> {
         MetaQuery::NodeById(id);
@@ -119,12 +113,6 @@ calls! {
     pub fn cluster_ca() -> Option<Box<ClusterCaRecord>> {
         MetaQuery::ClusterCa;
         MetaAnswer::ClusterCa(record) => record,
-    }
-
-    /// Lists the expiry times of unused join tokens.
-    pub fn join_tokens() -> Vec<Timestamp> {
-        MetaQuery::JoinTokens;
-        MetaAnswer::JoinTokens(expiries) => expiries,
     }
 
     /// Reads the trusted CAs without keys.

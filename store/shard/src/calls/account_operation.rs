@@ -11,9 +11,8 @@ use mailrook_types::{
 use crate::{
     AccountOperation, AccountOperationCall, AccountOperationReply, AclGrantee, AdoptionChangeCall,
     AdoptionOperation, AnnotationUpdate, AppendResult, ContactsChanged, ContactsOperation,
-    CopyResult, EmailUpdate, EmailsUpdated, ExpungeResult, MailboxRef, MaildropLockHolder,
-    NewMailbox, ReplacementMessage, RestoredNumbers, SieveChanged, SieveOperation, SieveRefusal,
-    StoreFlagsResult,
+    CopyResult, EmailUpdate, EmailsUpdated, ExpungeResult, MailboxRef, NewMailbox,
+    ReplacementMessage, SieveChanged, SieveOperation, SieveRefusal, StoreFlagsResult,
 };
 
 calls! {
@@ -23,12 +22,6 @@ calls! {
     pub fn create_mailbox(mailbox: NewMailbox) -> MailboxId {
         AccountOperation::CreateMailbox(mailbox);
         AccountOperationReply::Created(id) => id,
-    }
-
-    /// Deletes a mailbox with its messages.
-    pub fn delete_mailbox(name: MailboxName) -> () {
-        AccountOperation::DeleteMailbox(name);
-        AccountOperationReply::Done => (),
     }
 
     /// Deletes a mailbox, provided that its name still refers to this ID.
@@ -96,12 +89,6 @@ calls! {
         AccountOperationReply::Appended(appended) => appended,
     }
 
-    /// Restores a mailbox's UIDVALIDITY, UIDNEXT or HIGHESTMODSEQ.
-    pub fn restore_numbers(mailbox: MailboxRef, numbers: RestoredNumbers) -> AppendResult {
-        AccountOperation::RestoreNumbers { mailbox, numbers };
-        AccountOperationReply::Appended(appended) => appended,
-    }
-
     /// Changes flags.
     pub fn store_flags(
         mailbox: MailboxId,
@@ -152,16 +139,6 @@ calls! {
     /// Expunges messages regardless of their flags.
     pub fn remove(mailbox: MailboxId, uids: UidSet) -> ExpungeResult {
         AccountOperation::Remove { mailbox, uids };
-        AccountOperationReply::Expunged { uids, modseq } => ExpungeResult { uids, modseq },
-    }
-
-    /// Expunges messages, and releases the maildrop lock.
-    pub fn close_maildrop(
-        holder: MaildropLockHolder,
-        mailbox: MailboxId,
-        uids: UidSet,
-    ) -> ExpungeResult {
-        AccountOperation::CloseMaildrop { holder, mailbox, uids };
         AccountOperationReply::Expunged { uids, modseq } => ExpungeResult { uids, modseq },
     }
 

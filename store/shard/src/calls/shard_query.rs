@@ -11,12 +11,12 @@ use mailrook_types::{
 };
 
 use crate::{
-    AccountChanges, AccountMoveProgress, AclEntry, AclGrantee, AdoptionAnswer, AdoptionQuery,
-    Annotation, BodyChunk, ContactsPage, ContactsQuery, EmailChanges, EmailRecord,
-    MailboxChangeCursor, MailboxChanges, MailboxList, MailboxListChanges, MailboxRef,
-    MailboxStatus, MessageDetail, MessageIndexEntry, MoveFencingToken, MovedKeyValue,
-    MovedTableEntry, QueueAnswer, QueueQuery, QuotaUsage, ScriptSelection, ShardAnswer, ShardQuery,
-    SharedMailbox, SharedTableId, SieveSnapshot, TablePage,
+    AccountChanges, AccountMoveProgress, AclEntry, AclGrantee, Annotation, BodyChunk, ContactsPage,
+    ContactsQuery, EmailChanges, EmailRecord, MailboxChangeCursor, MailboxChanges, MailboxList,
+    MailboxListChanges, MailboxRef, MailboxStatus, MessageDetail, MessageIndexEntry,
+    MoveFencingToken, MovedKeyValue, MovedTableEntry, QueueAnswer, QueueQuery, QuotaUsage,
+    ScriptSelection, ShardAnswer, ShardQuery, SharedMailbox, SharedTableId, SieveSnapshot,
+    TablePage,
 };
 
 /// The account's emails must be indexed before the query can be answered.
@@ -286,13 +286,6 @@ calls! {
         ShardQuery::Contacts { account, query };
         ShardAnswer::Contacts(page) => Some(page),
         ShardAnswer::NoSuchAccount => None,
-    }
-
-    /// Runs any query about adopted mail.
-    pub fn adoption(account: AccountId, query: AdoptionQuery) -> Option<AdoptionAnswer> {
-        ShardQuery::Adoption { account, query };
-        ShardAnswer::Adoption(answer) => Some(answer),
-        ShardAnswer::NoSuchAccount | ShardAnswer::NoSuchMailbox => None,
     }
 
     /// Carries the request of a [`queue_query`](crate::queue_query) call.
