@@ -1,4 +1,4 @@
-//! Result of `mailrook erase-deleted`.
+//! Result of `mailrook cluster erase-deleted`.
 
 use serde::{Deserialize, Serialize};
 

@@ -333,8 +333,8 @@ impl FromStr for LimitChange {
             "none" | "unlimited" | "off" => Ok(LimitChange::PerHour(0)),
             number => match number.replace([',', '_'], "").parse() {
                 Ok(0) => Err(
-                    "0 is ambiguous: use `none` for no limit, or `mailrook sending hold` \
-                              to stop an account's mail"
+                    "0 is ambiguous: use `none` for no limit, or `mailrook queue hold --account \
+                     ADDRESS --ongoing` to stop an account's mail"
                         .to_owned(),
                 ),
                 Ok(limit) => Ok(LimitChange::PerHour(limit)),

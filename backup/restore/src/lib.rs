@@ -75,9 +75,9 @@ pub enum RestoreCommand {
         after_help = "Examples:\n  mailrook restore account alice@example.org --key backup.key --at \
          \"yesterday 14:00\" --dry-run\n  mailrook restore account alice@example.org --key \
          backup.key --at \"yesterday 14:00\"\n  mailrook restore account alice@example.org --key \
-         backup.key --folder Archive --search invoice\n  mailrook restore account \
+         backup.key --mailbox Archive --search invoice\n  mailrook restore account \
          alice@example.org --key backup.key --deleted-since \"3 days ago\"\n  mailrook restore \
-         account alice@example.org --key backup.key --into bob@example.org --into-folder \
+         account alice@example.org --key backup.key --into bob@example.org --into-mailbox \
          Alice\n\nA removed account is restored with its mail, passwords, quota, aliases, contacts, Sieve scripts, \
          vacation and forwarding.\nMessages now in the trash count as missing;\nmessages moved to another mailbox do not. \
          If interrupted, run the command again: nothing is restored twice."
