@@ -14,6 +14,7 @@ use mailrook_types::{Address, Timestamp};
 use thiserror::Error;
 
 use crate::{
+    CredentialRefusal,
     app_password_uses::{AppPasswordUse, is_app_password, last_uses},
     second_factor::require_level,
     stored_passwords::{new_credential, salt_of},
@@ -50,6 +51,9 @@ pub enum AccountChangeError {
     /// The change is not allowed; the string gives the reason.
     #[error("{0}")]
     Refused(String),
+    /// The change is not allowed, for a cause that clients tell apart.
+    #[error(transparent)]
+    Credential(#[from] CredentialRefusal),
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -66,7 +70,10 @@ pub enum AccountChangeError {
 
 impl From<MetaRefusal> for AccountChangeError {
     fn from(refusal: MetaRefusal) -> AccountChangeError {
-        AccountChangeError::Refused(refusal.to_string())
+        match refusal {
+            MetaRefusal::Limit(_) => CredentialRefusal::Limit(refusal.to_string()).into(),
+            _ => AccountChangeError::Refused(refusal.to_string()),
+        }
     }
 }
 
@@ -93,8 +100,7 @@ pub async fn add_app_password(
     require_level(directory).await?;
     let record = known_account(directory, address).await?;
     if record.credentials.iter().any(|known| known.name == name) {
-        let text = format!("{address} already has a password named {name:?}: choose another name");
-        return Err(AccountChangeError::Refused(text));
+        return Err(CredentialRefusal::NameTaken(address.clone(), name.to_owned()).into());
     }
     let reads_mail = [CredentialScope::Imap, CredentialScope::Pop3];
     let has = |scope: &CredentialScope| {

@@ -16,9 +16,9 @@ use mailrook_store_api::{
 use mailrook_types::{AccountId, Timestamp};
 
 use crate::{
-    AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, LoggedInUser,
-    LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey, RequestUser,
-    RevocationWatcher, SESSION_IDLE_MAX, app_passwords,
+    AccountChangeError, AppPasswordInfo, BrowserSession, BrowserSessionId, CredentialRefusal,
+    LoggedInUser, LoginContext, LoginDriver, LoginFailure, LoginServices, LoginStep, NewTotpKey,
+    RequestUser, RevocationWatcher, SESSION_IDLE_MAX, app_passwords,
     browser_sessions::{self, BrowserSessions, SessionLogin},
     hash_password, list_browser_sessions, log_refused_login, login, refused_login_log,
     revocation::{LoginGrant, POLL_INTERVAL, recheck_sessions},
@@ -254,12 +254,10 @@ impl BrowserLogins {
         let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
         let account = self.directory.account_by_id(user.account).await?;
         if account.is_some_and(|record| record.ldap_id().is_some()) {
-            return Err(refused(
-                "your password is managed in your organization's directory (LDAP): change it there",
-            ));
+            return Err(CredentialRefusal::ManagedByLdap.into());
         }
         if let Some(weakness) = password_weakness(new_password, &user.address) {
-            return Err(AccountChangeError::Refused(weakness.to_string()));
+            return Err(CredentialRefusal::WeakPassword(weakness).into());
         }
         let known = self
             .verify_password(user, present_password, address)
@@ -302,9 +300,7 @@ impl BrowserLogins {
                 let text = LoginFailure::Unavailable.text().to_owned();
                 Err(StoreError::Unavailable(text).into())
             }
-            _ => Err(AccountChangeError::Refused(
-                "the current password is incorrect".to_owned(),
-            )),
+            _ => Err(CredentialRefusal::WrongPassword.into()),
         }
     }
 
@@ -617,14 +613,14 @@ impl BrowserLogins {
             return Ok(());
         };
         let verdict = second_factor::check_code(directory, tables, user.account, &factor, code);
-        let text = match verdict.await? {
+        let refusal = match verdict.await? {
             CodeVerdict::Valid => {
                 return second_factor::turn_off_second_factor(directory, &user.address).await;
             }
-            CodeVerdict::Invalid => "the code is incorrect or has already been used",
-            CodeVerdict::Wait(_) => "too many incorrect codes: try again in an hour",
+            CodeVerdict::Invalid => CredentialRefusal::WrongCode,
+            CodeVerdict::Wait(_) => CredentialRefusal::TooManyCodes,
         };
-        Err(AccountChangeError::Refused(text.to_owned()))
+        Err(refusal.into())
     }
 }
 

@@ -165,6 +165,7 @@ impl Front {
 fn refusal<T>(result: Result<T, AccountChangeError>) -> String {
     match result {
         Err(AccountChangeError::Refused(text)) => text,
+        Err(AccountChangeError::Credential(refusal)) => refusal.to_string(),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("it was done"),
     }

@@ -30,6 +30,7 @@ mod backend_passwords;
 mod browser_logins;
 mod browser_sessions;
 mod console_sessions;
+mod credential_refusal;
 mod directory_reads;
 mod failed_logins;
 mod foreign_passwords;
@@ -80,6 +81,7 @@ pub use browser_sessions::{
 pub use console_sessions::{
     CONSOLE_SESSION_LIFETIME, ConsoleLogin, ConsoleLoginFailure, ConsoleUser,
 };
+pub use credential_refusal::CredentialRefusal;
 pub use failed_logins::{ConnectionFailedLogins, FailedLoginAction, FailedLoginLimits};
 pub use foreign_passwords::ForeignPasswords;
 pub use forwarded_login::{ForwardedLogin, SWITCH_WAIT_MAX};

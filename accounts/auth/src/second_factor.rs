@@ -17,7 +17,7 @@ use mailrook_store_api::{
 };
 use mailrook_types::{AccountId, Address, Timestamp};
 
-use crate::{AccountChangeError, directory_reads::feature_level, totp};
+use crate::{AccountChangeError, CredentialRefusal, directory_reads::feature_level, totp};
 
 /// Number of incorrect codes per account after which further codes are rejected for
 /// [`WRONG_CODES_KEPT`]. Three of a million codes are valid at a time, so a day of guessing
@@ -132,7 +132,7 @@ pub(crate) async fn confirm_key(
     let refused = |text: &str| AccountChangeError::Refused(text.to_owned());
     let key = totp::parse_key(key).ok_or_else(|| refused("invalid TOTP key"))?;
     let step = totp::matching_step(&key, &without_blanks(code), Timestamp::now())
-        .ok_or_else(|| refused("the code is incorrect: check the clock on your phone"))?;
+        .ok_or(CredentialRefusal::WrongSetupCode)?;
     require_level(directory).await?;
     if second_factor(directory, account).await?.is_some() {
         // Someone using an unattended browser must not be able to replace the key.

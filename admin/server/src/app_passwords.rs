@@ -14,6 +14,7 @@ impl From<AccountChangeError> for AdminError {
     fn from(error: AccountChangeError) -> AdminError {
         match error {
             AccountChangeError::Refused(text) => AdminError::Refused(text),
+            AccountChangeError::Credential(refusal) => AdminError::Refused(refusal.to_string()),
             AccountChangeError::Invalid(text) => AdminError::Invalid(text),
             error @ AccountChangeError::PasswordRequired => AdminError::Refused(error.to_string()),
             AccountChangeError::Store(error) => error.into(),

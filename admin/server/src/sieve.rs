@@ -26,7 +26,7 @@ impl From<SieveError> for AdminError {
     fn from(error: SieveError) -> AdminError {
         match error {
             SieveError::Store(error) => error.into(),
-            SieveError::InvalidScript(errors) => {
+            SieveError::InvalidScript(errors) | SieveError::RefusedRedirect(errors, _) => {
                 AdminError::Refused(format!("the script is invalid:\n{errors}"))
             }
             other => AdminError::Refused(other.to_string()),
@@ -131,7 +131,8 @@ impl RequestHandler {
         let mut info = account_sieve_info(self.sieve.list(account).await?);
         for target in &info.forwarding.targets {
             let problem = self.sieve.forwarding_obstacle(account, target).await?;
-            info.forwarding_problems.extend(problem);
+            info.forwarding_problems
+                .extend(problem.map(|problem| problem.to_string()));
         }
         info.forwarding_problems.dedup();
         Ok(info)

@@ -5,6 +5,7 @@ use mailrook_store_api::{
     StoreError,
     shard::{LEVEL_SIEVE, ScriptId, SieveRefusal, limits::SCRIPTS_BYTES_MAX},
 };
+use mailrook_types::Address;
 use thiserror::Error;
 
 /// Failure of a [`SieveStore`](crate::SieveStore) call. Nothing has changed, except perhaps after
@@ -38,6 +39,9 @@ pub enum SieveError {
     /// No code; `invalidSieve`. Displays one error per line.
     #[error("{0}")]
     InvalidScript(CompileErrors),
+    /// A script redirects to a refused target. Reported like [`SieveError::InvalidScript`].
+    #[error("{0}")]
+    RefusedRedirect(CompileErrors, SettingProblem),
     /// Invalid or forbidden vacation or forwarding settings: `invalidProperties`.
     #[error("{reason}")]
     InvalidSetting {
@@ -45,7 +49,7 @@ pub enum SieveError {
         /// `targets`.
         property: &'static str,
         /// Explanation for the user.
-        reason: String,
+        reason: SettingProblem,
     },
     /// `stateMismatch`.
     #[error("the scripts or settings were changed by someone else")]
@@ -66,6 +70,32 @@ pub enum SieveError {
     Store(#[from] StoreError),
 }
 
+/// Reason why a forwarding target or a vacation setting is refused. The texts are meant for the user.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum SettingProblem {
+    /// The site allows no redirects.
+    #[error("this site does not allow forwarding")]
+    ForwardingDisabled,
+    /// The site allows only local targets.
+    #[error("this site does not allow forwarding to remote addresses such as {0}")]
+    RemoteTarget(Address),
+    /// The target is in a local domain, but does not exist.
+    #[error("the address {0} does not exist")]
+    UnknownTarget(Address),
+    /// The target leads only to the account itself.
+    #[error("{0} is this account's own address")]
+    OwnAddress(Address),
+    /// The target's domain has a single label.
+    #[error("the domain of {0} is incomplete: it needs an ending such as .com")]
+    IncompleteDomain(Address),
+    /// A value is too long or has too many items, with the explanation.
+    #[error("{0}")]
+    Limit(String),
+    /// The dates are invalid, with the explanation.
+    #[error("{0}")]
+    Dates(&'static str),
+}
+
 impl SieveError {
     /// ManageSieve response code (RFC 5804 §1.3), if there is one.
     pub fn response_code(&self) -> Option<&'static str> {
@@ -79,6 +109,7 @@ impl SieveError {
             SieveError::NotSupportedYet | SieveError::Store(_) => Some("TRYLATER"),
             SieveError::InvalidName(_)
             | SieveError::InvalidScript(_)
+            | SieveError::RefusedRedirect(..)
             | SieveError::InvalidSetting { .. }
             | SieveError::StateMismatch
             | SieveError::NoSuchAccount

@@ -31,7 +31,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use error::SieveError;
+pub use error::{SettingProblem, SieveError};
 pub use generate::{forwarding_script, vacation_script};
 pub use mailrook_config::SieveConfig;
 pub use mailrook_sieve::{CompileErrors, Diagnostic};

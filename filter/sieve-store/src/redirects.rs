@@ -7,7 +7,7 @@ use mailrook_sieve::{CompileErrors, Diagnostic, Script};
 use mailrook_store_api::{StoreError, meta::RecipientResolution};
 use mailrook_types::{AccountId, Address};
 
-use crate::{ScriptSelection, SieveError, SieveStore};
+use crate::{ScriptSelection, SettingProblem, SieveError, SieveStore};
 
 /// Maximum distinct redirect addresses of a script that are looked up on upload. Delivery checks
 /// all of them anyway.
@@ -22,17 +22,18 @@ pub(crate) enum BadTarget {
 
 impl SieveStore {
     /// Returns the reason if the site forbids users to forward or redirect to `target`.
-    pub async fn forwarding_refusal(&self, target: &Address) -> Result<Option<String>, StoreError> {
+    pub async fn forwarding_refusal(
+        &self,
+        target: &Address,
+    ) -> Result<Option<SettingProblem>, StoreError> {
         let config = self.config();
         if config.redirects_max == 0 {
-            return Ok(Some("this site does not allow forwarding".to_owned()));
+            return Ok(Some(SettingProblem::ForwardingDisabled));
         }
         if config.remote_forwarding || self.directory.has_domain(&target.domain).await? {
             return Ok(None);
         }
-        Ok(Some(format!(
-            "this site does not allow forwarding to remote addresses such as {target}"
-        )))
+        Ok(Some(SettingProblem::RemoteTarget(target.clone())))
     }
 
     /// Returns the reason if delivery would keep the account's mail instead of sending it to
@@ -41,15 +42,15 @@ impl SieveStore {
         &self,
         account: AccountId,
         target: &Address,
-    ) -> Result<Option<String>, StoreError> {
+    ) -> Result<Option<SettingProblem>, StoreError> {
         if let Some(reason) = self.forwarding_refusal(target).await? {
             return Ok(Some(reason));
         }
         Ok(match self.directory.resolve(target).await? {
-            RecipientResolution::NoSuchUser => Some(format!("the address {target} does not exist")),
-            RecipientResolution::TooManyTargets => {
-                Some(format!("{target} has too many recipients"))
-            }
+            RecipientResolution::NoSuchUser => Some(SettingProblem::UnknownTarget(target.clone())),
+            RecipientResolution::TooManyTargets => Some(SettingProblem::Limit(format!(
+                "{target} has too many recipients"
+            ))),
             RecipientResolution::Local {
                 accounts,
                 elsewhere,
@@ -58,7 +59,7 @@ impl SieveStore {
                 && external.iter().all(|to| to.account == Some(account))
                 && accounts.iter().all(|to| to.account == account) =>
             {
-                Some(format!("{target} is this account's own address"))
+                Some(SettingProblem::OwnAddress(target.clone()))
             }
             RecipientResolution::Local { .. } | RecipientResolution::NotLocal => None,
         })
@@ -69,7 +70,7 @@ impl SieveStore {
         &self,
         account: AccountId,
         target: &Address,
-    ) -> Result<Option<String>, StoreError> {
+    ) -> Result<Option<SettingProblem>, StoreError> {
         if let Some(reason) = self.forwarding_obstacle(account, target).await? {
             return Ok(Some(reason));
         }
@@ -78,9 +79,7 @@ impl SieveStore {
         let is_complete = domain.contains(['.', '['])
             || self.routed_domains.iter().any(|routed| routed == domain)
             || self.directory.has_domain(&target.domain).await?;
-        Ok((!is_complete).then(|| {
-            format!("the domain of {target} is incomplete: it needs an ending such as .com")
-        }))
+        Ok((!is_complete).then(|| SettingProblem::IncompleteDomain(target.clone())))
     }
 
     /// Returns warnings about a script's literal redirects, or refuses the first new one that the
@@ -100,17 +99,17 @@ impl SieveStore {
             .collect();
         let (mut warnings, mut refusals) = (Vec::new(), Vec::new());
         for (line, target) in distinct {
-            let Some(message) = self.target_problem(account, &target).await? else {
+            let Some(problem) = self.target_problem(account, &target).await? else {
                 continue;
             };
             let warning = Diagnostic {
                 line,
                 column: 1,
-                message,
+                message: problem.to_string(),
             };
             if bad_target == BadTarget::Refuse || self.forwarding_refusal(&target).await?.is_some()
             {
-                refusals.push((target.to_lowercase(), warning.clone()));
+                refusals.push((target.to_lowercase(), warning.clone(), problem));
             }
             warnings.push(warning);
         }
@@ -119,12 +118,15 @@ impl SieveStore {
                 let script = self.compile_stored(&text).await?.unwrap_or_default();
                 for (_, known) in targets(&script) {
                     let known = known.to_lowercase();
-                    refusals.retain(|(target, _)| *target != known);
+                    refusals.retain(|(target, ..)| *target != known);
                 }
             }
         }
         match refusals.into_iter().next() {
-            Some((_, error)) => Err(SieveError::InvalidScript(CompileErrors(vec![error]))),
+            Some((_, error, problem)) => Err(SieveError::RefusedRedirect(
+                CompileErrors(vec![error]),
+                problem,
+            )),
             None => Ok(warnings),
         }
     }

@@ -3,7 +3,7 @@
 use mailrook_store_api::shard::SieveChange;
 use mailrook_types::{AccountId, Address, Timestamp};
 
-use crate::{Forwarding, SieveChanged, SieveError, SieveStore, Vacation};
+use crate::{Forwarding, SettingProblem, SieveChanged, SieveError, SieveStore, Vacation};
 
 /// Maximum length of a vacation subject: one header line (RFC 5322 §2.1.1).
 pub const VACATION_SUBJECT_BYTES_MAX: usize = 998;
@@ -80,7 +80,7 @@ impl SieveStore {
             let max = self.config().redirects_max;
             if has_new && targets.len() as u64 > max {
                 let reason = format!("this site allows at most {max} forwarding targets");
-                return Err(invalid("targets", reason));
+                return Err(invalid("targets", SettingProblem::Limit(reason)));
             }
         }
         Ok(targets)
@@ -92,7 +92,7 @@ fn check_vacation(vacation: &Vacation) -> Result<(), SieveError> {
     if subject.len() > VACATION_SUBJECT_BYTES_MAX || subject.chars().any(char::is_control) {
         let reason =
             format!("the subject must be one line of at most {VACATION_SUBJECT_BYTES_MAX} bytes");
-        return Err(invalid("subject", reason));
+        return Err(invalid("subject", SettingProblem::Limit(reason)));
     }
     for (property, body) in [
         ("textBody", &vacation.text_body),
@@ -102,26 +102,26 @@ fn check_vacation(vacation: &Vacation) -> Result<(), SieveError> {
         if body.len() > VACATION_BODY_BYTES_MAX || body.contains('\0') {
             let reason =
                 format!("the text must have at most {VACATION_BODY_BYTES_MAX} bytes, and no NUL");
-            return Err(invalid(property, reason));
+            return Err(invalid(property, SettingProblem::Limit(reason)));
         }
     }
     for (property, date) in [("fromDate", vacation.from), ("toDate", vacation.until)] {
         if date.is_some_and(|date| date < Timestamp(0) || date > DATE_MAX) {
             return Err(invalid(
                 property,
-                "the year must be 1970 to 9999".to_owned(),
+                SettingProblem::Dates("the year must be 1970 to 9999"),
             ));
         }
     }
     match vacation.from.zip(vacation.until) {
         Some((from, until)) if vacation.is_enabled && until <= from => {
-            let reason = "the vacation must end after it starts".to_owned();
+            let reason = SettingProblem::Dates("the vacation must end after it starts");
             Err(invalid("toDate", reason))
         }
         _ => Ok(()),
     }
 }
 
-fn invalid(property: &'static str, reason: String) -> SieveError {
+fn invalid(property: &'static str, reason: SettingProblem) -> SieveError {
     SieveError::InvalidSetting { property, reason }
 }

@@ -72,7 +72,7 @@ pub(crate) async fn execute(
 /// Maps an error to a response. An unavailable store is never reported as a missing script.
 pub(crate) fn refusal(error: &SieveError) -> Response {
     match error {
-        SieveError::InvalidScript(errors) => {
+        SieveError::InvalidScript(errors) | SieveError::RefusedRedirect(errors, _) => {
             let lines: Vec<String> = errors.0.iter().map(describe).collect();
             Response::no(lines.join("\r\n"))
         }

@@ -21,6 +21,7 @@ const BY_TYPE: Record<string, keyof Texts> = {
   forbidden: "forbidden",
   accountReadOnly: "forbidden",
   refused: "forbidden",
+  passwordRequired: "wrongPassword",
   invalidProperties: "invalidInput",
   invalidSieve: "invalidInput",
   mailboxHasEmail: "folderNotEmpty",
@@ -34,52 +35,34 @@ export const BY_REASON: Record<string, keyof Texts> = {
   overQuota: "storageFull",
   internalError: "unexpectedError",
   mailboxNotFound: "folderMissing",
-};
-
-/**
- * Texts for refusals of credentials and forwarding, which have no `reason`. The first match counts. A unit test
- * checks that the server's source still has these phrases.
- */
-export const BY_PHRASE: Record<string, keyof Texts> = {
-  "current password": "wrongPassword",
-  "password must have at least": "passwordWeak",
-  "four unrelated words": "passwordWeak",
-  "directory (LDAP)": "passwordElsewhere",
-  "already has a password named": "nameTaken",
-  "the code is incorrect": "wrongCode",
-  "too many incorrect codes": "tooManyCodes",
-  "forwarding to remote addresses": "localTargetsOnly",
-  "does not allow forwarding": "forwardingDisabled",
-  "account's own address": "ownAddress",
-  "too many": "limitReached",
-  "at most": "limitReached",
+  forwardingDisabled: "forwardingDisabled",
+  remoteForwardingDisabled: "localTargetsOnly",
+  ownAddress: "ownAddress",
+  unknownAddress: "recipientUnknown",
+  incompleteDomain: "invalidAddress",
+  managedByLdap: "passwordElsewhere",
+  weakPassword: "passwordWeak",
+  wrongPassword: "wrongPassword",
+  nameTaken: "nameTaken",
+  wrongCode: "wrongCode",
+  tooManyCodes: "tooManyCodes",
 };
 
 export function failureReason(error: unknown): string {
   if (error instanceof RuleRefused) {
-    return t("ruleRefused", { name: error.ruleName, reason: describedReason(error.message, "invalidInput") });
+    return t("ruleRefused", { name: error.ruleName, reason: reasonText(error.refusal.details, "invalidInput") });
   }
   if (!(error instanceof MethodError || error instanceof RequestRefused)) return t("unexpectedError");
   // These are the client's own types, whose description holds file names.
   if (error.type === "attachmentsGone") return t("attachmentsGone", { names: error.message });
   if (error.type === "fileNotCopied") return t("fileNotCopied", { name: error.message });
-  if (error instanceof MethodError && error.details.reason) return reasonText(error.details, BY_TYPE[error.type]);
-  return describedReason(error.message, BY_TYPE[error.type]);
+  return reasonText(error.details, BY_TYPE[error.type]);
 }
 
 /** The text for the reason of a refusal, or else the fallback. */
 export function reasonText(
-  { reason = "", name = "" }: RefusalDetails,
+  { reason = "", name = "", address = "" }: RefusalDetails,
   fallback: keyof Texts = "unexpectedError",
 ): string {
-  return t(BY_REASON[reason] ?? fallback, { name });
-}
-
-/** The text for a description from the server, or else the fallback. */
-function describedReason(description: string, fallback: keyof Texts = "unexpectedError"): string {
-  const addresses = /the address (\S+) does not exist/.exec(description)?.[1];
-  if (addresses) return t("recipientUnknown", { addresses });
-  const address = /the domain of (\S+) is incomplete/.exec(description)?.[1];
-  if (address) return t("invalidAddress", { address });
-  return t(Object.entries(BY_PHRASE).find(([phrase]) => description.includes(phrase))?.[1] ?? fallback);
+  return t(BY_REASON[reason] ?? fallback, { name, address, addresses: address });
 }

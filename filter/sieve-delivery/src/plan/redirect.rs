@@ -142,7 +142,14 @@ impl Planner<'_> {
         let user = AliasSender::User(attempt.copy.account, attempt.recipient.owner);
         let directory = &*service.dependencies.directory;
         match service.aliases.check(directory, target, user).await? {
-            AliasAccess::Permitted => service.dependencies.store.forwarding_refusal(target).await,
+            AliasAccess::Permitted => {
+                let refusal = service
+                    .dependencies
+                    .store
+                    .forwarding_refusal(target)
+                    .await?;
+                Ok(refusal.map(|refusal| refusal.to_string()))
+            }
             _ => Ok(Some(format!("you are not permitted to send to {target}"))),
         }
     }

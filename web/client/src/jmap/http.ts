@@ -6,6 +6,7 @@
  */
 
 import { effect, signal } from "@preact/signals";
+import type { RefusalDetails } from "./types.ts";
 
 /** Send time of the oldest request that has failed or is overdue and still has no response; null if there is none. */
 export const unansweredSince = signal<number | null>(null);
@@ -22,6 +23,7 @@ export class RequestRefused extends Error {
     readonly status: number,
     readonly type: string,
     detail: string,
+    readonly details: RefusalDetails = {},
   ) {
     super(detail || `${status} ${type}`);
   }
@@ -53,7 +55,7 @@ async function refusalOf(response: Response): Promise<Error> {
   const problem = await response.json().catch(() => ({}));
   // Another tab of the same user has hit the concurrency limit (RFC 8620 §3.6.1).
   if (problem.limit?.startsWith("maxConcurrent")) return new TooManyRequests();
-  return new RequestRefused(response.status, problem.type ?? "", problem.detail ?? "");
+  return new RequestRefused(response.status, problem.type ?? "", problem.detail ?? "", problem);
 }
 
 export interface Timing {

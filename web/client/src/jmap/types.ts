@@ -214,6 +214,8 @@ export interface RefusalDetails {
   reason?: string;
   /** Mailbox that the reason concerns. */
   name?: string;
+  /** Address that the reason concerns. */
+  address?: string;
   /** Line of a script's first error. */
   line?: number;
 }

@@ -18,4 +18,20 @@ pub enum RefusalReason {
         /// Name of the mailbox in the script.
         name: String,
     },
+    /// The site allows no forwarding.
+    ForwardingDisabled,
+    /// The site allows forwarding only to local addresses.
+    RemoteForwardingDisabled,
+    /// A forwarding target is the account itself.
+    OwnAddress,
+    /// A forwarding target is in a local domain, but does not exist.
+    UnknownAddress {
+        /// The target.
+        address: String,
+    },
+    /// The domain of a forwarding target has a single label.
+    IncompleteDomain {
+        /// The target.
+        address: String,
+    },
 }

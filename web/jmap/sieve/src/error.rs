@@ -1,8 +1,8 @@
 //! Mapping of Sieve errors to JMAP errors.
 
-use mailrook_jmap::{MethodError, MethodErrorType, SetError, SetErrorType};
+use mailrook_jmap::{MethodError, MethodErrorType, RefusalReason, SetError, SetErrorType};
 use mailrook_jmap_mail::{limit_error, store_error, store_set_error};
-use mailrook_sieve_store::SieveError;
+use mailrook_sieve_store::{CompileErrors, SettingProblem, SieveError};
 use mailrook_store_api::StoreError;
 use serde_json::json;
 
@@ -61,6 +61,10 @@ impl From<StoreError> for Failure {
 impl From<SieveError> for Failure {
     fn from(error: SieveError) -> Failure {
         let new = |kind| SetError::new(kind, &error);
+        let invalid_sieve = |errors: &CompileErrors| {
+            let line = errors.0.first().map(|first| first.line);
+            new(SetErrorType::InvalidSieve).with("line", json!(line))
+        };
         Failure::Record(match &error {
             SieveError::NoSuchScript => new(SetErrorType::NotFound),
             SieveError::ScriptIsActive => new(SetErrorType::SieveIsActive),
@@ -70,12 +74,12 @@ impl From<SieveError> for Failure {
             SieveError::TooLarge(_) => new(SetErrorType::TooLarge),
             SieveError::TooManyScripts | SieveError::NoSpace => limit_error(&error),
             SieveError::InvalidName(_) => SetError::invalid_properties(["name"], &error),
-            SieveError::InvalidScript(errors) => {
-                let line = errors.0.first().map(|first| first.line);
-                new(SetErrorType::InvalidSieve).with("line", json!(line))
+            SieveError::InvalidScript(errors) => invalid_sieve(errors),
+            SieveError::RefusedRedirect(errors, problem) => {
+                explained(invalid_sieve(errors), problem)
             }
-            SieveError::InvalidSetting { property, .. } => {
-                SetError::invalid_properties([*property], &error)
+            SieveError::InvalidSetting { property, reason } => {
+                explained(SetError::invalid_properties([*property], &error), reason)
             }
             SieveError::NotSupportedYet | SieveError::Refused(_) => new(SetErrorType::Forbidden),
             SieveError::Store(error) => return error.clone().into(),
@@ -84,6 +88,24 @@ impl From<SieveError> for Failure {
             }
         })
     }
+}
+
+/// Adds the `reason` that corresponds to a problem, if there is one.
+fn explained(error: SetError, problem: &SettingProblem) -> SetError {
+    let reason = match problem {
+        SettingProblem::ForwardingDisabled => RefusalReason::ForwardingDisabled,
+        SettingProblem::RemoteTarget(_) => RefusalReason::RemoteForwardingDisabled,
+        SettingProblem::OwnAddress(_) => RefusalReason::OwnAddress,
+        SettingProblem::UnknownTarget(target) => RefusalReason::UnknownAddress {
+            address: target.to_string(),
+        },
+        SettingProblem::IncompleteDomain(target) => RefusalReason::IncompleteDomain {
+            address: target.to_string(),
+        },
+        SettingProblem::Limit(_) => RefusalReason::LimitReached,
+        SettingProblem::Dates(_) => return error,
+    };
+    error.with_reason(reason)
 }
 
 /// Converts an error that concerns a whole call.

@@ -20,7 +20,8 @@
 //!
 //! All endpoints except the first three require a session, not per-request credentials. Those that
 //! change state require the header `X-Mailrook: 1`, which forms and other origins cannot send. A
-//! refused change returns 409 `{"type":"refused","detail"}`, and an unreachable store returns 503.
+//! refused change returns 409 `{"type":"refused","detail","reason"?}`, and an unreachable store
+//! returns 503.
 //! `"password"?` is the current password. It may be omitted for five minutes after login; after
 //! that, the response is 403 `{"type":"passwordRequired"}`.
 

@@ -7,7 +7,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
-use mailrook_auth::{AccountChangeError, BrowserLoginFailure, LoginFailure};
+use mailrook_auth::{AccountChangeError, BrowserLoginFailure, CredentialRefusal, LoginFailure};
 use mailrook_store_api::StoreError;
 use serde::Serialize;
 
@@ -31,6 +31,8 @@ pub enum AuthRefusal {
     PasswordRequired,
     /// The change was refused, with the reason.
     Refused(String),
+    /// The change was refused, for a cause that the response names in `reason`.
+    Credential(CredentialRefusal),
     /// The store cannot be reached.
     Unavailable,
 }
@@ -44,6 +46,8 @@ struct RefusalBody {
     retry_after: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
 }
 
 impl From<BrowserLoginFailure> for AuthRefusal {
@@ -68,6 +72,7 @@ impl From<AccountChangeError> for AuthRefusal {
             AccountChangeError::Refused(text) | AccountChangeError::Invalid(text) => {
                 AuthRefusal::Refused(text)
             }
+            AccountChangeError::Credential(refusal) => AuthRefusal::Credential(refusal),
             AccountChangeError::PasswordRequired => AuthRefusal::PasswordRequired,
             AccountChangeError::Store(error) => error.into(),
             AccountChangeError::Overloaded(_) => AuthRefusal::Unavailable,
@@ -111,6 +116,12 @@ impl IntoResponse for AuthRefusal {
             AuthRefusal::Refused(text) => {
                 (StatusCode::CONFLICT, "refused", None, Some(text.clone()))
             }
+            AuthRefusal::Credential(refusal) => (
+                StatusCode::CONFLICT,
+                "refused",
+                None,
+                Some(refusal.to_string()),
+            ),
             AuthRefusal::Unavailable => unavailable(),
         };
         let retry_after = retry_after.map(|time| time.as_secs());
@@ -118,6 +129,10 @@ impl IntoResponse for AuthRefusal {
             kind,
             retry_after,
             detail,
+            reason: match &self {
+                AuthRefusal::Credential(refusal) => Some(reason(refusal)),
+                _ => None,
+            },
         };
         let no_store = [(header::CACHE_CONTROL, "no-store")];
         let mut response = (status, no_store, Json(body)).into_response();
@@ -137,6 +152,19 @@ impl IntoResponse for AuthRefusal {
             );
         }
         response
+    }
+}
+
+/// Machine-readable name of a refusal. Clients choose their own text by it, so it never changes.
+fn reason(refusal: &CredentialRefusal) -> &'static str {
+    match refusal {
+        CredentialRefusal::ManagedByLdap => "managedByLdap",
+        CredentialRefusal::WeakPassword(_) => "weakPassword",
+        CredentialRefusal::WrongPassword => "wrongPassword",
+        CredentialRefusal::NameTaken(..) => "nameTaken",
+        CredentialRefusal::WrongSetupCode | CredentialRefusal::WrongCode => "wrongCode",
+        CredentialRefusal::TooManyCodes => "tooManyCodes",
+        CredentialRefusal::Limit(_) => "limitReached",
     }
 }
 

@@ -240,6 +240,7 @@ async fn second_factor_is_offered_and_needs_a_code() {
     let wrong = r#"{"key":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA","code":"12345"}"#;
     let refused = ask(&site, "POST /auth/second-factor", &page, wrong).await;
     assert_eq!(refused.status, 409);
+    assert!(refused.body.contains(r#""reason":"wrongCode""#));
     assert!(
         refused.body.contains("the code is incorrect"),
         "{}",
