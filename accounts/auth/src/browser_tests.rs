@@ -95,11 +95,10 @@ impl Front {
             throttle: Arc::new(LoginThrottle::new(throttle)),
             hashing: BlockingPool::new(2, 10),
             tokens: None,
-            default_domain: None,
+            config: Arc::default(),
             app_password_uses: Arc::default(),
             history: Arc::default(),
             foreign_passwords: Arc::default(),
-            masters: Vec::new(),
         };
         let revocations = Arc::<RevocationWatcher>::default();
         let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster.clone()));

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use futures::future::BoxFuture;
+use mailrook_config::LoginConfig;
 use mailrook_net::{
     ClientConnection, ConnectionLimiter, ConnectionLimits, LoginAttemptFacts, LoginNameHash,
     LoginThrottleSettings, PeerAddress, SessionId, SessionRegistry, ShutdownSignal, Stream,
@@ -121,7 +122,10 @@ impl Site {
         .await;
         let services = LoginServices {
             foreign_passwords: Arc::new(ForeignPasswords::new(Arc::new(old.clone()))),
-            masters: vec![address("U@a.test")],
+            config: Arc::new(LoginConfig {
+                masters: vec![address("U@a.test")],
+                ..LoginConfig::default()
+            }),
             ..Front::new(&cluster).services
         };
         let site = Site {
@@ -416,9 +420,9 @@ async fn only_a_listed_master_acts_as_another_user_and_only_to_read_mail() {
             "{scope:?} {message:?}"
         );
     }
-    site.services.default_domain = Domain::parse("a.test").ok();
+    Arc::make_mut(&mut site.services.config).default_domain = Domain::parse("a.test").ok();
     assert_eq!(plain(&site, Imap, "\0ann*u\0secret").await, ann);
-    site.services.masters.clear();
+    Arc::make_mut(&mut site.services.config).masters.clear();
     assert_eq!(plain(&site, Imap, "ann\0u\0secret").await, Err(Credentials));
 }
 

@@ -12,6 +12,7 @@ mod ldap;
 
 use std::{fmt, net::IpAddr, sync::Arc, time::Instant};
 
+use mailrook_config::LoginConfig;
 use mailrook_net::{
     BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, Stream, client_prefix_of,
 };
@@ -57,16 +58,14 @@ pub struct LoginServices {
     pub hashing: BlockingPool,
     /// Bearer token verifier; `None` if tokens are not accepted.
     pub tokens: Option<Arc<TokenVerifier>>,
-    /// Domain appended to unqualified login names; if `None`, such names match no account.
-    pub default_domain: Option<Domain>,
+    /// Table `[login]` as of startup. A reload passes `trusted` to the throttle.
+    pub config: Arc<LoginConfig>,
     /// Tracker of the last use of each app password.
     pub app_password_uses: Arc<AppPasswordUses>,
     /// Recorder of each account's last logins and failed logins.
     pub history: Arc<LoginHistory>,
     /// State for passwords that came from another server.
     pub foreign_passwords: Arc<ForeignPasswords>,
-    /// Accounts that may log in as any other user.
-    pub masters: Vec<Address>,
 }
 
 impl fmt::Debug for LoginServices {
@@ -268,7 +267,12 @@ impl LoginDriver {
             bindings: place.bindings,
             fake_salts: place.logins.fake_salts.clone(),
             tokens: place.logins.tokens.as_deref().map(token_requirements),
-            default_domain: place.logins.default_domain.as_ref().map(Domain::to_string),
+            default_domain: place
+                .logins
+                .config
+                .default_domain
+                .as_ref()
+                .map(Domain::to_string),
         });
         let login = LoginDriver {
             exchange,

@@ -1,4 +1,4 @@
-//! Master logins: an account in [`LoginServices::masters`] opens another user's mail with its own
+//! Master logins: an account listed in `login.masters` opens another user's mail with its own
 //! password.
 //!
 //! The client names the user as the authorization identity (RFC 4422 §3.4.1), or logs in as
@@ -39,10 +39,10 @@ impl MasterGrant {
 /// True if the login name belongs to a master, and the protocol supports master logins.
 pub(crate) fn is_master(name: &str, scope: CredentialScope, logins: &LoginServices) -> bool {
     let is_listed = |name: Address| {
-        let mut masters = logins.masters.iter();
+        let mut masters = logins.config.masters.iter();
         masters.any(|master| master.to_lowercase() == name.to_lowercase())
     };
-    !logins.masters.is_empty()
+    !logins.config.masters.is_empty()
         && matches!(scope, CredentialScope::Imap | CredentialScope::Pop3)
         && Address::parse(name).is_ok_and(is_listed)
 }
@@ -53,7 +53,7 @@ pub(crate) fn split_name(
     scope: CredentialScope,
     logins: &LoginServices,
 ) -> Option<(String, String)> {
-    let complete = |name: &str| match &logins.default_domain {
+    let complete = |name: &str| match &logins.config.default_domain {
         Some(domain) if !name.contains('@') => format!("{name}@{domain}"),
         _ => name.to_owned(),
     };

@@ -291,7 +291,7 @@ impl SingleSignOn {
         name: &str,
         client: Option<IpAddr>,
     ) -> Result<AccountRecord, SignOnFailure> {
-        let name = match &self.browsers.logins.default_domain {
+        let name = match &self.browsers.logins.config.default_domain {
             Some(domain) if !name.contains('@') => format!("{name}@{domain}"),
             _ => name.to_owned(),
         };

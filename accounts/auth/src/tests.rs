@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mailrook_config::LoginConfig;
 use mailrook_net::{
     BlockingPool, LoginAttemptFacts, LoginNameHash, LoginThrottle, LoginThrottleSettings,
     LoginThrottleUpdate,
@@ -102,11 +103,10 @@ pub(crate) fn logins() -> LoginServices {
         throttle: Arc::new(LoginThrottle::new(throttle)),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     }
 }
 
@@ -496,7 +496,10 @@ async fn who_failed_waits_with_a_token_too_and_once() {
 async fn a_name_without_a_domain_is_of_the_default_one() {
     let directory = directory(true, &[]);
     let logins = LoginServices {
-        default_domain: Some(Domain::parse("a.test").unwrap()),
+        config: Arc::new(LoginConfig {
+            default_domain: Some(Domain::parse("a.test").unwrap()),
+            ..LoginConfig::default()
+        }),
         ..logins()
     };
     for name in ["u", "u ", "u@a.test "] {

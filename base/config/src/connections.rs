@@ -80,6 +80,12 @@ settings! {
     }
 }
 
+impl Default for LoginConfig {
+    fn default() -> LoginConfig {
+        defaults(|section| LoginConfig::read(section, &ConnectionsConfig::default()))
+    }
+}
+
 /// IP network that serialises in the notation of the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkSetting(pub IpNetwork);

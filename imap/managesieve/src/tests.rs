@@ -88,11 +88,10 @@ impl Server {
                 throttle: Arc::new(LoginThrottle::new(throttle)),
                 hashing: BlockingPool::new(1, 10),
                 tokens: None,
-                default_domain: None,
+                config: Arc::default(),
                 app_password_uses: Arc::default(),
                 history: Arc::default(),
                 foreign_passwords: Arc::default(),
-                masters: Vec::new(),
             },
             settings: MailAccessSettings {
                 failed_login_delay: Duration::ZERO,

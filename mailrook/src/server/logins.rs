@@ -46,11 +46,10 @@ pub(super) async fn open(
         throttle: Arc::new(LoginThrottle::new(throttle)),
         hashing: cpu_pool(),
         tokens: tokens(config)?,
-        default_domain: config.login.default_domain.clone(),
+        config: Arc::new(config.login.clone()),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords,
-        masters: config.login.masters.clone(),
     })
 }
 

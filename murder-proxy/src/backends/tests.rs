@@ -66,11 +66,10 @@ impl Site {
             throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
             hashing: BlockingPool::new(1, 100),
             tokens: None,
-            default_domain: None,
+            config: Arc::default(),
             app_password_uses: Arc::default(),
             history: Arc::default(),
             foreign_passwords: Arc::default(),
-            masters: Vec::new(),
         };
         let (store, proxy) = (
             Arc::new(cluster.clone()),

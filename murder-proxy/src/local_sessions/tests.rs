@@ -65,11 +65,10 @@ async fn sessions() -> Arc<InProcessSessionHandler> {
         throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     };
     let (store, directory) = (Arc::new(cluster.clone()), Arc::new(cluster));
     let sieve = ManageSieveContext {

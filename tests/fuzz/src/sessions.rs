@@ -433,11 +433,10 @@ fn contexts(cluster: MemoryCluster) -> (Arc<MailAccessContext>, Arc<ManageSieveC
         throttle: Arc::new(LoginThrottle::new(throttle)),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     };
     let mut settings = MailAccessSettings {
         failed_login_delay: Duration::ZERO,

@@ -26,7 +26,7 @@ pub(crate) async fn account_of_ldap_name(
     let Some(ldap) = &logins.foreign_passwords.ldap else {
         return Ok(None);
     };
-    let found = (ldap.names).account(name, logins.default_domain.as_ref(), directory);
+    let found = (ldap.names).account(name, logins.config.default_domain.as_ref(), directory);
     let found = Box::pin(found).await;
     found.map_err(|error| log_unavailable(&error))
 }

@@ -33,11 +33,10 @@ pub(super) fn browser_logins(store: &MemoryCluster) -> Arc<BrowserLogins> {
         throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     };
     let twin = Arc::new(store.clone());
     BrowserLogins::new(services, Arc::clone(&twin) as _, twin, Arc::default())

@@ -5,8 +5,7 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use mailrook_auth::LoginServices;
 use mailrook_bayes::JunkClassifier;
-use mailrook_config::SpamFilterConfig;
-use mailrook_config::{HookConfig, TimeSpan};
+use mailrook_config::{HookConfig, SpamFilterConfig, TimeSpan};
 use mailrook_dns::{
     DnsName, Resolve,
     resolve::{LookupResult, QueryType, RecordData},
@@ -200,11 +199,10 @@ impl Rig {
                 throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
                 hashing: BlockingPool::new(1, 10),
                 tokens: None,
-                default_domain: None,
+                config: Arc::default(),
                 app_password_uses: Arc::default(),
                 history: Arc::default(),
                 foreign_passwords: Arc::default(),
-                masters: Vec::new(),
             },
             blocking_pool: BlockingPool::new(2, 100),
             sessions: SessionRegistry::new(),

@@ -136,11 +136,10 @@ impl Rig {
             throttle: Arc::new(LoginThrottle::new(throttle)),
             hashing: BlockingPool::new(2, 100),
             tokens,
-            default_domain: None,
+            config: Arc::default(),
             app_password_uses: Arc::default(),
             history: Arc::default(),
             foreign_passwords: Arc::default(),
-            masters: Vec::new(),
         };
         let mut settings = MailAccessSettings {
             // Sessions that wait report it.

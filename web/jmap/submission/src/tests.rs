@@ -85,11 +85,10 @@ impl Rig {
                 throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
                 hashing: BlockingPool::new(1, 10),
                 tokens: None,
-                default_domain: None,
+                config: Arc::default(),
                 app_password_uses: Arc::default(),
                 history: Arc::default(),
                 foreign_passwords: Arc::default(),
-                masters: Vec::new(),
             },
             blocking_pool: BlockingPool::new(1, 10),
             sessions: SessionRegistry::new(),
@@ -244,6 +243,26 @@ async fn an_email_is_sent_and_then_changed() {
         "{answer}"
     );
     assert_eq!(answer.as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn refusal_names_a_full_recipient() {
+    let rig = Rig::new().await;
+    let add = meta_command::add_account(NewAccount {
+        address: address("small@a.test"),
+        credential: None,
+        quota_storage_bytes: Some(1),
+        quota_messages: None,
+    });
+    let record = rig.cluster.write(add).await.unwrap().unwrap();
+    rig.cluster.create_account(&record).unwrap();
+    let identity = rig.get("Identity/get").await[0]["id"].clone();
+    let email = rig.draft("u@a.test", "small@a.test").await;
+    let set = json!({"create": {"s": {"identityId": identity, "emailId": email}}});
+    let answer = rig.call("EmailSubmission/set", set).await;
+    let error = &answer[0][1]["notCreated"]["s"];
+    assert_eq!(error["reason"], "recipientFull", "{answer}");
+    assert_eq!(error["address"], "small@a.test");
 }
 
 #[tokio::test]

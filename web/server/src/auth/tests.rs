@@ -50,11 +50,10 @@ pub(crate) async fn logins() -> Arc<BrowserLogins> {
         throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     };
     let (directory, tables) = (Arc::new(cluster.clone()), Arc::new(cluster));
     BrowserLogins::new(services, directory, tables, Arc::default())

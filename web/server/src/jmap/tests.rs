@@ -216,11 +216,10 @@ fn services(cluster: &MemoryCluster, notes: &Arc<Notes>) -> JmapServices {
         throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
         hashing: BlockingPool::new(1, 10),
         tokens: None,
-        default_domain: None,
+        config: Arc::default(),
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: Vec::new(),
     };
     let limits = Limits {
         max_size_upload: 1_000_000,

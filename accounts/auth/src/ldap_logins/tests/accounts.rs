@@ -42,8 +42,8 @@ async fn login_names_open_their_account_unless_ambiguous() {
     assert_eq!(store_names(&site, names).await, 0);
     for default_domain in [None, Domain::parse("a.test").ok()] {
         let mut node = site.node();
-        node.services.default_domain = default_domain;
-        node.services.masters = vec![address("u@a.test")];
+        Arc::make_mut(&mut node.services.config).default_domain = default_domain;
+        Arc::make_mut(&mut node.services.config).masters = vec![address("u@a.test")];
         for name in ["ASmith ", "asmith@CORP.test", "CORP\\asmith"] {
             assert_eq!(node.open(name, "first").await.as_deref(), Ok(ANN), "{name}");
         }
@@ -173,7 +173,7 @@ async fn no_password_replaces_the_link() {
 async fn back_end_gets_only_a_password_that_ldap_accepts() {
     let site = Site::new().await;
     let (mut node, ann) = (site.node(), site.record(ANN).await);
-    node.services.masters = vec![address(BOB)];
+    Arc::make_mut(&mut node.services.config).masters = vec![address(BOB)];
     let mut backend = Box::new(Backend::new("old"));
     backend.imap = Some(BackendEndpoint {
         host: "old.test".to_owned(),

@@ -15,6 +15,7 @@ use axum::{
 };
 use mailrook_admin_api::RoleGrant;
 use mailrook_auth::{BrowserLogins, LoginServices, SingleSignOn};
+use mailrook_config::LoginConfig;
 use mailrook_net::{
     BlockingPool, ConnectionLimiter, ConnectionLimits, LoginThrottle, LoginThrottleSettings,
 };
@@ -282,10 +283,12 @@ fn login_services() -> LoginServices {
         throttle: Arc::new(LoginThrottle::new(LoginThrottleSettings::default())),
         hashing: BlockingPool::new(2, 10),
         tokens: None,
-        default_domain: None,
         app_password_uses: Arc::default(),
         history: Arc::default(),
         foreign_passwords: Arc::default(),
-        masters: vec![mailrook_types::Address::parse("master@a.test").unwrap()],
+        config: Arc::new(LoginConfig {
+            masters: vec![mailrook_types::Address::parse("master@a.test").unwrap()],
+            ..LoginConfig::default()
+        }),
     }
 }

@@ -71,11 +71,10 @@ impl FrontEnd {
             })),
             hashing: BlockingPool::new(2, 100),
             tokens: None,
-            default_domain: None,
+            config: Arc::default(),
             app_password_uses: Arc::default(),
             history: Arc::default(),
             foreign_passwords: Arc::default(),
-            masters: Vec::new(),
         };
         let (trigger, shutdown) = ShutdownTrigger::new();
         let context = MailAccessContext::new(
