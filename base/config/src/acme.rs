@@ -6,7 +6,7 @@ use mailrook_types::{Address, Domain};
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     reader::TableReader,
     value::{self, ascii_address, boolean, parsed_string, path, single_line, string_list},
 };
@@ -54,6 +54,12 @@ settings! {
         /// Keeps the private key across renewals, so that TLSA records for
         /// [DANE](certificates.md#keys-and-dane) stay valid.
         reuse_key: bool = true, boolean, agree(Acme);
+    }
+}
+
+impl Default for AcmeConfig {
+    fn default() -> AcmeConfig {
+        defaults(AcmeConfig::read)
     }
 }
 

@@ -85,13 +85,10 @@ fn settings(config: &Config, acme: &AcmeConfig) -> Result<AcmeSettings, String> 
     let http = (!listen.acme.is_empty()).then_some(ChallengeKind::Http);
     let handshake = (!listen.https.is_empty()).then_some(ChallengeKind::TlsAlpn);
     Ok(AcmeSettings {
-        directory: acme.directory.clone(),
-        contact: acme.email.as_ref().map(ToString::to_string),
+        acme: acme.clone(),
         roots: mailrook_net::trusted_roots(acme.ca_file.as_deref())?,
         challenges: http.into_iter().chain(handshake).collect(),
         external_account: crate::tls::external_account(acme)?,
-        profile: acme.profile.clone(),
-        reuse_key: acme.reuse_key,
         timing: AcmeTiming::default(),
     })
 }

@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use mailrook_config::AcmeConfig;
 use mailrook_net::{CertificatePem, Certificates, TlsChallenges};
 use mailrook_pacing::Backoff;
 use mailrook_types::{Domain, Timestamp};
@@ -47,10 +48,8 @@ const CHANGE_ATTEMPTS: usize = 8;
 /// Settings for obtaining the site's certificates through ACME.
 #[derive(Clone)]
 pub struct AcmeSettings {
-    /// URL of the CA's ACME directory.
-    pub directory: String,
-    /// Contact email address for the CA.
-    pub contact: Option<String>,
+    /// Table `[acme]`.
+    pub acme: AcmeConfig,
     /// Root certificates for verifying the CA's own server.
     pub roots: Arc<RootCertStore>,
     /// Challenge types that this node supports. After a failure, the next type is tried. If empty,
@@ -58,10 +57,6 @@ pub struct AcmeSettings {
     pub challenges: Vec<ChallengeKind>,
     /// Credentials that some CAs require for a new account.
     pub external_account: Option<ExternalAccount>,
-    /// Certificate profile of the CA; `None` for its default.
-    pub profile: Option<String>,
-    /// Keeps the private key across renewals, so that TLSA records stay valid.
-    pub reuse_key: bool,
     /// Timing parameters.
     pub timing: AcmeTiming,
 }
@@ -231,7 +226,7 @@ impl CertificateManager {
     pub fn states(&self) -> Vec<CertificateState> {
         let known = self.known.lock();
         let now = Timestamp::now();
-        let directory = &self.settings.directory;
+        let directory = &self.settings.acme.directory;
         // Show a failure that this node has yet to resolve, no matter how far off the next attempt
         // is.
         let is_pending = |id: &String, record: &CertificateRecord| {
@@ -417,7 +412,12 @@ impl CertificateManager {
     }
 
     fn is_due(&self, record: Option<&CertificateRecord>, names: &[Domain]) -> bool {
-        schedule::is_due(record, names, &self.settings.directory, Timestamp::now())
+        schedule::is_due(
+            record,
+            names,
+            &self.settings.acme.directory,
+            Timestamp::now(),
+        )
     }
 
     /// Orders each certificate, continuing after individual failures.
@@ -446,22 +446,23 @@ impl CertificateManager {
         }
         let record = record.unwrap_or_default();
         let settings = &self.settings;
-        let directory = &settings.directory;
+        let directory = &settings.acme.directory;
         let names = &schedule::names_to_order(&record, names, Timestamp::now());
         let attempts = (record.failure_at(directory)).map_or(0, |failure| failure.attempts);
         let kinds = &settings.challenges;
         let needs_new_key = (record.request.as_ref()).is_some_and(|request| request.new_key);
+        let contact = settings.acme.email.as_ref().map(ToString::to_string);
         let request = OrderRequest {
             state: &*self.state,
             directory,
-            contact: settings.contact.as_deref(),
+            contact: contact.as_deref(),
             roots: &settings.roots,
             id,
             names,
             challenge: kinds[attempts as usize % kinds.len()],
             external_account: settings.external_account.as_ref(),
-            profile: settings.profile.as_deref(),
-            reuse_key: settings.reuse_key && !needs_new_key,
+            profile: settings.acme.profile.as_deref(),
+            reuse_key: settings.acme.reuse_key && !needs_new_key,
             is_same_ca: (record.issued.as_ref())
                 .is_some_and(|issued| issued.directory == *directory),
         };
@@ -491,7 +492,7 @@ impl CertificateManager {
             });
         let renewal = schedule::renewal_time(valid_from, expires, rand::random());
         let facts = IssuedFacts {
-            directory: self.settings.directory.clone(),
+            directory: self.settings.acme.directory.clone(),
             names: names.iter().map(ToString::to_string).collect(),
             digest: issued.digest(),
             expires: seconds(expires),
@@ -545,7 +546,7 @@ impl CertificateManager {
             at: now.as_secs(),
             next_attempt: next_attempt.as_secs(),
             not_before: pause.map_or(0, |pause| now.saturating_add(pause).as_secs()),
-            directory: Some(self.settings.directory.clone()),
+            directory: Some(self.settings.acme.directory.clone()),
         };
         self.change_record(id, |record| record.add_failure(failure.clone()))
             .await

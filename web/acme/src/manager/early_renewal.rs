@@ -54,7 +54,7 @@ impl CertificateManager {
             needs_other_node: self.settings.challenges.is_empty(),
             ..RenewalOutcome::default()
         };
-        let (directory, now) = (&self.settings.directory, Timestamp::now());
+        let (directory, now) = (&self.settings.acme.directory, Timestamp::now());
         for wanted in self.host.wanted().await {
             let id = wanted.id.as_str();
             let record = self.known.lock().records.get(id).cloned();
@@ -149,14 +149,14 @@ impl CertificateManager {
             return Ok(Ok(None));
         };
         // RFC 9773 §4.3: no queries for expired certificates.
-        let is_eligible =
-            facts.directory == settings.directory && Timestamp::now().as_secs() < facts.expires;
+        let is_eligible = facts.directory == settings.acme.directory
+            && Timestamp::now().as_secs() < facts.expires;
         let leaf = certificate.chain(None).first().filter(|_| is_eligible);
         let Some(identifier) = leaf.and_then(|leaf| renewal_info::identifier(leaf)) else {
             return Ok(Ok(None));
         };
         let fetched = match AuthorityClient::new(&settings.roots) {
-            Ok(http) => renewal_info::fetch(&http, &settings.directory, &identifier).await,
+            Ok(http) => renewal_info::fetch(&http, &settings.acme.directory, &identifier).await,
             Err(error) => Err(error.to_string()),
         };
         let (window, retry_after) = match fetched {

@@ -27,7 +27,7 @@ impl CertificateManager {
     pub fn problems(&self) -> Vec<CertificateProblem> {
         let known = self.known.lock();
         let queries = self.renewal_queries.lock();
-        let own = &self.settings.directory;
+        let own = &self.settings.acme.directory;
         let mut problems = Vec::new();
         let mut add = |id: &str, reason: String, advice| {
             let id = id.to_owned();

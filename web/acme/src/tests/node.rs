@@ -7,12 +7,13 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use mailrook_config::AcmeConfig;
 use mailrook_net::{
     CertificatePem, Certificates, ConnectionLimiter, ConnectionLimits, Listener, ListenerSettings,
     SELF_MADE_ISSUER, ShutdownTrigger, TlsAcceptor, TlsHandshakeLimits,
 };
 use mailrook_test_authority::TestAuthority;
-use mailrook_types::Domain;
+use mailrook_types::{Address, Domain};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     task::AbortHandle,
@@ -92,13 +93,14 @@ impl Node {
             wanted: wanted.collect(),
         };
         let mut settings = AcmeSettings {
-            directory: authority.directory.clone(),
-            contact: Some("postmaster@example.org".to_owned()),
+            acme: AcmeConfig {
+                directory: authority.directory.clone(),
+                email: Some(Address::parse("postmaster@example.org").unwrap()),
+                ..AcmeConfig::default()
+            },
             roots: Arc::clone(&authority.roots),
             challenges: vec![kind],
             external_account: None,
-            profile: None,
-            reuse_key: true,
             timing: timing(),
         };
         change(&mut settings);

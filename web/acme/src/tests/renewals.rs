@@ -56,7 +56,7 @@ async fn nodes_with_different_cas_order_once_and_report_it() {
     let entries = SharedEntries::default();
     let first = node(&ca, &entries, &[HOST], |_| {});
     let second = node(&ca, &entries, &[HOST], |it| {
-        it.directory = other.directory.clone()
+        it.acme.directory = other.directory.clone()
     });
     let _answers = first.answer_http(ca.http, |_| true);
     for node in [&first, &second, &first, &second] {
@@ -88,7 +88,7 @@ async fn a_renewal_keeps_the_key_unless_a_new_one_is_asked_for() {
     let ca = TestAuthority::start(HOUR);
     let entries = SharedEntries::default();
     let reusing = node(&ca, &entries, &[HOST], |_| {});
-    let rotating = node(&ca, &entries, &[HOST], |it| it.reuse_key = false);
+    let rotating = node(&ca, &entries, &[HOST], |it| it.acme.reuse_key = false);
     let _answers = reusing.answer_http(ca.http, |_| true);
     pass(&reusing).await;
     let name = Domain::parse(HOST).unwrap();
@@ -120,7 +120,7 @@ async fn a_rate_limit_stops_one_name_at_one_ca_and_stays_reported() {
     let entries = SharedEntries::default();
     let at_mock = |names: &[&str]| {
         node(&ca, &entries, names, |it| {
-            it.directory = mock.directory.clone()
+            it.acme.directory = mock.directory.clone()
         })
     };
     let limited = at_mock(&[HOST]);
@@ -158,7 +158,7 @@ async fn a_refused_key_is_reported_with_its_remedy() {
     let ca = TestAuthority::start(HOUR);
     let mock = MockCa::start(&ca).await;
     let node = node(&ca, &SharedEntries::default(), &[HOST], |it| {
-        it.directory = mock.directory.clone();
+        it.acme.directory = mock.directory.clone();
     });
     mock.refuse_orders("400 Bad Request", "badCSR");
     pass(&node).await;
@@ -176,7 +176,7 @@ async fn renewal_information_brings_a_renewal_forward() {
     let mock = MockCa::start(&ca).await;
     let entries = SharedEntries::default();
     let node = node(&ca, &entries, &[HOST], |it| {
-        it.directory = mock.directory.clone();
+        it.acme.directory = mock.directory.clone();
         it.timing.renewal_info = Duration::ZERO;
     });
     let _answers = node.answer_http(ca.http, |_| true);
@@ -221,7 +221,7 @@ async fn an_account_is_bound_to_an_external_one() {
     let account = ExternalAccount::new("kid-1", &format!("{key}==\n"));
     let with_profile = node(&ca, &entries, &[HOST], |it| {
         it.external_account = account.clone();
-        it.profile = Some("unknown".to_owned());
+        it.acme.profile = Some("unknown".to_owned());
     });
     with_profile.manager.retry_now().await.unwrap();
     pass(&with_profile).await;
@@ -292,7 +292,7 @@ async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
         let mock = MockCa::start(&ca).await;
         mock.refuse_orders("400 Bad Request", kind);
         let node = node(&ca, &SharedEntries::default(), &[HOST], |it| {
-            it.directory = mock.directory.clone()
+            it.acme.directory = mock.directory.clone()
         });
         pass(&node).await;
         let paths = mock.requests.lock().clone();
