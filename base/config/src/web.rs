@@ -5,7 +5,7 @@ use mailrook_types::Domain;
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     value::{boolean, choice, hostname, parsed_string},
 };
 
@@ -25,6 +25,12 @@ settings! {
         /// in the webmail and over JMAP. Set it to `false` if unrelated users share a domain, as at
         /// a mail provider.
         directory_lookup: bool = true, boolean, reloadable, agree(Web);
+    }
+}
+
+impl Default for WebConfig {
+    fn default() -> WebConfig {
+        defaults(WebConfig::read)
     }
 }
 

@@ -9,15 +9,15 @@ use axum::Router;
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_server::{PublicSite, ServerHost, mx_hosts};
 use mailrook_auth::BrowserLogins;
-use mailrook_config::{Config, ListenAddress, MtaStsConfig};
+use mailrook_config::{Config, ListenAddress, MtaStsConfig, WebConfig};
 use mailrook_dns::Resolve;
 use mailrook_net::ShutdownSignal;
 use mailrook_store_api::AccountDirectory;
 use mailrook_store_client::StoreClient;
 use mailrook_types::Domain;
 use mailrook_web::{
-    ConnectionSecurity, GuardedClient, ImageFetcher, MailServer, MailServerProtocol, MtaStsMode,
-    Site, SiteUnavailable, WebPushServices,
+    ConnectionSecurity, GuardedClient, ImageFetcher, MailServer, MailServerProtocol, Site,
+    SiteUnavailable, WebPushServices,
 };
 use tokio::sync::Mutex;
 
@@ -180,11 +180,7 @@ impl Site for NodeSite {
         .boxed()
     }
 
-    fn mta_sts_mode(&self) -> Option<MtaStsMode> {
-        match self.running.config.read().web.mta_sts {
-            MtaStsConfig::Off => None,
-            MtaStsConfig::Testing => Some(MtaStsMode::Testing),
-            MtaStsConfig::Enforce => Some(MtaStsMode::Enforce),
-        }
+    fn config(&self) -> WebConfig {
+        self.running.config.read().web.clone()
     }
 }

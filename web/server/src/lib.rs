@@ -51,7 +51,6 @@ pub use jmap::{
     BlobContent, BlobSource, JmapCapability, JmapServices, UploadedBlobs, WebPushCounters,
     WebPushServices, jmap_router,
 };
-pub use mta_sts::MtaStsMode;
 pub use oauth::{BearerTokenMetadata, with_oauth};
 pub use plain_http::{ChallengeAnswers, plain_http_router};
 pub use probes::{HealthSource, Readiness, serve_probes};

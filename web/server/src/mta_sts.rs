@@ -3,6 +3,7 @@
 
 use std::{fmt::Write, time::Duration};
 
+use mailrook_config::MtaStsConfig;
 use mailrook_types::Domain;
 
 /// Time for which senders cache an enforced policy. RFC 8461 §3.2 expects weeks, so that an
@@ -14,27 +15,32 @@ const MAX_AGE_TESTED: Duration = Duration::from_secs(86_400);
 /// Prefix of the host that a domain's policy is fetched from.
 pub(crate) const HOST_PREFIX: &str = "mta-sts.";
 
-/// Mode of a policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MtaStsMode {
-    /// Senders deliver anyway, and report what would have failed.
-    Testing,
-    /// Senders deliver only to the named hosts, with a valid certificate.
-    Enforce,
+/// Policy that the site publishes for each of its domains.
+pub(crate) struct Policy {
+    mode: &'static str,
+    max_age: Duration,
 }
 
-/// Policy text for a domain with these MX hosts.
-pub(crate) fn policy_text(mode: MtaStsMode, hosts: &[Domain]) -> String {
-    let (name, max_age) = match mode {
-        MtaStsMode::Testing => ("testing", MAX_AGE_TESTED),
-        MtaStsMode::Enforce => ("enforce", MAX_AGE_ENFORCED),
-    };
-    let mut text = format!("version: STSv1\r\nmode: {name}\r\n");
-    for host in hosts {
-        let _ = write!(text, "mx: {host}\r\n");
+impl Policy {
+    /// Returns the configured policy; `None` if the site publishes none.
+    pub(crate) fn from_config(config: MtaStsConfig) -> Option<Policy> {
+        let (mode, max_age) = match config {
+            MtaStsConfig::Off => return None,
+            MtaStsConfig::Testing => ("testing", MAX_AGE_TESTED),
+            MtaStsConfig::Enforce => ("enforce", MAX_AGE_ENFORCED),
+        };
+        Some(Policy { mode, max_age })
     }
-    let _ = write!(text, "max_age: {}\r\n", max_age.as_secs());
-    text
+
+    /// Policy text for a domain with these MX hosts.
+    pub(crate) fn text(&self, hosts: &[Domain]) -> String {
+        let mut text = format!("version: STSv1\r\nmode: {}\r\n", self.mode);
+        for host in hosts {
+            let _ = write!(text, "mx: {host}\r\n");
+        }
+        let _ = write!(text, "max_age: {}\r\n", self.max_age.as_secs());
+        text
+    }
 }
 
 #[cfg(test)]
@@ -45,10 +51,11 @@ mod tests {
     fn policy_names_every_host() {
         let host = |name| Domain::parse(name).unwrap();
         let hosts = [host("mx1.example.org"), host("mx2.example.org")];
+        let text = |config| Policy::from_config(config).unwrap().text(&hosts);
         assert_eq!(
-            policy_text(MtaStsMode::Enforce, &hosts),
+            text(MtaStsConfig::Enforce),
             "version: STSv1\r\nmode: enforce\r\nmx: mx1.example.org\r\nmx: mx2.example.org\r\nmax_age: 2592000\r\n"
         );
-        assert!(policy_text(MtaStsMode::Testing, &hosts).contains("mode: testing\r\n"));
+        assert!(text(MtaStsConfig::Testing).contains("mode: testing\r\n"));
     }
 }

@@ -168,7 +168,7 @@ async fn apple_settings(
 }
 
 async fn mta_sts_policy(State(site): SharedSite, headers: HeaderMap) -> Result<Response, Refusal> {
-    let mode = site.mta_sts_mode().ok_or(Refusal::NotOffered)?;
+    let policy = mta_sts::Policy::from_config(site.config().mta_sts).ok_or(Refusal::NotOffered)?;
     let domain = domain_behind(&headers, mta_sts::HOST_PREFIX).ok_or(Refusal::NotOffered)?;
     require_domain(&*site, &domain).await?;
     let hosts = site.mx_hosts().await;
@@ -176,7 +176,7 @@ async fn mta_sts_policy(State(site): SharedSite, headers: HeaderMap) -> Result<R
     if hosts.is_empty() {
         return Err(Refusal::NotOffered);
     }
-    Ok(document(TEXT, mta_sts::policy_text(mode, &hosts)))
+    Ok(document(TEXT, policy.text(&hosts)))
 }
 
 #[cfg(test)]

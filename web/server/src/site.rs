@@ -1,10 +1,11 @@
 //! Interface between the site and the server process.
 
 use futures::future::BoxFuture;
+use mailrook_config::WebConfig;
 use mailrook_types::Domain;
 use thiserror::Error;
 
-use crate::{MailServer, MtaStsMode};
+use crate::MailServer;
 
 /// The directory cannot be reached. The client may try again later.
 #[derive(Clone, Copy, Debug, Error)]
@@ -23,6 +24,6 @@ pub trait Site: Send + Sync + 'static {
     /// MX hosts that accept mail from remote MTAs.
     fn mx_hosts(&self) -> BoxFuture<'_, Vec<Domain>>;
 
-    /// Mode of the domains' MTA-STS policies; `None` if the site publishes none.
-    fn mta_sts_mode(&self) -> Option<MtaStsMode>;
+    /// Current table `[web]`, which a reload may change.
+    fn config(&self) -> WebConfig;
 }

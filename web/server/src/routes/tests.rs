@@ -3,10 +3,11 @@
 use axum::{body::Body, http::Request};
 use futures::{FutureExt, future::BoxFuture};
 use http_body_util::BodyExt;
+use mailrook_config::{MtaStsConfig, WebConfig};
 use tower::ServiceExt;
 
 use super::*;
-use crate::{ConnectionSecurity, MailServer, MailServerProtocol, MtaStsMode, SiteUnavailable};
+use crate::{ConnectionSecurity, MailServer, MailServerProtocol, SiteUnavailable};
 
 pub(crate) struct ExampleSite;
 
@@ -41,8 +42,11 @@ impl Site for ExampleSite {
         async { vec![Domain::parse("mx1.example.org").unwrap()] }.boxed()
     }
 
-    fn mta_sts_mode(&self) -> Option<MtaStsMode> {
-        Some(MtaStsMode::Enforce)
+    fn config(&self) -> WebConfig {
+        WebConfig {
+            mta_sts: MtaStsConfig::Enforce,
+            ..WebConfig::default()
+        }
     }
 }
 
