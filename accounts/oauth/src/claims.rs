@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use mailrook_config::{OauthConfig, TokenVerificationConfig};
 use serde_json::{Map, Value};
 use thiserror::Error;
-
-use crate::TokenVerifierSettings;
 
 /// Maximum tolerated clock skew relative to the issuer. RFC 7519 §4.1.4: "no more than a few
 /// minutes".
@@ -107,7 +106,7 @@ pub(crate) struct TokenIdentity {
 /// epoch.
 pub(crate) fn check_claims(
     claims: &Map<String, Value>,
-    settings: &TokenVerifierSettings,
+    settings: &OauthConfig,
     origin: ClaimsSource,
     now: f64,
 ) -> Result<TokenIdentity, TokenRefusal> {
@@ -139,7 +138,7 @@ pub(crate) fn check_claims(
 /// Checks a token's issuer, audience and validity period. Returns its expiry time, if any.
 pub(crate) fn check_validity(
     claims: &Map<String, Value>,
-    settings: &TokenVerifierSettings,
+    settings: &OauthConfig,
     origin: ClaimsSource,
     now: f64,
 ) -> Result<Option<f64>, TokenRefusal> {
@@ -159,7 +158,7 @@ pub(crate) fn check_validity(
 /// against confusing the two), and refresh tokens, which are meant only for the issuer.
 fn require_access_token(
     claims: &Map<String, Value>,
-    settings: &TokenVerifierSettings,
+    settings: &OauthConfig,
     origin: ClaimsSource,
 ) -> Result<(), TokenRefusal> {
     // OpenID Connect Core §2, §3.3.2.11. Some issuers copy them into access tokens.
@@ -206,18 +205,22 @@ fn is_authentik_access_token(claims: &Map<String, Value>) -> bool {
 /// Checks `aud` (RFC 7519 §4.1.3): a single audience or a list, which must include an accepted one.
 fn is_audience_accepted(
     audience: Option<&Value>,
-    settings: &TokenVerifierSettings,
+    settings: &OauthConfig,
     from_answer: bool,
 ) -> bool {
     let ours = |value: &Value| {
         let name = value.as_str();
-        name.is_some_and(|name| settings.audiences.iter().any(|audience| audience == name))
+        name.is_some_and(|name| settings.audience.iter().any(|audience| audience == name))
     };
     match audience {
         // The issuer introspects tokens for any audience, so a positive response alone says nothing
         // about the token's purpose.
-        _ if from_answer && settings.audiences.is_empty() => {
-            settings.any_audience || settings.scope.is_some()
+        _ if from_answer && settings.audience.is_empty() => {
+            let accepts_any = match &settings.source {
+                TokenVerificationConfig::Introspection(config) => config.any_audience,
+                TokenVerificationConfig::Keys(_) => false,
+            };
+            accepts_any || settings.scope.is_some()
         }
         Some(Value::Array(all)) => all.iter().any(ours),
         Some(one) => ours(one),

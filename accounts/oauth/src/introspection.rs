@@ -11,6 +11,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mailrook_config::{IntrospectionConfig, OauthConfig};
 use mailrook_types::percent_encode;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
@@ -18,8 +19,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::{
-    CLOCK_LEEWAY, HttpUrl, TokenRefusal, TokenVerificationError, TokenVerifierSettings,
-    TokenVerifierSetupError,
+    CLOCK_LEEWAY, HttpUrl, TokenRefusal, TokenVerificationError, TokenVerifierSetupError,
     claims::{self, ClaimsSource, TokenIdentity},
     http::{FetchRequest, HttpFetcher},
     json_error,
@@ -44,23 +44,22 @@ pub(crate) struct IntrospectionClient {
 impl IntrospectionClient {
     /// Reads the client secret from its file.
     pub(crate) fn new(
-        settings: &TokenVerifierSettings,
-        url: &HttpUrl,
-        (client_id, secret_file): (&str, &Path),
-        (entries, lifetime): (u64, Duration),
+        settings: &OauthConfig,
+        config: &IntrospectionConfig,
     ) -> Result<IntrospectionClient, TokenVerifierSetupError> {
+        let (url, secret_file) = (&config.introspection_url, &config.client_secret_file);
         let secret =
             read_secret(secret_file).map_err(|error| TokenVerifierSetupError::SecretFile {
-                path: secret_file.to_owned(),
+                path: secret_file.clone(),
                 error,
             })?;
         Ok(IntrospectionClient {
             url: url.clone(),
-            fetcher: HttpFetcher::new(url, settings.ca_file.as_deref(), settings.timeout)?,
-            authorization: basic_authorization(client_id, &secret),
+            fetcher: HttpFetcher::new(url, settings.ca_file.as_deref(), settings.timeout.0)?,
+            authorization: basic_authorization(&config.client_id, &secret),
             request_slots: RequestSlots::new(),
-            cache: TokenCache::new(entries, lifetime),
-            timeout: settings.timeout,
+            cache: TokenCache::new(config.cache_entries, config.cache_lifetime.0),
+            timeout: settings.timeout.0,
         })
     }
 
@@ -69,7 +68,7 @@ impl IntrospectionClient {
         &self,
         token: &str,
         from: Option<IpAddr>,
-        settings: &TokenVerifierSettings,
+        settings: &OauthConfig,
     ) -> Result<String, TokenVerificationError> {
         let digest = TokenDigest::of(token);
         if let Some(account) = self.cache.find(&digest, unix_now()) {

@@ -7,14 +7,14 @@ use std::{
     io::Read,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
+use mailrook_config::{JwksConfig, JwksSourceConfig, OauthConfig};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    HttpUrl, JwksSource, JwtKeySet, KEYS_BYTES_MAX, ProviderDiscovery, TokenRefusal,
+    HttpUrl, JwtAlgorithm, JwtKeySet, KEYS_BYTES_MAX, ProviderDiscovery, TokenRefusal,
     TokenVerificationError, TokenVerifierSetupError,
     http::{FetchRequest, HttpFetcher},
     jwt::UnverifiedJwt,
@@ -24,21 +24,10 @@ use crate::{
 /// Cache of one issuer's public keys.
 pub(crate) struct KeyCache {
     location: KeyLocation,
-    times: KeyCacheTimes,
+    config: JwksConfig,
     state: Mutex<KeyCacheState>,
     /// Held while keys are being fetched.
     fetch_lock: tokio::sync::Mutex<()>,
-}
-
-/// Refresh, expiry and retry intervals of the key cache.
-#[derive(Clone, Copy, Debug)]
-pub struct KeyCacheTimes {
-    /// Age at which keys are refreshed.
-    pub refresh: Duration,
-    /// Age at which keys expire.
-    pub keep: Duration,
-    /// Minimum interval between fetches, successful or not.
-    pub retry: Duration,
 }
 
 enum KeyLocation {
@@ -70,30 +59,34 @@ impl KeyCache {
     /// Creates a cache backed by a file, which must be readable at startup, or by the issuer, which
     /// may be unreachable.
     pub(crate) fn new(
-        from: &JwksSource,
-        ca_file: Option<&Path>,
-        timeout: Duration,
-        times: KeyCacheTimes,
+        settings: &OauthConfig,
+        config: JwksConfig,
     ) -> Result<KeyCache, TokenVerifierSetupError> {
-        let location = match from {
-            JwksSource::File(path) => {
+        let (ca_file, timeout) = (settings.ca_file.as_deref(), settings.timeout.0);
+        let location = match &config.source {
+            JwksSourceConfig::File { jwks_file: path } => {
                 read_file(path)
                     .map_err(|IssuerUnreachable(error)| TokenVerifierSetupError::KeyFile(error))?;
                 KeyLocation::File(path.clone())
             }
-            JwksSource::Url(url) => {
+            JwksSourceConfig::Url { jwks_url: url } => {
                 KeyLocation::Url(url.clone(), HttpFetcher::new(url, ca_file, timeout)?)
             }
-            JwksSource::Discovery(issuer) => {
-                KeyLocation::Discovered(ProviderDiscovery::new(issuer, ca_file, timeout)?)
+            JwksSourceConfig::Discovery {} => {
+                KeyLocation::Discovered(ProviderDiscovery::new(&settings.issuer, ca_file, timeout)?)
             }
         };
         Ok(KeyCache {
             location,
-            times,
+            config,
             state: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
         })
+    }
+
+    /// True if signatures with this algorithm are accepted.
+    pub(crate) fn accepts(&self, algorithm: JwtAlgorithm) -> bool {
+        self.config.algorithms.contains(&algorithm)
     }
 
     /// Verifies a token's signature, and fetches newer keys if the token's key is not cached.
@@ -119,10 +112,10 @@ impl KeyCache {
             return self.fetch_newer_than(None).await;
         };
         let age = known.read_at.elapsed();
-        if age >= self.times.keep {
+        if age >= self.config.jwks_keep.0 {
             return self.fetch_newer_than(Some(&known)).await;
         }
-        if age >= self.times.refresh && self.is_fetch_due() {
+        if age >= self.config.jwks_refresh.0 && self.is_fetch_due() {
             let (source, old) = (Arc::clone(self), known.clone());
             // On failure, the error is logged and the old keys are kept.
             tokio::spawn(async move { source.fetch_newer_than(Some(&old)).await.map(drop) });
@@ -148,7 +141,7 @@ impl KeyCache {
                 return Ok(newer.clone());
             }
             if let Some(last) = state.last_attempt
-                && last.at.elapsed() < self.times.retry
+                && last.at.elapsed() < self.config.jwks_retry.0
             {
                 // The issuer may have published a new key since the last fetch, whether or not that
                 // fetch succeeded.
@@ -173,7 +166,7 @@ impl KeyCache {
                 Ok(known)
             }
             Err(error) => {
-                let holds = |known: &CachedKeys| known.read_at.elapsed() < self.times.keep;
+                let holds = |known: &CachedKeys| known.read_at.elapsed() < self.config.jwks_keep.0;
                 let old_keys_hold = state.keys.as_ref().is_some_and(holds);
                 tracing::warn!(%error, old_keys_hold, "cannot load the token issuer's keys");
                 Err(error)
@@ -184,7 +177,7 @@ impl KeyCache {
     fn is_fetch_due(&self) -> bool {
         let last = self.state.lock().last_attempt;
         self.fetch_lock.try_lock().is_ok()
-            && last.is_none_or(|last| last.at.elapsed() >= self.times.retry)
+            && last.is_none_or(|last| last.at.elapsed() >= self.config.jwks_retry.0)
     }
 
     async fn fetch_keys(&self) -> Result<JwtKeySet, IssuerUnreachable> {

@@ -27,12 +27,10 @@ mod key_cache;
 mod keys;
 mod oidc;
 mod request_slots;
-mod settings;
 mod verifier;
 
 pub use claims::{CLOCK_LEEWAY, TokenRefusal};
 pub use discovery::{ProviderDiscovery, ProviderMetadata};
-pub use key_cache::KeyCacheTimes;
 pub use keys::{JwtKeySet, JwtKeySetError, KEYS_BYTES_MAX};
 pub use mailrook_net::HttpUrl;
 pub use mailrook_types::JwtAlgorithm;
@@ -40,5 +38,4 @@ pub use oidc::{
     AuthorizationResponse, OidcClient, OidcClientSettings, OidcError, OidcIdentity,
     ProviderSession, flow::FlowSecret,
 };
-pub use settings::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
 pub use verifier::{TokenVerificationError, TokenVerifier, TokenVerifierSetupError};

@@ -2,29 +2,27 @@
 
 use std::{fmt, net::IpAddr, path::PathBuf, sync::Arc};
 
+use mailrook_config::{OauthConfig, TokenVerificationConfig};
 use mailrook_types::Timestamp;
 use thiserror::Error;
 
 use crate::{
-    JwtAlgorithm, TokenRefusal, TokenVerificationMethod, TokenVerifierSettings,
+    TokenRefusal,
     claims::{self, ClaimsSource},
     discovery::discovery_url,
     introspection::IntrospectionClient,
     jwt::UnverifiedJwt,
-    key_cache::{KeyCache, KeyCacheTimes},
+    key_cache::KeyCache,
 };
 
 /// Verifier of bearer tokens.
 pub struct TokenVerifier {
-    settings: TokenVerifierSettings,
+    settings: OauthConfig,
     method: VerificationMethod,
 }
 
 enum VerificationMethod {
-    Keys {
-        source: Arc<KeyCache>,
-        algorithms: Vec<JwtAlgorithm>,
-    },
+    Keys(Arc<KeyCache>),
     Introspection(Box<IntrospectionClient>),
 }
 
@@ -88,50 +86,23 @@ pub enum TokenVerifierSetupError {
 impl TokenVerifier {
     /// Loads the configured files, which must exist and be valid. Does not contact the issuer until
     /// the first token arrives.
-    pub fn new(settings: TokenVerifierSettings) -> Result<TokenVerifier, TokenVerifierSetupError> {
-        let way = match &settings.source {
-            TokenVerificationMethod::Keys {
-                from,
-                algorithms,
-                refresh,
-                keep,
-                retry,
-            } => {
-                let ca_file = settings.ca_file.as_deref();
-                let times = KeyCacheTimes {
-                    refresh: *refresh,
-                    keep: *keep,
-                    retry: *retry,
-                };
-                let source = KeyCache::new(from, ca_file, settings.timeout, times)?;
-                VerificationMethod::Keys {
-                    source: Arc::new(source),
-                    algorithms: algorithms.clone(),
-                }
+    pub fn new(settings: OauthConfig) -> Result<TokenVerifier, TokenVerifierSetupError> {
+        let method = match &settings.source {
+            TokenVerificationConfig::Keys(config) => {
+                VerificationMethod::Keys(Arc::new(KeyCache::new(&settings, config.clone())?))
             }
-            TokenVerificationMethod::Introspection {
-                url,
-                client_id,
-                client_secret_file,
-                cache_entries,
-                cache_lifetime,
-            } => {
-                let client = (client_id.as_str(), client_secret_file.as_path());
-                let cache = (*cache_entries, *cache_lifetime);
-                let introspection = IntrospectionClient::new(&settings, url, client, cache)?;
+            TokenVerificationConfig::Introspection(config) => {
+                let introspection = IntrospectionClient::new(&settings, config)?;
                 VerificationMethod::Introspection(Box::new(introspection))
             }
         };
-        Ok(TokenVerifier {
-            settings,
-            method: way,
-        })
+        Ok(TokenVerifier { settings, method })
     }
 
     /// Fetches the issuer's keys before the first token arrives. A failure is logged and does not
     /// prevent startup.
     pub async fn prefetch_keys(&self) {
-        if let VerificationMethod::Keys { source, .. } = &self.method {
+        if let VerificationMethod::Keys(source) = &self.method {
             // The failure was logged.
             let _ = source.current().await;
         }
@@ -160,9 +131,7 @@ impl TokenVerifier {
                     .verify_token(token, from, &self.settings)
                     .await
             }
-            VerificationMethod::Keys { source, algorithms } => {
-                self.verify_jwt(token, source, algorithms).await
-            }
+            VerificationMethod::Keys(source) => self.verify_jwt(token, source).await,
         }
     }
 
@@ -170,11 +139,10 @@ impl TokenVerifier {
         &self,
         token: &str,
         source: &Arc<KeyCache>,
-        algorithms: &[JwtAlgorithm],
     ) -> Result<String, TokenVerificationError> {
         let refused = TokenVerificationError::Refused;
         let jwt = UnverifiedJwt::parse(token).map_err(refused)?;
-        if !algorithms.contains(&jwt.algorithm) {
+        if !source.accepts(jwt.algorithm) {
             return Err(refused(TokenRefusal::Algorithm));
         }
         // Unverified claims cannot validate a token, but they can rule it out. Fetch keys only for

@@ -27,9 +27,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response, body::Incoming, header, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use mailrook_oauth::{
-    HttpUrl, JwksSource, JwtAlgorithm, TokenVerificationMethod, TokenVerifierSettings,
+use mailrook_config::{
+    IntrospectionConfig, JwksConfig, JwksSourceConfig, OauthConfig, TimeSpan,
+    TokenVerificationConfig,
 };
+use mailrook_oauth::{HttpUrl, JwtAlgorithm};
 use mailrook_types::Timestamp;
 use parking_lot::Mutex;
 use ring::{
@@ -290,24 +292,18 @@ impl TestIssuer {
     }
 
     /// Settings for this issuer's keys, which are read anew as soon as one is missing.
-    pub fn settings(&self) -> TokenVerifierSettings {
-        TokenVerifierSettings {
-            issuer: self.url(""),
-            audiences: vec!["mail".to_owned()],
-            any_audience: false,
-            account_claim: "email".to_owned(),
-            trust_email: false,
-            accept_id_token_claims: false,
+    pub fn settings(&self) -> OauthConfig {
+        OauthConfig {
+            audience: vec!["mail".to_owned()],
             scope: Some("mail".to_owned()),
-            timeout: Duration::from_secs(5),
-            ca_file: None,
-            source: TokenVerificationMethod::Keys {
-                from: JwksSource::Url(self.url("/keys")),
-                algorithms: JwtAlgorithm::ALL.to_vec(),
-                refresh: Duration::from_secs(3600),
-                keep: Duration::from_secs(86_400),
-                retry: Duration::ZERO,
-            },
+            source: TokenVerificationConfig::Keys(JwksConfig {
+                source: JwksSourceConfig::Url {
+                    jwks_url: self.url("/keys"),
+                },
+                jwks_retry: TimeSpan(Duration::ZERO),
+                ..JwksConfig::default()
+            }),
+            ..OauthConfig::new(self.url(""))
         }
     }
 
@@ -315,17 +311,18 @@ impl TestIssuer {
     ///
     /// # Panics
     /// The file cannot be written.
-    pub fn introspection_settings(&self, folder: &std::path::Path) -> TokenVerifierSettings {
+    pub fn introspection_settings(&self, folder: &std::path::Path) -> OauthConfig {
         let client_secret_file = folder.join("secret");
         std::fs::write(&client_secret_file, format!("{}\n", CLIENT.1)).expect("room for a secret");
-        TokenVerifierSettings {
-            source: TokenVerificationMethod::Introspection {
-                url: self.url("/introspect"),
+        OauthConfig {
+            source: TokenVerificationConfig::Introspection(IntrospectionConfig {
+                introspection_url: self.url("/introspect"),
                 client_id: CLIENT.0.to_owned(),
                 client_secret_file,
+                any_audience: false,
                 cache_entries: 100,
-                cache_lifetime: Duration::from_secs(60),
-            },
+                cache_lifetime: TimeSpan(Duration::from_secs(60)),
+            }),
             ..self.settings()
         }
     }

@@ -8,9 +8,10 @@ use base64::{
 };
 use http_body_util::BodyExt;
 use hyper::{Request, body::Incoming, header};
-use mailrook_oauth::{
-    AuthorizationResponse, JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClientSettings,
+use mailrook_config::{
+    JwksConfig, OauthConfig, TimeSpan, TokenVerificationConfig, WebmailSignOnConfig,
 };
+use mailrook_oauth::{AuthorizationResponse, OidcClientSettings};
 use mailrook_types::percent_decode;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -33,23 +34,16 @@ impl TestIssuer {
     /// Settings of a public client of this issuer, at `https://mail.test`.
     pub fn client_settings(&self) -> OidcClientSettings {
         OidcClientSettings {
-            issuer: self.url(""),
-            client_id: CLIENT_ID.to_owned(),
-            client_secret_file: None,
-            scopes: vec!["openid".to_owned(), "email".to_owned()],
+            oauth: OauthConfig {
+                source: TokenVerificationConfig::Keys(JwksConfig {
+                    jwks_retry: TimeSpan(Duration::ZERO),
+                    ..JwksConfig::default()
+                }),
+                ..OauthConfig::new(self.url(""))
+            },
+            webmail: WebmailSignOnConfig::new(CLIENT_ID.to_owned()),
             redirect_uri: "https://mail.test/auth/oidc/callback".to_owned(),
             post_logout_redirect_uri: Some("https://mail.test/".to_owned()),
-            account_claim: "email".to_owned(),
-            trust_email: false,
-            keys: JwksSource::Discovery(self.url("")),
-            key_times: KeyCacheTimes {
-                refresh: Duration::from_secs(3600),
-                keep: Duration::from_secs(86_400),
-                retry: Duration::ZERO,
-            },
-            algorithms: JwtAlgorithm::ALL.to_vec(),
-            timeout: Duration::from_secs(5),
-            ca_file: None,
         }
     }
 

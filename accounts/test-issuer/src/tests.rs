@@ -5,10 +5,12 @@ mod oidc;
 
 use std::{sync::Arc, time::Duration};
 
+use mailrook_config::{
+    JwksConfig, JwksSourceConfig, OauthConfig, TimeSpan, TokenVerificationConfig,
+};
 use mailrook_oauth::{
-    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, KEYS_BYTES_MAX, TokenRefusal,
-    TokenVerificationError, TokenVerificationMethod, TokenVerifier, TokenVerifierSettings,
-    TokenVerifierSetupError,
+    HttpUrl, JwtAlgorithm, JwtKeySet, KEYS_BYTES_MAX, TokenRefusal, TokenVerificationError,
+    TokenVerifier, TokenVerifierSetupError,
 };
 use rcgen::generate_simple_self_signed;
 use serde_json::json;
@@ -23,19 +25,22 @@ use crate::{TestIssuer, TestSigningKey};
 
 const USER: &str = "user1@example.test";
 
-fn verifier(settings: TokenVerifierSettings) -> TokenVerifier {
+fn verifier(settings: OauthConfig) -> TokenVerifier {
     TokenVerifier::new(settings).unwrap()
 }
 
-/// `settings` with other times between readings.
-fn with_times(
-    mut settings: TokenVerifierSettings,
-    refreshed: Duration,
-    retried: Duration,
-) -> TokenVerifierSettings {
-    if let TokenVerificationMethod::Keys { refresh, retry, .. } = &mut settings.source {
-        (*refresh, *retry) = (refreshed, retried);
+fn jwks_config(settings: &mut OauthConfig) -> &mut JwksConfig {
+    match &mut settings.source {
+        TokenVerificationConfig::Keys(config) => config,
+        TokenVerificationConfig::Introspection(_) => panic!("introspection uses no keys"),
     }
+}
+
+/// `settings` with other times between readings.
+fn with_times(mut settings: OauthConfig, refreshed: Duration, retried: Duration) -> OauthConfig {
+    let jwks = jwks_config(&mut settings);
+    jwks.jwks_refresh = TimeSpan(refreshed);
+    jwks.jwks_retry = TimeSpan(retried);
     settings
 }
 
@@ -75,9 +80,7 @@ async fn what_is_not_permitted_is_not_taken() {
     let key = TestSigningKey::es256("a");
     let issuer = TestIssuer::new(&[&key]).await;
     let mut settings = issuer.settings();
-    if let TokenVerificationMethod::Keys { algorithms, .. } = &mut settings.source {
-        *algorithms = vec![JwtAlgorithm::Rs256];
-    }
+    jwks_config(&mut settings).algorithms = vec![JwtAlgorithm::Rs256];
     let token = key.sign(&issuer.claims(USER));
     let only_rsa = verifier(settings);
     assert_refused(
@@ -174,9 +177,7 @@ async fn keys_do_not_hold_for_ever() {
     let (old, new) = (TestSigningKey::es256("old"), TestSigningKey::es256("new"));
     let issuer = TestIssuer::new(&[&old]).await;
     let mut settings = issuer.settings();
-    if let TokenVerificationMethod::Keys { keep, .. } = &mut settings.source {
-        *keep = Duration::ZERO;
-    }
+    jwks_config(&mut settings).jwks_keep = TimeSpan(Duration::ZERO);
     let verifier = verifier(settings);
     let token = |key: &TestSigningKey| key.sign(&issuer.claims(USER));
     for _ in 0..2 {
@@ -320,11 +321,11 @@ async fn an_issuer_that_does_not_answer_is_not_waited_for() {
     let key = TestSigningKey::es256("a");
     let issuer = TestIssuer::new(&[&key]).await;
     let mut settings = issuer.settings();
-    settings.timeout = Duration::from_millis(200);
-    if let TokenVerificationMethod::Keys { from, .. } = &mut settings.source {
-        let url = format!("http://{}/keys", silent.local_addr().unwrap());
-        *from = JwksSource::Url(HttpUrl::parse(&url).unwrap());
-    }
+    settings.timeout = TimeSpan(Duration::from_millis(200));
+    let url = format!("http://{}/keys", silent.local_addr().unwrap());
+    jwks_config(&mut settings).source = JwksSourceConfig::Url {
+        jwks_url: HttpUrl::parse(&url).unwrap(),
+    };
     let token = key.sign(&issuer.claims(USER));
     let verifier = verifier(settings);
     // The issuer never answers.
@@ -340,9 +341,9 @@ async fn keys_may_stand_in_a_file() {
     let (old, new) = (TestSigningKey::es256("old"), TestSigningKey::es256("new"));
     let issuer = TestIssuer::new(&[]).await;
     let mut settings = issuer.settings();
-    if let TokenVerificationMethod::Keys { from, .. } = &mut settings.source {
-        *from = JwksSource::File(path.clone());
-    }
+    jwks_config(&mut settings).source = JwksSourceConfig::File {
+        jwks_file: path.clone(),
+    };
     let refused = TokenVerifier::new(settings.clone()).unwrap_err();
     assert!(
         matches!(refused, TokenVerifierSetupError::KeyFile(_)),
@@ -484,9 +485,9 @@ async fn tls_is_verified() {
     let with_ca = |ca_file: &std::path::Path| {
         let mut settings = issuer.settings();
         settings.ca_file = Some(ca_file.to_owned());
-        if let TokenVerificationMethod::Keys { from, .. } = &mut settings.source {
-            *from = JwksSource::Url(HttpUrl::parse(&url).unwrap());
-        }
+        jwks_config(&mut settings).source = JwksSourceConfig::Url {
+            jwks_url: HttpUrl::parse(&url).unwrap(),
+        };
         settings
     };
     let token = key.sign(&issuer.claims(USER));

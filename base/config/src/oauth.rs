@@ -7,7 +7,7 @@ use mailrook_types::JwtAlgorithm;
 use serde::Serialize;
 
 use super::{
-    declaration::settings,
+    declaration::{defaults, settings},
     reader::{TableReader, TomlValue},
     value::{TimeSpan, boolean, number, parsed_string, path, single_line, span, string_list},
 };
@@ -121,6 +121,28 @@ pub struct OauthConfig {
 }
 
 impl OauthConfig {
+    /// Creates the default settings for an issuer. They accept no tokens until `audience` is set.
+    pub fn new(issuer: HttpUrl) -> OauthConfig {
+        let source = TokenVerificationConfig::Keys(JwksConfig::default());
+        OauthConfig::from_keys(defaults(OauthKeys::read), issuer, source)
+    }
+
+    fn from_keys(keys: OauthKeys, issuer: HttpUrl, source: TokenVerificationConfig) -> OauthConfig {
+        OauthConfig {
+            issuer,
+            audience: keys.audience.unwrap_or_default(),
+            account_claim: keys.account_claim,
+            trust_email: keys.trust_email,
+            accept_id_token_claims: keys.accept_id_token_claims,
+            scope: keys.scope,
+            timeout: keys.timeout,
+            ca_file: keys.ca_file,
+            mail_client_id: keys.mail_client_id,
+            source,
+            webmail: keys.webmail,
+        }
+    }
+
     /// True if mail clients may log in with bearer tokens.
     pub fn accepts_tokens(&self) -> bool {
         !self.audience.is_empty()
@@ -158,6 +180,16 @@ settings! {
     }
 }
 
+impl WebmailSignOnConfig {
+    /// Creates the default settings for a public client.
+    pub fn new(client_id: String) -> WebmailSignOnConfig {
+        WebmailSignOnConfig {
+            client_id,
+            ..defaults(WebmailSignOnConfig::read)
+        }
+    }
+}
+
 /// Token verification method.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
@@ -182,6 +214,12 @@ pub struct JwksConfig {
     pub jwks_keep: TimeSpan,
     /// Minimum interval between reloads triggered by an unknown key.
     pub jwks_retry: TimeSpan,
+}
+
+impl Default for JwksConfig {
+    fn default() -> JwksConfig {
+        defaults(|section| jwks(&OauthKeys::read(section), section))
+    }
 }
 
 /// Source of the issuer's keys.
@@ -262,19 +300,8 @@ pub(super) fn read(section: &TableReader<'_, '_>) -> Option<OauthConfig> {
         require_purpose(section, introspection.any_audience)?;
         TokenVerificationConfig::Introspection(introspection)
     };
-    Some(OauthConfig {
-        issuer: keys.issuer?,
-        audience: keys.audience.unwrap_or_default(),
-        account_claim: keys.account_claim,
-        trust_email: keys.trust_email,
-        accept_id_token_claims: keys.accept_id_token_claims,
-        scope: keys.scope,
-        timeout: keys.timeout,
-        ca_file: keys.ca_file,
-        mail_client_id: keys.mail_client_id,
-        source,
-        webmail: keys.webmail,
-    })
+    let issuer = keys.issuer.clone()?;
+    Some(OauthConfig::from_keys(keys, issuer, source))
 }
 
 /// Reads `[oauth.webmail]`; `None` if the table is absent or incomplete.

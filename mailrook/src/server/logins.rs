@@ -58,8 +58,7 @@ fn tokens(config: &Config) -> Result<Option<Arc<TokenVerifier>>, String> {
     let Some(oauth) = config.oauth.as_ref().filter(|oauth| oauth.accepts_tokens()) else {
         return Ok(None);
     };
-    let verifier =
-        TokenVerifier::new(settings::token_verifier(oauth)).map_err(|error| error.to_string())?;
+    let verifier = TokenVerifier::new(oauth.clone()).map_err(|error| error.to_string())?;
     let verifier = Arc::new(verifier);
     // An unreachable issuer does not delay the start; the log reports it.
     let first = Arc::clone(&verifier);

@@ -6,26 +6,15 @@ use axum::Router;
 use mailrook_admin_api::{Finding, Severity, Subsystem};
 use mailrook_auth::{BrowserLogins, SingleSignOn};
 use mailrook_config::{Config, OauthConfig, WebmailSignOnConfig};
-use mailrook_oauth::{
-    JwksSource, JwtAlgorithm, KeyCacheTimes, OidcClient, OidcClientSettings, ProviderDiscovery,
-    TokenVerificationMethod,
-};
+use mailrook_oauth::{OidcClient, OidcClientSettings, ProviderDiscovery};
 use mailrook_supervisor::Supervisor;
 use mailrook_types::Domain;
 use mailrook_web::{BearerTokenMetadata, SIGN_ON_CALLBACK_PATH, WebmailSignOn, with_oauth};
 
-use super::{running_server::RunningServer, settings, web::mail_host};
+use super::{running_server::RunningServer, web::mail_host};
 
 /// Interval between health probes of the OpenID provider.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Key cache intervals for ID tokens if `[oauth]` uses introspection and therefore configures none:
-/// the defaults of `jwks_refresh`, `jwks_keep` and `jwks_retry`.
-const DEFAULT_KEY_TIMES: KeyCacheTimes = KeyCacheTimes {
-    refresh: Duration::from_secs(3600),
-    keep: Duration::from_secs(86_400),
-    retry: Duration::from_secs(60),
-};
 
 /// Adds the HTTP routes that `[oauth]` requires to the site, and starts probing the provider.
 pub(super) fn extend_site(
@@ -74,40 +63,11 @@ pub(super) fn oidc_client(
     origin: &str,
     callback_path: &str,
 ) -> Result<OidcClient, String> {
-    let (keys, algorithms, key_times) = match settings::token_verifier(oauth).source {
-        TokenVerificationMethod::Keys {
-            from,
-            algorithms,
-            refresh,
-            keep,
-            retry,
-        } => {
-            let times = KeyCacheTimes {
-                refresh,
-                keep,
-                retry,
-            };
-            (from, algorithms, times)
-        }
-        TokenVerificationMethod::Introspection { .. } => {
-            let from = JwksSource::Discovery(oauth.issuer.clone());
-            (from, JwtAlgorithm::ALL.to_vec(), DEFAULT_KEY_TIMES)
-        }
-    };
     let client = OidcClient::new(OidcClientSettings {
-        issuer: oauth.issuer.clone(),
-        client_id: webmail.client_id.clone(),
-        client_secret_file: webmail.client_secret_file.clone(),
-        scopes: webmail.scopes.clone(),
+        oauth: oauth.clone(),
+        webmail: webmail.clone(),
         redirect_uri: format!("{origin}{callback_path}"),
         post_logout_redirect_uri: webmail.provider_logout.then(|| format!("{origin}/")),
-        account_claim: oauth.account_claim.clone(),
-        trust_email: oauth.trust_email,
-        keys,
-        key_times,
-        algorithms,
-        timeout: oauth.timeout.0,
-        ca_file: oauth.ca_file.clone(),
     });
     client.map_err(|error| error.to_string())
 }

@@ -1,12 +1,8 @@
 //! Assembles the settings of each server from the tables of the configuration.
 
-use mailrook_config::{
-    Config, JwksSourceConfig, NetworkSetting, OauthConfig, RelayConfig, RewriteConfig,
-    RewriteScope, TokenVerificationConfig,
-};
+use mailrook_config::{Config, NetworkSetting, RelayConfig, RewriteConfig, RewriteScope};
 use mailrook_imap_server::MailAccessSettings;
 use mailrook_net::IpNetwork;
-use mailrook_oauth::{JwksSource, TokenVerificationMethod, TokenVerifierSettings};
 use mailrook_reports::ReportSettings;
 use mailrook_smtp_server::{
     AddressRewriteRule, RelayPermission, SendingLimits, SmtpServerSettings,
@@ -93,45 +89,6 @@ pub fn reports(config: &Config) -> Option<ReportSettings> {
         tls: config.outgoing.tls_reports,
         ..ReportSettings::new(config.hostname.clone())
     })
-}
-
-/// Builds the token verifier settings from `[oauth]`.
-pub fn token_verifier(oauth: &OauthConfig) -> TokenVerifierSettings {
-    let source = match &oauth.source {
-        TokenVerificationConfig::Keys(keys) => TokenVerificationMethod::Keys {
-            from: match &keys.source {
-                JwksSourceConfig::File { jwks_file } => JwksSource::File(jwks_file.clone()),
-                JwksSourceConfig::Discovery {} => JwksSource::Discovery(oauth.issuer.clone()),
-                JwksSourceConfig::Url { jwks_url } => JwksSource::Url(jwks_url.clone()),
-            },
-            algorithms: keys.algorithms.clone(),
-            refresh: keys.jwks_refresh.0,
-            keep: keys.jwks_keep.0,
-            retry: keys.jwks_retry.0,
-        },
-        TokenVerificationConfig::Introspection(asked) => TokenVerificationMethod::Introspection {
-            url: asked.introspection_url.clone(),
-            client_id: asked.client_id.clone(),
-            client_secret_file: asked.client_secret_file.clone(),
-            cache_entries: asked.cache_entries,
-            cache_lifetime: asked.cache_lifetime.0,
-        },
-    };
-    TokenVerifierSettings {
-        issuer: oauth.issuer.clone(),
-        audiences: oauth.audience.clone(),
-        any_audience: match &oauth.source {
-            TokenVerificationConfig::Keys(_) => false,
-            TokenVerificationConfig::Introspection(asked) => asked.any_audience,
-        },
-        account_claim: oauth.account_claim.clone(),
-        trust_email: oauth.trust_email,
-        accept_id_token_claims: oauth.accept_id_token_claims,
-        scope: oauth.scope.clone(),
-        timeout: oauth.timeout.0,
-        ca_file: oauth.ca_file.clone(),
-        source,
-    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use std::{sync::OnceLock, time::Duration};
 
-use mailrook_oauth::{
-    HttpUrl, JwksSource, JwtAlgorithm, JwtKeySet, TokenVerificationMethod, TokenVerifier,
-    TokenVerifierSettings,
+use mailrook_config::{
+    JwksConfig, JwksSourceConfig, OauthConfig, TimeSpan, TokenVerificationConfig,
 };
+use mailrook_oauth::{HttpUrl, JwtKeySet, TokenVerifier};
 use mailrook_test_issuer::TestSigningKey;
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -85,24 +85,17 @@ fn checker() -> &'static Checker {
         let keys = json!({"keys": [key().jwk()]}).to_string();
         std::fs::write(&path, keys).expect("a file that can be written");
         // The file exists for the first read alone, and a run may take long.
-        let a_year = Duration::from_secs(365 * 86_400);
-        let verifier = TokenVerifier::new(TokenVerifierSettings {
-            issuer: HttpUrl::parse("https://id.test").expect("a URL"),
-            audiences: vec!["mail".to_owned()],
-            any_audience: false,
-            account_claim: "email".to_owned(),
-            trust_email: false,
-            accept_id_token_claims: false,
-            scope: None,
-            timeout: Duration::from_secs(5),
-            ca_file: None,
-            source: TokenVerificationMethod::Keys {
-                from: JwksSource::File(path),
-                algorithms: JwtAlgorithm::ALL.to_vec(),
-                refresh: a_year,
-                keep: a_year,
-                retry: a_year,
-            },
+        let a_year = TimeSpan(Duration::from_secs(365 * 86_400));
+        let verifier = TokenVerifier::new(OauthConfig {
+            audience: vec!["mail".to_owned()],
+            source: TokenVerificationConfig::Keys(JwksConfig {
+                source: JwksSourceConfig::File { jwks_file: path },
+                jwks_refresh: a_year,
+                jwks_keep: a_year,
+                jwks_retry: a_year,
+                ..JwksConfig::default()
+            }),
+            ..OauthConfig::new(HttpUrl::parse("https://id.test").expect("a URL"))
         });
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

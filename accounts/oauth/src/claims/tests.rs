@@ -2,31 +2,18 @@
 
 use std::time::Duration;
 
+use mailrook_config::{IntrospectionConfig, TimeSpan};
 use serde_json::json;
 
 use super::*;
-use crate::{HttpUrl, JwksSource, JwtAlgorithm, TokenVerificationMethod};
+use crate::HttpUrl;
 
 const NOW: f64 = 1_800_000_000.0;
 
-fn settings() -> TokenVerifierSettings {
-    TokenVerifierSettings {
-        issuer: HttpUrl::parse("https://id.test/").unwrap(),
-        audiences: vec!["mail".to_owned(), "https://mail.test".to_owned()],
-        any_audience: false,
-        account_claim: "email".to_owned(),
-        trust_email: false,
-        accept_id_token_claims: false,
-        scope: None,
-        timeout: Duration::from_secs(5),
-        ca_file: None,
-        source: TokenVerificationMethod::Keys {
-            from: JwksSource::File("keys.json".into()),
-            algorithms: JwtAlgorithm::ALL.to_vec(),
-            refresh: Duration::from_secs(3600),
-            keep: Duration::from_secs(86_400),
-            retry: Duration::from_secs(60),
-        },
+fn settings() -> OauthConfig {
+    OauthConfig {
+        audience: vec!["mail".to_owned(), "https://mail.test".to_owned()],
+        ..OauthConfig::new(HttpUrl::parse("https://id.test/").unwrap())
     }
 }
 
@@ -51,13 +38,13 @@ fn with(changes: Value) -> Map<String, Value> {
     claims
 }
 
-fn jwt(settings: &TokenVerifierSettings, changes: Value) -> Result<String, TokenRefusal> {
+fn jwt(settings: &OauthConfig, changes: Value) -> Result<String, TokenRefusal> {
     let is_access_token = false;
     let origin = ClaimsSource::Jwt { is_access_token };
     check_claims(&with(changes), settings, origin, NOW).map(|identity| identity.account)
 }
 
-fn answer(settings: &TokenVerifierSettings, changes: Value) -> Result<String, TokenRefusal> {
+fn answer(settings: &OauthConfig, changes: Value) -> Result<String, TokenRefusal> {
     check_claims(&with(changes), settings, ClaimsSource::Introspection, NOW)
         .map(|identity| identity.account)
 }
@@ -169,7 +156,7 @@ fn tokens_of_dex_need_a_word_of_the_operator() {
         jwt(&settings(), dex.clone()),
         Err(TokenRefusal::LooksLikeIdToken)
     );
-    let settings = TokenVerifierSettings {
+    let settings = OauthConfig {
         accept_id_token_claims: true,
         ..settings()
     };
@@ -205,22 +192,29 @@ fn an_answer_may_leave_out_what_a_token_may_not() {
         answer(&settings, json!({"aud": null})),
         Err(TokenRefusal::Audience)
     );
-    let nothing = TokenVerifierSettings {
-        audiences: Vec::new(),
+    let nothing = OauthConfig {
+        audience: Vec::new(),
         ..settings
     };
     for changes in [json!({}), json!({"aud": null})] {
         assert_eq!(answer(&nothing, changes), Err(TokenRefusal::Audience));
     }
-    let scoped = TokenVerifierSettings {
+    let scoped = OauthConfig {
         scope: Some("mail".to_owned()),
         ..nothing.clone()
     };
     let with_scope = json!({"aud": null, "scope": "mail"});
     assert!(answer(&scoped, with_scope).is_ok());
     assert_eq!(answer(&scoped, json!({})), Err(TokenRefusal::Scope));
-    let any = TokenVerifierSettings {
-        any_audience: true,
+    let any = OauthConfig {
+        source: TokenVerificationConfig::Introspection(IntrospectionConfig {
+            introspection_url: HttpUrl::parse("https://id.test/introspect").unwrap(),
+            client_id: "mailrook".to_owned(),
+            client_secret_file: "secret".into(),
+            any_audience: true,
+            cache_lifetime: TimeSpan(Duration::ZERO),
+            cache_entries: 0,
+        }),
         ..nothing
     };
     assert!(answer(&any, json!({"aud": null})).is_ok());
@@ -251,7 +245,7 @@ fn an_answer_about_another_kind_of_token_names_nobody() {
 
 #[test]
 fn a_scope_is_one_of_a_list() {
-    let settings = TokenVerifierSettings {
+    let settings = OauthConfig {
         scope: Some("mail".to_owned()),
         ..settings()
     };
@@ -278,7 +272,7 @@ fn a_scope_is_one_of_a_list() {
 
 #[test]
 fn another_claim_can_name_the_account() {
-    let settings = TokenVerifierSettings {
+    let settings = OauthConfig {
         account_claim: "preferred_username".to_owned(),
         ..settings()
     };
@@ -289,7 +283,7 @@ fn another_claim_can_name_the_account() {
 
 #[test]
 fn an_issuer_may_be_trusted_with_addresses() {
-    let settings = TokenVerifierSettings {
+    let settings = OauthConfig {
         trust_email: true,
         ..settings()
     };

@@ -4,9 +4,10 @@
 pub(crate) mod flow;
 mod tokens;
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
+use mailrook_config::{JwksConfig, OauthConfig, TokenVerificationConfig, WebmailSignOnConfig};
 use mailrook_types::{Timestamp, percent_encode};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -20,8 +21,8 @@ use self::{
     tokens::{Claims, text},
 };
 use crate::{
-    HttpUrl, JwksSource, JwtAlgorithm, KeyCacheTimes, ProviderDiscovery, ProviderMetadata,
-    TokenRefusal, TokenVerificationError, TokenVerifierSetupError,
+    HttpUrl, ProviderDiscovery, ProviderMetadata, TokenRefusal, TokenVerificationError,
+    TokenVerifierSetupError,
     claims::is_true,
     http::FetchRequest,
     introspection::{basic_authorization, read_secret},
@@ -39,33 +40,15 @@ const REJECTION_REPORTED_FOR: Duration = Duration::from_secs(3600);
 /// Settings of an [`OidcClient`].
 #[derive(Clone, Debug)]
 pub struct OidcClientSettings {
-    /// Issuer; must match `iss` exactly.
-    pub issuer: HttpUrl,
-    /// Our client id.
-    pub client_id: String,
-    /// File with the client secret; `None` for a public client.
-    pub client_secret_file: Option<PathBuf>,
-    /// Requested scopes.
-    pub scopes: Vec<String>,
+    /// Table `[oauth]`: the provider.
+    pub oauth: OauthConfig,
+    /// Table `[oauth.webmail]`: this client.
+    pub webmail: WebmailSignOnConfig,
     /// URL to which the provider sends the browser after a sign-in.
     pub redirect_uri: String,
     /// URL to which the provider sends the browser after a logout; `None` disables RP-initiated
     /// logout.
     pub post_logout_redirect_uri: Option<String>,
-    /// Name of the claim that holds the account's email address.
-    pub account_claim: String,
-    /// Accepts the `email` claim even if the issuer has not marked the address as verified.
-    pub trust_email: bool,
-    /// Source of the issuer's keys.
-    pub keys: JwksSource,
-    /// Intervals at which the keys are fetched.
-    pub key_times: KeyCacheTimes,
-    /// Accepted signature algorithms.
-    pub algorithms: Vec<JwtAlgorithm>,
-    /// Total timeout of a request to the issuer.
-    pub timeout: Duration,
-    /// PEM file of CA certificates to trust instead of the system's.
-    pub ca_file: Option<PathBuf>,
 }
 
 /// Client of one OpenID provider.
@@ -154,19 +137,24 @@ struct TokenResponse {
 impl OidcClient {
     /// Loads the configured files. Does not contact the provider.
     pub fn new(settings: OidcClientSettings) -> Result<OidcClient, TokenVerifierSetupError> {
-        let secret = settings.client_secret_file.as_deref().map(|path| {
+        let secret = settings.webmail.client_secret_file.as_deref().map(|path| {
             read_secret(path).map_err(|error| TokenVerifierSetupError::WebmailSecretFile {
                 path: path.to_owned(),
                 error,
             })
         });
-        let (ca_file, limit) = (settings.ca_file.as_deref(), settings.timeout);
-        let keys = KeyCache::new(&settings.keys, ca_file, limit, settings.key_times)?;
+        let (ca_file, limit) = (settings.oauth.ca_file.as_deref(), settings.oauth.timeout.0);
+        let jwks = match &settings.oauth.source {
+            TokenVerificationConfig::Keys(config) => config.clone(),
+            // ID tokens are verified by signature even if bearer tokens are introspected.
+            TokenVerificationConfig::Introspection(_) => JwksConfig::default(),
+        };
+        let keys = KeyCache::new(&settings.oauth, jwks)?;
         // Providers generate secrets without spaces, so any around it come from pasting.
         let trim = |secret: Zeroizing<String>| Zeroizing::new(secret.trim().to_owned());
         Ok(OidcClient {
             secret: secret.transpose()?.map(trim),
-            discovery: ProviderDiscovery::new(&settings.issuer, ca_file, limit)?,
+            discovery: ProviderDiscovery::new(&settings.oauth.issuer, ca_file, limit)?,
             keys: Arc::new(keys),
             request_slots: RequestSlots::new(),
             outage: Mutex::default(),
@@ -201,13 +189,13 @@ impl OidcClient {
     ) -> Result<String, OidcError> {
         let metadata = self.metadata().await?;
         let (scope, challenge) = (
-            self.settings.scopes.join(" "),
+            self.settings.webmail.scopes.join(" "),
             code_challenge(&flow.code_verifier()),
         );
         let (state, nonce) = (flow.state(), flow.nonce());
         let mut fields = vec![
             ("response_type", "code"),
-            ("client_id", self.settings.client_id.as_str()),
+            ("client_id", self.settings.webmail.client_id.as_str()),
             ("redirect_uri", self.settings.redirect_uri.as_str()),
             ("scope", scope.as_str()),
             ("state", state.as_str()),
@@ -256,7 +244,7 @@ impl OidcClient {
             })
         });
         // The wait for a slot, and the requests for tokens, keys and claims.
-        let redeemed = timeout(4 * self.settings.timeout, redeemed).await;
+        let redeemed = timeout(4 * self.settings.oauth.timeout.0, redeemed).await;
         redeemed.map_err(|_| OidcError::Unavailable("too many pending sign-ins".to_owned()))?
     }
 
@@ -266,7 +254,7 @@ impl OidcClient {
         let return_to = self.settings.post_logout_redirect_uri.as_deref()?;
         let metadata = self.metadata().await.ok()?;
         let mut fields = vec![
-            ("client_id", self.settings.client_id.as_str()),
+            ("client_id", self.settings.webmail.client_id.as_str()),
             ("post_logout_redirect_uri", return_to),
         ];
         fields.extend(id_token.map(|token| ("id_token_hint", token)));
@@ -298,7 +286,7 @@ impl OidcClient {
     ) -> Result<&'r str, OidcError> {
         // RFC 9207 §2.4. Some providers omit `iss` from errors, which grant nothing.
         let is_from_issuer = match &response.iss {
-            Some(issuer) => issuer == self.settings.issuer.as_str(),
+            Some(issuer) => issuer == self.settings.oauth.issuer.as_str(),
             None => !metadata.sends_issuer || response.error.is_some(),
         };
         if !is_from_issuer {
@@ -324,7 +312,10 @@ impl OidcClient {
         flow: &FlowSecret,
         metadata: &ProviderMetadata,
     ) -> Result<(String, Option<String>), OidcError> {
-        let (client_id, verifier) = (self.settings.client_id.as_str(), flow.code_verifier());
+        let (client_id, verifier) = (
+            self.settings.webmail.client_id.as_str(),
+            flow.code_verifier(),
+        );
         let mut fields = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -374,7 +365,7 @@ impl OidcClient {
     }
 
     async fn verify_signature(&self, jwt: &UnverifiedJwt<'_>) -> Result<(), OidcError> {
-        if !self.settings.algorithms.contains(&jwt.algorithm) {
+        if !self.keys.accepts(jwt.algorithm) {
             return Err(TokenRefusal::Algorithm.into());
         }
         self.keys.verify(jwt).await.map_err(|error| match error {
@@ -406,16 +397,16 @@ impl OidcClient {
         if text(&info, "sub") != text(claims, "sub") {
             return Err(TokenRefusal::OtherSubject.into());
         }
-        match text(&info, &self.settings.account_claim) {
+        match text(&info, &self.settings.oauth.account_claim) {
             Some(_) => self.account_in(&info),
             None => found,
         }
     }
 
     fn account_in(&self, claims: &Claims) -> Result<String, OidcError> {
-        let name = &self.settings.account_claim;
+        let name = &self.settings.oauth.account_claim;
         let account = text(claims, name).ok_or(TokenRefusal::NoAccount)?;
-        let must_be_verified = name == "email" && !self.settings.trust_email;
+        let must_be_verified = name == "email" && !self.settings.oauth.trust_email;
         match must_be_verified && !is_true(claims.get("email_verified")) {
             true => Err(OidcError::Unverified(account.to_owned())),
             false => Ok(account.to_owned()),

@@ -28,7 +28,7 @@ pub(super) fn check_id_token(
     let audiences = claims.get("aud").and_then(Value::as_array);
     let has_others = audiences.is_some_and(|audiences| audiences.len() > 1);
     if (has_others || claims.contains_key("azp"))
-        && text(claims, "azp") != Some(&settings.client_id)
+        && text(claims, "azp") != Some(&settings.webmail.client_id)
     {
         return Err(TokenRefusal::Audience);
     }
@@ -61,10 +61,10 @@ fn check_origin(
     settings: &OidcClientSettings,
     now: f64,
 ) -> Result<(), TokenRefusal> {
-    if text(claims, "iss") != Some(settings.issuer.as_str()) {
+    if text(claims, "iss") != Some(settings.oauth.issuer.as_str()) {
         return Err(TokenRefusal::Issuer);
     }
-    let is_ours = |audience: &Value| audience.as_str() == Some(&settings.client_id);
+    let is_ours = |audience: &Value| audience.as_str() == Some(&settings.webmail.client_id);
     let is_for_us = match claims.get("aud") {
         Some(Value::Array(all)) => all.iter().any(is_ours),
         one => one.is_some_and(is_ours),

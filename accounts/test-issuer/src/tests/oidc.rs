@@ -1,11 +1,13 @@
 //! The client against the test issuer.
 
+use mailrook_config::JwksSourceConfig;
 use mailrook_oauth::{
-    AuthorizationResponse, FlowSecret, JwksSource, JwtAlgorithm, OidcClient, OidcClientSettings,
-    OidcError, TokenRefusal, TokenVerificationMethod, TokenVerifier,
+    AuthorizationResponse, FlowSecret, JwtAlgorithm, OidcClient, OidcClientSettings, OidcError,
+    TokenRefusal, TokenVerifier,
 };
 use serde_json::{Value, json};
 
+use super::jwks_config;
 use crate::{TestIssuer, TestSigningKey, unix_now};
 
 struct Rig {
@@ -92,7 +94,9 @@ async fn oidc_id_token_is_validated() {
     rig.key = TestSigningKey::es256("k");
     let forged = rig.sign_in(json!({})).await;
     assert_eq!(forged, Err(TokenRefusal::WrongSignature.into()));
-    rig.reconfigure(|settings| settings.algorithms = vec![JwtAlgorithm::Rs256]);
+    rig.reconfigure(|settings| {
+        jwks_config(&mut settings.oauth).algorithms = vec![JwtAlgorithm::Rs256]
+    });
     let other_algorithm = rig.sign_in(json!({})).await;
     assert_eq!(other_algorithm, Err(TokenRefusal::Algorithm.into()));
 }
@@ -143,7 +147,7 @@ async fn oidc_userinfo_supplies_a_missing_claim() {
     rig.issuer.set_userinfo(info("4711", false));
     let result = rig.sign_in(without()).await;
     assert_eq!(result, Err(OidcError::Unverified("i@a.test".to_owned())));
-    rig.reconfigure(|settings| settings.trust_email = true);
+    rig.reconfigure(|settings| settings.oauth.trust_email = true);
     assert_eq!(rig.sign_in(without()).await.unwrap(), "i@a.test");
 }
 
@@ -153,7 +157,7 @@ async fn oidc_client_secret_is_sent_as_the_provider_wants_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secret");
     std::fs::write(&file, "s3cret \n").unwrap();
-    rig.reconfigure(|settings| settings.client_secret_file = Some(file.clone()));
+    rig.reconfigure(|settings| settings.webmail.client_secret_file = Some(file.clone()));
     rig.issuer.require_client_secret("another");
     let result = rig.sign_in(json!({})).await;
     assert!(matches!(result, Err(OidcError::Unavailable(_))));
@@ -164,7 +168,7 @@ async fn oidc_client_secret_is_sent_as_the_provider_wants_it() {
     assert_eq!(rig.client.problem(), None);
     let methods = json!({"token_endpoint_auth_methods_supported": ["client_secret_post"]});
     rig.issuer.change_metadata(methods);
-    rig.reconfigure(|settings| settings.client_secret_file = Some(file.clone()));
+    rig.reconfigure(|settings| settings.webmail.client_secret_file = Some(file.clone()));
     assert!(rig.sign_in(json!({})).await.is_ok());
 }
 
@@ -208,9 +212,7 @@ async fn oidc_logout_token_is_validated() {
 async fn oidc_discovery_finds_the_keys_for_bearer_tokens() {
     let rig = Rig::new().await;
     let mut settings = rig.issuer.settings();
-    if let TokenVerificationMethod::Keys { from, .. } = &mut settings.source {
-        *from = JwksSource::Discovery(rig.issuer.url(""));
-    }
+    jwks_config(&mut settings).source = JwksSourceConfig::Discovery {};
     let token = rig.key.sign(&rig.issuer.claims("u@a.test"));
     let verifier = TokenVerifier::new(settings).unwrap();
     let account = verifier.verify_token(&token, None).await;
