@@ -40,6 +40,7 @@ export const BY_REASON: Record<string, keyof Texts> = {
   ownAddress: "ownAddress",
   unknownAddress: "recipientUnknown",
   incompleteDomain: "invalidAddress",
+  recipientFull: "recipientFull",
   managedByLdap: "passwordElsewhere",
   weakPassword: "passwordWeak",
   wrongPassword: "wrongPassword",

@@ -27,12 +27,12 @@ export function sendFailure(error: unknown): string {
   if (error instanceof FileTooLarge) {
     return t("attachmentsOverLimit", { name: error.message, size: formatSize(error.bytesMax) });
   }
-  if (!(error instanceof MethodError)) return failureReason(error);
+  if (!(error instanceof MethodError) || error.details.reason === "recipientFull") return failureReason(error);
   const [codes, status] = SMTP_CODES.exec(error.message) ?? [];
   const words = codes ? error.message.slice(codes.length).trim() : "";
   const explained = (text: string) => (words ? `${text} ${t("serverSays", { reason: words })}` : text);
   const refused = error instanceof CreationRefused ? error.refusal.invalidRecipients : undefined;
-  const addresses = refused?.join(", ") ?? /[^\s<]+@[^\s>,]+/.exec(words)?.[0];
+  const addresses = refused?.join(", ");
   if (addresses && status === "2.2") return t("recipientFull", { addresses });
   if (addresses && status === "1.1") return t("recipientUnknown", { addresses });
   if (refused) return explained(t("recipientRefused", { addresses: refused.join(", ") }));

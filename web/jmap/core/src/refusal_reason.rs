@@ -34,4 +34,9 @@ pub enum RefusalReason {
         /// The target.
         address: String,
     },
+    /// A submitted message does not fit into the mailbox of its only recipient.
+    RecipientFull {
+        /// The recipient.
+        address: String,
+    },
 }

@@ -145,6 +145,10 @@ impl SubmissionMethods {
         if is_held {
             held = records.add(id, held).await.map_err(store_set_error)?;
         }
+        let sole_recipient = match smtp.recipients.as_slice() {
+            [(recipient, _)] => Some(recipient.clone()),
+            _ => None,
+        };
         let submission = DirectSubmission {
             user: Box::new(user.clone()),
             sender: smtp.sender,
@@ -155,7 +159,9 @@ impl SubmissionMethods {
             fence: Some(Arc::clone(fence) as _),
         };
         let submitted = self.submitter.submit(submission).await;
-        submitted.map_err(|refusal| refusal_error(refusal, self.message_bytes_max))?;
+        submitted.map_err(|refusal| {
+            refusal_error(refusal, sole_recipient.as_ref(), self.message_bytes_max)
+        })?;
         let created = held.to_object().as_object().cloned().unwrap_or_default();
         Ok((email_id, created))
     }

@@ -1,12 +1,25 @@
 //! Mapping of submission errors to JMAP errors.
 
-use mailrook_jmap::{Id, SetError, SetErrorType};
+use mailrook_jmap::{Id, RefusalReason, SetError, SetErrorType};
 use mailrook_smtp_server::SubmissionRefusal;
+use mailrook_types::Address;
 use serde_json::json;
 
 /// Error for a rejected message. The enhanced status code (RFC 3463) determines the error type.
-pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) -> SetError {
-    match refusal {
+///
+/// A full mailbox fails the message only if it is the sole recipient; otherwise its copy is queued.
+pub(crate) fn refusal_error(
+    refusal: SubmissionRefusal,
+    sole_recipient: Option<&Address>,
+    message_bytes_max: u64,
+) -> SetError {
+    let is_mailbox_full = match &refusal {
+        SubmissionRefusal::Message(reply) | SubmissionRefusal::Deferred(reply) => {
+            matches!(enhanced_code(reply), Some("4.2.2" | "5.2.2"))
+        }
+        _ => false,
+    };
+    let error = match refusal {
         SubmissionRefusal::Sender(reply) => SetError::new(SetErrorType::ForbiddenMailFrom, reply),
         SubmissionRefusal::Recipients(addresses, reply) => {
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -24,6 +37,12 @@ pub(crate) fn refusal_error(refusal: SubmissionRefusal, message_bytes_max: u64) 
         SubmissionRefusal::Unavailable(reply) => {
             SetError::new(SetErrorType::ServerUnavailable, reply)
         }
+    };
+    match sole_recipient {
+        Some(recipient) if is_mailbox_full => error.with_reason(RefusalReason::RecipientFull {
+            address: recipient.to_string(),
+        }),
+        _ => error,
     }
 }
 
