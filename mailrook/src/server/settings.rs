@@ -1,12 +1,10 @@
 //! Assembles the settings of each server from the tables of the configuration.
 
-use mailrook_config::{Config, NetworkSetting, RelayConfig, RewriteConfig, RewriteScope};
+use mailrook_config::{Config, NetworkSetting, RelayConfig};
 use mailrook_imap_server::MailAccessSettings;
 use mailrook_net::IpNetwork;
 use mailrook_reports::ReportSettings;
-use mailrook_smtp_server::{
-    AddressRewriteRule, RelayPermission, SendingLimits, SmtpServerSettings,
-};
+use mailrook_smtp_server::{RelayPermission, SendingLimits, SmtpServerSettings};
 use mailrook_types::{AddressPattern, Domain};
 
 /// Converts a list of networks.
@@ -22,7 +20,7 @@ pub fn smtp_server(config: &Config) -> SmtpServerSettings {
         system_names: system_names(),
         smtp: config.smtp.clone(),
         submission: config.submission.clone(),
-        rewrite_rules: config.rewrite.iter().map(rewrite_rule).collect(),
+        rewrite_rules: config.rewrite.clone(),
         relay_permissions: config.relay.iter().map(relay).collect(),
         local_mail_to: config.local.mail_to.clone(),
         ..SmtpServerSettings::new(config.hostname.clone())
@@ -51,15 +49,6 @@ pub fn imap_server(config: &Config) -> MailAccessSettings {
         pop3: config.pop3.clone(),
         login_timeout: config.connections.login_timeout.0,
         ..MailAccessSettings::default()
-    }
-}
-
-fn rewrite_rule(rule: &RewriteConfig) -> AddressRewriteRule {
-    AddressRewriteRule {
-        from: rule.from.clone(),
-        to: rule.to.clone(),
-        recipients: rule.of.contains(&RewriteScope::Recipients),
-        senders: rule.of.contains(&RewriteScope::Senders),
     }
 }
 
@@ -113,17 +102,6 @@ mod tests {
         assert_eq!(permission.name, "relay 10.0.0.0/8");
         assert_eq!(permission.domain.as_str(), "a.test");
         assert_eq!(permission.limits, SendingLimits::per_hour(100, 0));
-    }
-
-    #[test]
-    fn rewrite_rules_have_a_scope() {
-        let config = parse(
-            "[[rewrite]]\nfrom = \"@old.test\"\nto = \"@new.test\"\n\
-             [[rewrite]]\nfrom = \"a@b.test\"\nto = \"c@d.test\"\nof = [\"senders\"]\n",
-        );
-        let [first, second] = [0, 1].map(|n| rewrite_rule(&config.rewrite[n]));
-        assert!(first.recipients && first.senders);
-        assert!(!second.recipients && second.senders);
     }
 
     #[test]

@@ -3,12 +3,13 @@
 //! devices write, are qualified with a domain.
 
 use bytes::Bytes;
+use mailrook_config::RewriteConfig;
 use mailrook_mime::HeaderField;
 use mailrook_types::{Address, HeaderAddress, LocalPart};
 
 use crate::{
     outgoing::header,
-    policy::{AddressRewriteRule, author, machine_name, rewrite},
+    policy::{author, machine_name, rewrite},
     relay_permission::RelayPermission,
     settings::SmtpServerSettings,
 };
@@ -26,7 +27,7 @@ const MISSING_DOMAIN: &[u8] = b"MISSING_DOMAIN";
 type AddressMapping<'a> = &'a dyn Fn(&HeaderAddress) -> Option<(Address, bool)>;
 
 /// Applies the rewrite rules for senders to the header. `None` if nothing changes.
-pub(crate) fn rewrite_senders(octets: &Bytes, rules: &[AddressRewriteRule]) -> Option<Bytes> {
+pub(crate) fn rewrite_senders(octets: &Bytes, rules: &[RewriteConfig]) -> Option<Bytes> {
     if !rules.iter().any(|rule| rule.senders) {
         return None;
     }
@@ -169,16 +170,16 @@ fn format_display_name(text: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use mailrook_config::RewriteScope;
     use mailrook_types::{AddressPattern, RewriteTarget};
 
     use super::*;
 
     fn rewritten(message: &str) -> Option<String> {
-        let rules = [AddressRewriteRule {
+        let rules = [RewriteConfig {
             from: AddressPattern::parse("@host.example.test").unwrap(),
             to: RewriteTarget::parse("@example.test").unwrap(),
-            recipients: false,
-            senders: true,
+            of: vec![RewriteScope::Senders],
         }];
         let octets = Bytes::copy_from_slice(message.as_bytes());
         let made = rewrite_senders(&octets, &rules)?;

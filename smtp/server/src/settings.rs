@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mailrook_config::{SmtpConfig, SubmissionConfig};
+use mailrook_config::{RewriteConfig, SmtpConfig, SubmissionConfig};
 use mailrook_types::{Address, Domain};
 
-use crate::{RelayPermission, outgoing::SendingLimits, policy::AddressRewriteRule};
+use crate::{RelayPermission, outgoing::SendingLimits};
 
 /// Settings for all endpoints.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct SmtpServerSettings {
     /// Table `[submission]`.
     pub submission: SubmissionConfig,
     /// Rules for rewriting addresses.
-    pub rewrite_rules: Vec<AddressRewriteRule>,
+    pub rewrite_rules: Vec<RewriteConfig>,
     /// Permissions to send without a login. The first that matches the client applies.
     pub relay_permissions: Vec<RelayPermission>,
     /// Address that receives mail for this machine's own users, such as `root`. Default: the postmaster.

@@ -17,7 +17,6 @@ mod sender;
 mod sender_authentication;
 
 pub use recipient::local_domain;
-pub use rewrite::AddressRewriteRule;
 
 pub(crate) use from_alignment::check as check_name;
 pub(crate) use hello::check as check_hello;

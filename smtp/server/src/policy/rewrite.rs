@@ -4,30 +4,20 @@
 //! Recipients are rewritten for all mail, before the directory lookup. Senders are rewritten only
 //! in submitted mail, both in the envelope and in the header (`header_addresses`). Inbound mail
 //! keeps its senders, because SPF and DKIM are valid only for the originals.
+//!
+//! The first rule that matches applies, and its result is not rewritten again.
 
+use mailrook_config::{RewriteConfig, RewriteScope};
 use mailrook_smtp_proto::{ForwardPath, OriginalRecipient};
-use mailrook_types::{Address, AddressPattern, ReversePath, RewriteTarget};
-
-/// Rule for rewriting addresses. The first that matches applies, and its result is not rewritten again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AddressRewriteRule {
-    /// Pattern of the addresses that the rule rewrites.
-    pub from: AddressPattern,
-    /// Replacement for a matching address.
-    pub to: RewriteTarget,
-    /// True if the rule rewrites recipient addresses.
-    pub recipients: bool,
-    /// True if the rule rewrites sender addresses.
-    pub senders: bool,
-}
+use mailrook_types::{Address, ReversePath};
 
 /// Rewritten address of a sender, if a rule matches.
-pub(crate) fn rewrite_sender(rules: &[AddressRewriteRule], address: &Address) -> Option<Address> {
-    apply_first_match(rules.iter().filter(|rule| rule.senders), address)
+pub(crate) fn rewrite_sender(rules: &[RewriteConfig], address: &Address) -> Option<Address> {
+    apply_first_match(rules, RewriteScope::Senders, address)
 }
 
 /// Rewrites the sender given by MAIL.
-pub(crate) fn rewrite_reverse_path(rules: &[AddressRewriteRule], path: &mut ReversePath) {
+pub(crate) fn rewrite_reverse_path(rules: &[RewriteConfig], path: &mut ReversePath) {
     if let ReversePath::Address(address) = path
         && let Some(rewritten) = rewrite_sender(rules, address)
     {
@@ -37,15 +27,14 @@ pub(crate) fn rewrite_reverse_path(rules: &[AddressRewriteRule], path: &mut Reve
 
 /// Rewrites the recipient given by RCPT. DSNs still show the original address (RFC 3461 §4.2).
 pub(crate) fn rewrite_recipient(
-    rules: &[AddressRewriteRule],
+    rules: &[RewriteConfig],
     path: &mut ForwardPath,
     original: &mut Option<OriginalRecipient>,
 ) {
     let ForwardPath::Address(address) = path else {
         return;
     };
-    let Some(rewritten) = apply_first_match(rules.iter().filter(|rule| rule.recipients), address)
-    else {
+    let Some(rewritten) = apply_first_match(rules, RewriteScope::Recipients, address) else {
         return;
     };
     let named = std::mem::replace(address, rewritten).to_string();
@@ -56,24 +45,28 @@ pub(crate) fn rewrite_recipient(
     });
 }
 
-fn apply_first_match<'a>(
-    mut rules: impl Iterator<Item = &'a AddressRewriteRule>,
+fn apply_first_match(
+    rules: &[RewriteConfig],
+    scope: RewriteScope,
     address: &Address,
 ) -> Option<Address> {
-    let rule = rules.find(|rule| rule.from.matches(address))?;
+    let rule = rules
+        .iter()
+        .find(|rule| rule.of.contains(&scope) && rule.from.matches(address))?;
     Some(rule.to.apply_to(address)).filter(|rewritten| rewritten != address)
 }
 
 #[cfg(test)]
 mod tests {
+    use mailrook_types::{AddressPattern, RewriteTarget};
+
     use super::*;
 
-    fn rule(from: &str, to: &str) -> AddressRewriteRule {
-        AddressRewriteRule {
+    fn rule(from: &str, to: &str) -> RewriteConfig {
+        RewriteConfig {
             from: AddressPattern::parse(from).unwrap(),
             to: RewriteTarget::parse(to).unwrap(),
-            recipients: true,
-            senders: true,
+            of: vec![RewriteScope::Recipients, RewriteScope::Senders],
         }
     }
 
@@ -100,8 +93,8 @@ mod tests {
 
     #[test]
     fn rules_are_for_recipients_or_senders() {
-        let rules = [AddressRewriteRule {
-            senders: false,
+        let rules = [RewriteConfig {
+            of: vec![RewriteScope::Recipients],
             ..rule("@old.test", "@new.test")
         }];
         let address = Address::parse("a@old.test").unwrap();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use futures::FutureExt;
-use mailrook_config::AuthorPolicyConfig;
+use mailrook_config::{AuthorPolicyConfig, RewriteConfig, RewriteScope};
 use mailrook_mailauth::AuthenticationResults;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_store_api::{StoreError, StoreFuture};
@@ -14,7 +14,7 @@ use super::{
     rig::Rig,
     submission::user,
 };
-use crate::{AddressRewriteRule, DomainSigner, SignerLookup};
+use crate::{DomainSigner, SignerLookup};
 
 #[tokio::test]
 async fn users_write_in_their_own_name() {
@@ -55,11 +55,10 @@ async fn users_write_in_their_own_name() {
 
 #[tokio::test]
 async fn addresses_are_rewritten() {
-    let rule = |from: &str, to: &str| AddressRewriteRule {
+    let rule = |from: &str, to: &str| RewriteConfig {
         from: AddressPattern::parse(from).unwrap(),
         to: RewriteTarget::parse(to).unwrap(),
-        recipients: true,
-        senders: true,
+        of: vec![RewriteScope::Recipients, RewriteScope::Senders],
     };
     let rules = vec![
         rule("root@host.test", "sales@example.test"),

@@ -1,11 +1,12 @@
 //! Devices and programs that send without a login.
 
+use mailrook_config::{RewriteConfig, RewriteScope};
 use mailrook_net::IpNetwork;
 use mailrook_smtp_proto::SmtpServiceKind;
 use mailrook_types::{Address, AddressPattern, Domain, RewriteTarget};
 
 use super::rig::{CLIENT, Rig};
-use crate::{AddressRewriteRule, RelayPermission, SendingLimits};
+use crate::{RelayPermission, SendingLimits};
 
 async fn rig(elsewhere: bool) -> Rig {
     let permission = RelayPermission {
@@ -329,11 +330,10 @@ async fn only_devices_and_users_may_send_bare_newlines() {
 
 #[tokio::test]
 async fn bounce_of_a_program_is_routed_as_rcpt_is() {
-    let rule = |from, to| AddressRewriteRule {
+    let rule = |from, to| RewriteConfig {
         from: AddressPattern::parse(from).unwrap(),
         to: RewriteTarget::parse(to).unwrap(),
-        recipients: true,
-        senders: false,
+        of: vec![RewriteScope::Recipients],
     };
     let adjust = |settings: &mut crate::SmtpServerSettings| {
         settings.local_mail_to = Some(Address::parse("user1@example.test").unwrap());
