@@ -17,6 +17,7 @@ class Server {
   mailboxes = [{ id: "M1", name: "Bills", parentId: null, role: null }] as Mailbox[];
   readonly beforeDownload: (() => void)[] = [];
   mayForwardToRemote = true;
+  sendsLine = true;
   readonly using: string[][] = [];
 
   constructor() {
@@ -36,7 +37,8 @@ class Server {
   private refusal(text: string, stored = "") {
     const isNew = (line: string) => /^\s*redirect .*@remote/.test(line) && !stored.includes(line);
     const line = this.mayForwardToRemote ? 0 : text.split("\r\n").findIndex(isNew) + 1;
-    return line ? { type: "invalidSieve", description: `line ${line}, column 1: not allowed`, line } : null;
+    const details = this.sendsLine ? { line } : {};
+    return line ? { type: "invalidSieve", description: `line ${line}, column 1: not allowed`, ...details } : null;
   }
 
   private execute(name: string, args: Arguments): object {
@@ -236,6 +238,17 @@ test("rules that forward to a blocked address are marked, and can still be chang
   assert.deepEqual([server.ruleNames(), tab.enabledRules.value], [["a", "b", "local"], [local]]);
   assert.equal(tab.needsAttention.value, false);
   await assert.rejects(tab.enableRules(["b"], true), { ruleName: "b", message: "line 8, column 1: not allowed" });
+});
+
+test("a refused rule is restored turned off if the server names no line", async () => {
+  const server = new Server();
+  server.mayForwardToRemote = false;
+  server.sendsLine = false;
+  const tab = server.tab();
+  await tab.saveRule(rule("a"), null);
+  await tab.restoreRule({ ...rule("b"), actions: [{ type: "forward", address: "b@remote" }] }, 1);
+  await tab.load();
+  assert.deepEqual([server.ruleNames(), tab.enabledRules.value], [["a", "b"], [rule("a")]]);
 });
 
 test("applying rules sums the pages, and stops on request", async () => {
