@@ -133,3 +133,46 @@ async fn site_can_forbid_remote_targets() {
         .await;
     assert_eq!(response["updated"], json!({"singleton": null}));
 }
+
+#[tokio::test]
+async fn refused_forwarding_target_has_a_reason() {
+    let config = |redirects_max, remote_forwarding| SieveConfig {
+        redirects_max,
+        remote_forwarding,
+        ..SieveConfig::default()
+    };
+    for (config, target, reason, names_target) in [
+        (config(0, true), "other@a.test", "forwardingDisabled", false),
+        (
+            config(4, false),
+            "bob@b.test",
+            "remoteForwardingDisabled",
+            false,
+        ),
+        (config(4, true), "u@a.test", "ownAddress", false),
+        (config(4, true), "nobody@a.test", "unknownAddress", true),
+        (config(4, true), "bob@gmail", "incompleteDomain", true),
+        (config(1, true), "bob@b.test", "limitReached", false),
+    ] {
+        let rig = Rig::with_config(config).await;
+        let patch = json!({"targets": [target, "other@a.test"]});
+        let response = rig.update("Forwarding", patch).await;
+        let error = &response["notUpdated"]["singleton"];
+        assert_eq!(error["type"], "invalidProperties", "{response}");
+        assert_eq!(error["reason"], reason, "{response}");
+        assert_eq!(error["address"].as_str(), names_target.then_some(target));
+    }
+}
+
+#[tokio::test]
+async fn refused_redirect_has_a_reason_and_a_line() {
+    let rig = Rig::new().await;
+    let blob = rig.upload("keep;\r\nredirect \"nobody@a.test\";\r\n").await;
+    let set = json!({"create": {"new": {"name": "one", "blobId": blob}}});
+    let response = rig.call("SieveScript/set", set).await;
+    let error = &response["notCreated"]["new"];
+    assert_eq!(error["type"], "invalidSieve", "{response}");
+    assert_eq!(error["reason"], "unknownAddress");
+    assert_eq!(error["address"], "nobody@a.test");
+    assert_eq!(error["line"], 2);
+}
