@@ -192,15 +192,15 @@ impl MessageScan<'_> {
     }
 
     /// Runs the text tests on the signatures of a page, with one read per mailbox.
+    ///
+    /// A candidate without a signature stays undecided: it may have moved, or the store may have
+    /// cut its answer short. The read of its details shows whether it has vanished.
     async fn test_signatures(
         &self,
         mut page: Vec<ScanCandidate>,
     ) -> Result<Vec<ScanCandidate>, ScanError> {
         let mut order: Vec<usize> = (0..page.len()).collect();
         order.sort_unstable_by_key(|index| (page[*index].mailbox, page[*index].uid));
-        // An email without a signature may have moved to another mailbox, and is read in full.
-        let follows_moves = matches!(self.source, ScanSource::Emails(_));
-        let mut is_kept = vec![follows_moves; page.len()];
         let mut rest = &order[..];
         while let Some(first) = rest.first() {
             let mailbox = page[*first].mailbox;
@@ -209,19 +209,13 @@ impl MessageScan<'_> {
                 rest.split_at(rest.partition_point(|index| page[*index].mailbox == mailbox));
             let uids = group.iter().map(|index| page[*index].uid).collect();
             let found = (self.store).signatures(self.account, mailbox, uids, group.len() as u32);
-            let signatures = match found.await? {
-                Some(signatures) => signatures,
-                None if follows_moves => continue,
-                None => return Err(ScanError::MailboxGone),
-            };
-            let mut signatures = signatures.into_iter().peekable();
+            let mut signatures = found.await?.unwrap_or_default().into_iter().peekable();
             for index in group {
                 let candidate = &mut page[*index];
                 let Some((_, signature)) = signatures.next_if(|(uid, _)| *uid == candidate.uid)
                 else {
                     continue;
                 };
-                is_kept[*index] = true;
                 for (test, result) in candidate.results.iter_mut().enumerate() {
                     if let Some(matcher) = self.query.text_test(test) {
                         *result = matcher.test_signature(&signature);
@@ -229,8 +223,6 @@ impl MessageScan<'_> {
                 }
             }
         }
-        let mut is_kept = is_kept.into_iter();
-        page.retain(|_| is_kept.next() == Some(true));
         Ok(page)
     }
 

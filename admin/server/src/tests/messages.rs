@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use mailrook_admin_api::{FoundMessage, MessagePage, MessageReply, MessageRequest, MessageSearch};
 use mailrook_store_api::{DeliveryRequest, MailboxRecipient, PreparedMessage};
-use mailrook_types::{Flags, MailboxName, Timestamp, UidValidity};
+use mailrook_types::{Flags, MailboxName, Timestamp, Uid, UidSet, UidValidity};
 
 use super::*;
+
+mod lost_bodies;
 
 const ANN: &str = "ann@a.test";
 const BOB: &str = "bob@b.test";
@@ -21,11 +23,22 @@ async fn site() -> Server {
 }
 
 /// Delivers a message that arrived at second `at`, with the header fields `prefix` added.
-async fn deliver(server: &Server, (to, mailbox): (&str, &str), at: i64, prefix: &str, text: &str) {
+async fn deliver(server: &Server, place: (&str, &str), at: i64, prefix: &str, text: &str) {
+    let message = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
+    deliver_prepared(server, place, at, prefix, message).await;
+}
+
+async fn deliver_prepared(
+    server: &Server,
+    (to, mailbox): (&str, &str),
+    at: i64,
+    prefix: &str,
+    message: Arc<PreparedMessage>,
+) {
     let address = Address::parse(to).unwrap();
     let record = server.twin.account_by_address(&address).await;
     let delivery = DeliveryRequest {
-        message: Arc::new(PreparedMessage::new(text.as_bytes()).unwrap()),
+        message,
         received: Timestamp::from_secs(at),
         key: None,
         begun: None,
@@ -267,4 +280,30 @@ async fn text_is_found_at_the_end_of_a_body_that_needs_several_reads() {
     let text = format!("Subject: long\r\n\r\n{filler}the needle\r\n");
     deliver(&server, (ANN, "INBOX"), 1, "", &text).await;
     assert_eq!(found(&server, json!({"text": "the needle"})).await.len(), 1);
+}
+
+#[tokio::test]
+async fn message_is_found_beyond_the_signatures_that_fit_in_one_answer() {
+    let server = site().await;
+    // Varied text in the header and in the body gives a signature its maximum size.
+    let mut noise = String::new();
+    for line in 0..400_u32 {
+        noise += &format!("X-Noise: {}\r\n", blake3::hash(&line.to_le_bytes()));
+    }
+    let text = format!("Subject: filler\r\n{noise}\r\n{noise}");
+    let filler = Arc::new(PreparedMessage::new(text.as_bytes()).unwrap());
+    for _ in 0..520 {
+        deliver_prepared(&server, (ANN, "INBOX"), 1, "", Arc::clone(&filler)).await;
+    }
+    let last = "Subject: needle\r\n\r\ntext\r\n";
+    deliver(&server, (ANN, "INBOX"), 2, "", last).await;
+
+    let messages = found(&server, json!({"subject": "needle"})).await;
+    assert_eq!(messages.len(), 1);
+    let store: &dyn Mailstore = &server.twin;
+    let location = &messages[0].location;
+    let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
+    let answer = store.signatures(location.account_id, location.mailbox_id, all, 1024);
+    let count = answer.await.unwrap().unwrap().len();
+    assert!(count < 520, "the answer was not cut short: {count}");
 }

@@ -35,6 +35,8 @@ struct Flaky {
     between: Between,
     /// Number of items in all answers: messages, mailboxes, and ranges of UIDs.
     items: Arc<AtomicUsize>,
+    /// Length at which all bodies are truncated.
+    body_len_max: u32,
 }
 
 type Between = Arc<Mutex<Option<AccountOperation>>>;
@@ -191,6 +193,7 @@ impl Mailstore for Flaky {
         if self.fails() {
             return failure();
         }
+        let end = end.min(self.body_len_max.max(start));
         self.twin.read_body(account, hash, start, end)
     }
 
@@ -225,7 +228,7 @@ async fn meddled_rig() -> (Rig, Arc<AtomicI64>, Between) {
     rig_with(Rig::new().await, Arc::default())
 }
 
-fn rig_with(mut rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between) {
+fn rig_with(rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Between) {
     let left = Arc::new(AtomicI64::new(-1));
     let between = Between::default();
     let store = Flaky {
@@ -233,7 +236,12 @@ fn rig_with(mut rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Betw
         left: Arc::clone(&left),
         between: Arc::clone(&between),
         items,
+        body_len_max: u32::MAX,
     };
+    (with_store(rig, store), left, between)
+}
+
+fn with_store(mut rig: Rig, store: Flaky) -> Rig {
     rig.context = MailAccessContext::new(
         Arc::new(store),
         Arc::new(rig.twin.clone()),
@@ -242,7 +250,7 @@ fn rig_with(mut rig: Rig, items: Arc<AtomicUsize>) -> (Rig, Arc<AtomicI64>, Betw
         rig.context.settings.clone(),
     );
     rig.context.enable_sharing(Arc::new(rig.twin.clone()));
-    (rig, left, between)
+    rig
 }
 
 /// Adds a flag to the first message of INBOX.
@@ -562,6 +570,37 @@ async fn a_search_finds_all_or_fails() {
         assert!(lines[0].starts_with("a NO [UNAVAILABLE]"), "{lines:?}");
     }
     assert!(failed > 20, "{failed}");
+}
+
+#[tokio::test]
+async fn search_fails_if_it_must_read_a_truncated_body() {
+    let rig = Rig::new().await;
+    let store = Flaky {
+        twin: rig.twin.clone(),
+        left: Arc::new(AtomicI64::new(-1)),
+        between: Between::default(),
+        items: Arc::default(),
+        body_len_max: 30,
+    };
+    let rig = with_store(rig, store);
+    rig.add_mail(&[
+        "Subject: long\n\nsome text, and after it the needle\n",
+        "Subject: short\n\nintact\n",
+    ])
+    .await;
+    let mut client = rig.selected().await;
+    client
+        .play(
+            "C: a1 SEARCH SUBJECT long
+             S: * SEARCH 1
+             S: a1 OK ...
+             C: a2 SEARCH BODY intact
+             S: * SEARCH 2
+             S: a2 OK ...
+             C: a3 SEARCH BODY needle
+             S: a3 NO [SERVERBUG] ...",
+        )
+        .await;
 }
 
 #[tokio::test]
