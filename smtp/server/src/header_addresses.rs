@@ -3,7 +3,7 @@
 //! devices write, are qualified with a domain.
 
 use bytes::Bytes;
-use mailrook_config::RewriteConfig;
+use mailrook_config::{RewriteConfig, RewriteScope};
 use mailrook_mime::HeaderField;
 use mailrook_types::{Address, HeaderAddress, LocalPart};
 
@@ -28,7 +28,8 @@ type AddressMapping<'a> = &'a dyn Fn(&HeaderAddress) -> Option<(Address, bool)>;
 
 /// Applies the rewrite rules for senders to the header. `None` if nothing changes.
 pub(crate) fn rewrite_senders(octets: &Bytes, rules: &[RewriteConfig]) -> Option<Bytes> {
-    if !rules.iter().any(|rule| rule.senders) {
+    let rewrites_senders = |rule: &RewriteConfig| rule.of.contains(&RewriteScope::Senders);
+    if !rules.iter().any(rewrites_senders) {
         return None;
     }
     map_addresses(octets, &SENDER_FIELDS, &|member| {
@@ -170,7 +171,6 @@ fn format_display_name(text: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use mailrook_config::RewriteScope;
     use mailrook_types::{AddressPattern, RewriteTarget};
 
     use super::*;
