@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use mailrook_jmap::{
     Arguments, CallContext, Id, IdReference, MethodError, MethodErrorType, PatchObject,
-    SetArguments, SetError, SetErrorType, SetResponse,
+    RefusalReason, SetArguments, SetError, SetErrorType, SetResponse,
 };
 use mailrook_jmap_mail::{store_error, store_set_error};
 use mailrook_store_api::{
@@ -292,7 +292,7 @@ fn written_id(outcome: CardOutcome) -> Result<Id, SetError> {
         CardOutcome::NoSpace => {
             let mib = CARDS_BYTES_MAX >> 20;
             let text = format!("an account is limited to {CARDS_MAX} cards and {mib} MiB in total");
-            SetError::new(SetErrorType::OverQuota, text)
+            SetError::new(SetErrorType::OverQuota, text).with_reason(RefusalReason::LimitReached)
         }
     })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use mailrook_jmap::{
     Arguments, CallContext, ChangesArguments, GetArguments, Id, Invocation, MethodError,
-    MethodErrorType, PatchObject, SetArguments, SetError, SetErrorType, SetResponse,
+    MethodErrorType, PatchObject, RefusalReason, SetArguments, SetError, SetErrorType, SetResponse,
     collection::{changes_response, digest_state, get_response},
 };
 use mailrook_jmap_mail::store_error;
@@ -142,7 +142,9 @@ impl Identities {
             return Err(SetError::new(SetErrorType::ForbiddenFrom, text));
         }
         if self.all.len() >= IDENTITIES_MAX {
-            return Err(SetErrorType::OverQuota.into());
+            let text = format!("an account is limited to {IDENTITIES_MAX} identities");
+            return Err(SetError::new(SetErrorType::OverQuota, text)
+                .with_reason(RefusalReason::LimitReached));
         }
         let text = format!("I{}", &blake3::Hash::from(key).to_hex()[..24]);
         let id = Id::parse(&text).map_err(|_| SetErrorType::InvalidProperties)?;
