@@ -8,7 +8,9 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_mailbox::{DeliveryAckConfirmation, ShardCommandCall, ShardReply, shard_command};
+use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
+use mailrook_supervisor::supervise;
 use mailrook_types::ShardId;
 
 use crate::{
@@ -19,6 +21,10 @@ use crate::{
 
 /// Pause between attempts to reach a shard.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Backoff while accounts are moving. Moves usually finish soon, but each attempt costs a Raft log
+/// entry.
+const MOVE_BACKOFF: Backoff = Backoff::new(BATCH_DELAY.saturating_mul(2), RETRY);
 
 impl StoreClient {
     /// Queues confirmations. They reach their shards before any delivery that they concern.
@@ -41,10 +47,10 @@ impl StoreClient {
     /// Starts a task that sends a shard's confirmations, unless there is one.
     fn ensure_confirmation_task(&self, shard: ShardId) {
         if self.inner.confirmations.claim_task(shard) {
-            tokio::spawn(send_confirmations_until_done(
-                Arc::downgrade(&self.inner),
-                shard,
-            ));
+            let client = Arc::downgrade(&self.inner);
+            tokio::spawn(supervise("delivery-confirmations", move || {
+                send_confirmations_until_done(Weak::clone(&client), shard)
+            }));
         }
     }
 
@@ -163,6 +169,7 @@ impl StoreClient {
 fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFuture<'static, ()> {
     async move {
         let mut pause = BATCH_DELAY;
+        let mut backoff = MOVE_BACKOFF;
         loop {
             tokio::time::sleep(pause).await;
             // At worst, a lost confirmation makes the shard treat a message that is deliberately
@@ -177,16 +184,18 @@ fn send_confirmations_until_done(inner: Weak<Inner>, shard: ShardId) -> BoxFutur
             let remaining = inner.confirmations.remaining_delay(shard);
             if !remaining.is_zero() {
                 pause = remaining;
+                backoff.reset();
                 continue;
             }
             let sent = StoreClient { inner }
                 .send_waiting_confirmations(shard)
                 .await;
             pause = match sent {
-                Ok(true) => BATCH_DELAY,
-                // The accounts are moving. Moves usually finish soon, but each attempt costs a Raft
-                // log entry.
-                Ok(false) => (2 * pause).clamp(BATCH_DELAY, RETRY),
+                Ok(true) => {
+                    backoff.reset();
+                    BATCH_DELAY
+                }
+                Ok(false) => backoff.next_delay(),
                 Err(error) => {
                     tracing::debug!(%shard, %error, "cannot store delivery confirmations");
                     RETRY

@@ -12,6 +12,7 @@ use std::{
 
 use mailrook_mailbox::{LEVEL_EMAILS, ShardQuery};
 use mailrook_store_api::{Mailstore, StoreError};
+use mailrook_supervisor::supervise;
 use mailrook_types::AccountId;
 use parking_lot::Mutex;
 
@@ -80,7 +81,10 @@ impl StoreClient {
         }
         let queue = &self.inner.email_index;
         if queue.add(account) && !queue.has_task.swap(true, Ordering::SeqCst) {
-            tokio::spawn(index_queued_accounts(Arc::downgrade(&self.inner)));
+            let client = Arc::downgrade(&self.inner);
+            tokio::spawn(supervise("email-indexing", move || {
+                index_queued_accounts(Weak::clone(&client))
+            }));
         }
     }
 }

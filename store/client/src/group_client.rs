@@ -12,6 +12,7 @@ use mailrook_mailbox::{
 use mailrook_meta::{
     IdempotentMetaCommand, MetaAnswer, MetaCommandCall, MetaQuery, MetaQueryCall, MetaReply,
 };
+use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
 use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
@@ -32,10 +33,9 @@ pub(crate) struct GroupClient {
     pub(crate) slow_reads: SlowReadPool,
 }
 
-/// First pause before a retry; an election takes tens of milliseconds.
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
-/// Maximum backoff before a retry, which bounds the delay in noticing a new leader.
-const BACKOFF_MAX: Duration = Duration::from_millis(50);
+/// Backoff before a retry. An election takes tens of milliseconds, and the maximum bounds the delay
+/// in noticing a new leader.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(50));
 /// Maximum number of leader redirects followed without a backoff, because two nodes may each name
 /// the other as leader.
 const REDIRECTS_MAX: u32 = 4;
@@ -287,7 +287,7 @@ impl GroupClient {
     {
         let begun = Instant::now();
         let deadline = begun + self.deadline;
-        let mut backoff = BACKOFF_MIN;
+        let mut waits = 0;
         let mut redirects = 0;
         // Reports the delay to the session when the call ends.
         let mut stall = None;
@@ -326,6 +326,7 @@ impl GroupClient {
             {
                 late_damage = Some(cause.to_owned());
             }
+            let backoff = BACKOFF.delay(waits);
             if Instant::now() + backoff >= deadline {
                 return Err(late_damage.map_or_else(|| failed.into(), StoreError::Damaged));
             }
@@ -341,7 +342,7 @@ impl GroupClient {
                 stall.record_wait();
             }
             tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            waits += 1;
         }
     }
 

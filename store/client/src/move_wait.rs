@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use mailrook_mailbox::{AccountMoveProgress, AccountMoveStage, shard_query};
+use mailrook_pacing::Backoff;
 use mailrook_store_api::StoreError;
 use mailrook_types::AccountId;
 use tokio::time::Instant;
 
 use crate::{StoreClient, stalled_calls::MovedAccountStallTracker};
 
-/// Initial backoff while waiting for a move, whose last phase takes a few commands to two groups.
-const WAIT_MIN: Duration = Duration::from_millis(2);
-/// Maximum backoff, which bounds the delay in noticing that a move has finished.
-const WAIT_MAX: Duration = Duration::from_millis(20);
+/// Backoff while waiting for a move, whose last phase takes a few commands to two groups. The
+/// maximum bounds the delay in noticing that the move has finished.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(20));
 
 /// Timeout of the search for an account whose move is not recorded in the directory. The search
 /// runs after a call has timed out waiting for the move.
@@ -21,7 +21,7 @@ const UNRECORDED_MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Backoff state of one call that waits for a move.
 pub(crate) struct MoveWait {
     deadline: Instant,
-    wait: Option<Duration>,
+    retries: u32,
     /// Reports the delay to the session. Boxed, because few calls need it.
     stall: Option<Box<MovedAccountStallTracker>>,
 }
@@ -38,7 +38,8 @@ impl MoveWait {
     /// Waits before the next attempt; `what` describes the moving object for the error message. The
     /// first retry is immediate, because the move may already have finished.
     pub(crate) async fn wait(&mut self, what: &str) -> Result<(), StoreError> {
-        if let Some(wait) = self.wait {
+        if let Some(waits) = self.retries.checked_sub(1) {
+            let wait = BACKOFF.delay(waits);
             if Instant::now() + wait >= self.deadline {
                 let text = format!("timed out while {what} being moved");
                 return Err(StoreError::Unavailable(text));
@@ -46,10 +47,9 @@ impl MoveWait {
             tokio::time::sleep(wait).await;
         }
         if let Some(stall) = &mut self.stall {
-            stall.record_retry(self.wait.is_some());
+            stall.record_retry(self.retries > 0);
         }
-        let next = self.wait.map_or(WAIT_MIN, |wait| wait * 2);
-        self.wait = Some(next.min(WAIT_MAX));
+        self.retries += 1;
         Ok(())
     }
 }
@@ -89,7 +89,7 @@ impl StoreClient {
     pub(crate) fn begin_move_wait(&self) -> MoveWait {
         MoveWait {
             deadline: Instant::now() + self.inner.groups.deadline(),
-            wait: None,
+            retries: 0,
             stall: None,
         }
     }

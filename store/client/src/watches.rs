@@ -8,6 +8,7 @@ use std::{
 
 use mailrook_cluster::GroupChange;
 use mailrook_store_api::{AccountWatch, StoreError};
+use mailrook_supervisor::supervise;
 use mailrook_types::{AccountId, ModSeq, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -79,16 +80,15 @@ impl StoreClient {
         if self.inner.watches.followed.lock().insert(shard) {
             // A subscription to a local replica starts here and misses nothing. A stream from
             // another node starts later, and reports the gap.
-            let first = self
+            let mut first = self
                 .inner
                 .groups
                 .local_replica(shard)
                 .map(|copy| copy.watch());
-            tokio::spawn(follow_shard_changes(
-                Arc::downgrade(&self.inner),
-                shard,
-                first,
-            ));
+            let client = Arc::downgrade(&self.inner);
+            tokio::spawn(supervise("shard-changes", move || {
+                follow_shard_changes(Weak::clone(&client), shard, first.take())
+            }));
         }
     }
 
@@ -116,6 +116,8 @@ async fn follow_shard_changes(
         let watches = inner.watches.clone();
         match inner.groups.local_replica(shard) {
             Some(copy) => {
+                // A run that panicked may have left a remote subscription behind.
+                watches.end_remote(shard);
                 let watch = first.take().unwrap_or_else(|| {
                     let watch = copy.watch();
                     // A watcher may have read before the subscription began.
