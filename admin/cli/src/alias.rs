@@ -84,7 +84,7 @@ fn parse_alias(text: &str) -> Result<Address, String> {
 fn parse_new_alias(text: &str) -> Result<Address, String> {
     match text.starts_with('@') {
         true => parse_alias(text),
-        false => new_address::parse(text),
+        false => new_address::parse(text).map_err(|error| error.to_string()),
     }
 }
 

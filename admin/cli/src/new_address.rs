@@ -2,10 +2,21 @@
 //! in every list, but receive no mail. Existing addresses are not checked, so that they can be
 //! renamed or removed.
 
-use mailrook_types::Address;
+use mailrook_types::{Address, AddressError};
+
+/// Reason why a new address is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum NewAddressError {
+    /// The character at `position`, counted from 1, cannot be seen.
+    #[error("character {position} is invisible (U+{code:04X}); remove it")]
+    Invisible { position: usize, code: u32 },
+    /// The text is not an address.
+    #[error(transparent)]
+    Syntax(AddressError),
+}
 
 /// Parses an address, stripping the byte-order mark and white space that spreadsheets add.
-pub fn parse(text: &str) -> Result<Address, String> {
+pub fn parse(text: &str) -> Result<Address, NewAddressError> {
     let text = text.trim_matches(|c: char| c == '\u{feff}' || c.is_whitespace());
     let mut previous = '@';
     for (index, c) in text.chars().enumerate() {
@@ -13,13 +24,11 @@ pub fn parse(text: &str) -> Result<Address, String> {
         let joins_letters = matches!(c, '\u{200c}' | '\u{200d}') && !previous.is_ascii();
         if is_invisible(c) && !joins_letters {
             let (position, code) = (index + 1, u32::from(c));
-            return Err(format!(
-                "character {position} is invisible (U+{code:04X}); remove it"
-            ));
+            return Err(NewAddressError::Invisible { position, code });
         }
         previous = c;
     }
-    Address::parse(text).map_err(|error| error.to_string())
+    Address::parse(text).map_err(NewAddressError::Syntax)
 }
 
 /// True for non-ASCII spaces and for Unicode's Default_Ignorable_Code_Point characters.
@@ -41,10 +50,11 @@ mod tests {
             assert_eq!(parse(text).unwrap().to_string(), "ann@a.test");
         }
         assert_eq!(
-            parse("an\u{200b}n@a.test").unwrap_err(),
+            parse("an\u{200b}n@a.test").unwrap_err().to_string(),
             "character 3 is invisible (U+200B); remove it"
         );
-        assert!(parse("a\u{a0}b@a.test").unwrap_err().contains("U+00A0"));
+        let error = parse("a\u{a0}b@a.test").unwrap_err();
+        assert!(error.to_string().contains("U+00A0"));
         assert!(parse("a\u{200d}b@a.test").is_err());
         assert!(parse("jörg@a.test").is_ok() && parse("\u{645}\u{200c}\u{62e}@a.test").is_ok());
     }

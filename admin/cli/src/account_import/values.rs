@@ -5,7 +5,7 @@ use mailrook_config::ByteSize;
 use mailrook_foreign_hashes::{ForeignHashError, ImportedPassword, is_supported_scheme};
 use mailrook_types::{Address, Domain};
 
-use crate::new_address;
+use crate::new_address::{self, NewAddressError};
 
 /// Cell values that mean "no limit".
 const UNLIMITED: [&str; 6] = ["0", "-1", "none", "unlimited", "unbegrenzt", "∞"];
@@ -59,7 +59,7 @@ pub(super) fn address(text: &str, domain: Option<&Domain>) -> Result<Address, St
     };
     match new_address::parse(&complete) {
         Ok(address) if address.is_strictly_valid() => Ok(address),
-        Err(why) if why.starts_with("character ") => Err(format!("in the address, {why}")),
+        Err(why @ NewAddressError::Invisible { .. }) => Err(format!("in the address, {why}")),
         // The parser's own error quotes the text.
         _ => Err("the address is not valid".to_owned()),
     }
