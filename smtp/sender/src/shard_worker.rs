@@ -66,6 +66,19 @@ struct ShardQueueWorker {
     finished: mpsc::UnboundedSender<FinishedJob>,
 }
 
+/// Guard for finished jobs, which no [`HeldClaim`] counts. They stay active until their claims are
+/// released, so that a stopping runner waits for the release.
+struct ActiveJobsGuard<'a> {
+    shared: &'a RunnerState,
+    jobs: usize,
+}
+
+impl Drop for ActiveJobsGuard<'_> {
+    fn drop(&mut self) {
+        self.shared.remove_active_jobs(self.jobs);
+    }
+}
+
 /// Serves a shard until the task is cancelled.
 pub(crate) async fn run(
     shard: ShardId,
@@ -281,9 +294,11 @@ impl ShardQueueWorker {
                 reports.extend(report);
             }
             commit_reports(&*self.shared.queue, self.shard, reports).await;
-            let jobs = claims.len();
+            let _active = ActiveJobsGuard {
+                shared: &self.shared,
+                jobs: claims.len(),
+            };
             self.finish_claims(claims).await;
-            self.shared.remove_active_jobs(jobs);
         }
     }
 

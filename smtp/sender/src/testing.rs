@@ -14,9 +14,9 @@ use mailrook_store_api::{
     StoreFuture, Transmission,
     shard::{
         BodyChunk, ClaimedDeliveryJob, DeduplicationKey, DeliveryJobId, EnqueueAckConfirmation,
-        JobClaimRequest, JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand, QueueQuery,
-        QueueReply, QueuedEnvelope, QueuedMessageId, QueuedMessageOrigin, QueuedRecipient,
-        TransportRequirements,
+        JobClaimId, JobClaimRequest, JobReportOutcome, NewDeliveryJob, QueueAnswer, QueueCommand,
+        QueueQuery, QueueReply, QueuedEnvelope, QueuedMessageId, QueuedMessageOrigin,
+        QueuedRecipient, TransportRequirements,
     },
 };
 use mailrook_store_memory::MemoryCluster;
@@ -119,22 +119,44 @@ pub(crate) async fn errand_of(
     }
 }
 
-/// Queue that applies every other batch of results but loses the response.
-pub(crate) struct ForgetfulQueue {
-    pub(crate) store: MemoryCluster,
-    pub(crate) reported: AtomicUsize,
+/// Fault that a [`FaultyQueue`] injects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueFault {
+    /// Every other batch of results is applied, but its response is lost.
+    LostResponses,
+    /// The first release of a claim panics.
+    ReleasePanics,
 }
 
-impl MailQueue for ForgetfulQueue {
+/// In-memory queue with a fault.
+pub(crate) struct FaultyQueue {
+    pub(crate) store: MemoryCluster,
+    pub(crate) fault: QueueFault,
+    /// Number of calls to the method that has the fault.
+    pub(crate) calls: AtomicUsize,
+}
+
+impl FaultyQueue {
+    /// Counts a call that `fault` affects, and returns its index; `None` if the fault is another.
+    fn count_call(&self, fault: QueueFault) -> Option<usize> {
+        (self.fault == fault).then(|| self.calls.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+impl MailQueue for FaultyQueue {
+    fn release_claims(&self, shard: ShardId, claims: Vec<JobClaimId>) -> StoreFuture<'_, ()> {
+        let call = self.count_call(QueueFault::ReleasePanics);
+        assert_ne!(call, Some(0), "injected fault");
+        self.store.release_claims(shard, claims)
+    }
+
     fn report_jobs(
         &self,
         shard: ShardId,
         reports: Vec<JobReportWithDsn>,
     ) -> StoreFuture<'_, Vec<JobReportOutcome>> {
-        let is_lost = self
-            .reported
-            .fetch_add(1, Ordering::Relaxed)
-            .is_multiple_of(2);
+        let call = self.count_call(QueueFault::LostResponses);
+        let is_lost = call.is_some_and(|index| index.is_multiple_of(2));
         async move {
             let outcomes = self.store.report_jobs(shard, reports).await?;
             match is_lost {

@@ -15,6 +15,7 @@ use mailrook_store_api::{
     MailQueue,
     shard::{ClaimedJobBatch, DeliveryJobInfo},
 };
+use mailrook_supervisor::job_statuses;
 use mailrook_types::{StoreClientId, Timestamp};
 use tokio::{
     sync::Semaphore,
@@ -24,7 +25,7 @@ use tokio::{
 use self::rig::{RemoteBehaviour, Rig, SHARD, ScriptedTransport};
 use crate::{
     QueueRunner, QueueRunnerSettings, RetrySchedule,
-    testing::{ForgetfulQueue, settings},
+    testing::{FaultyQueue, QueueFault, settings},
 };
 
 #[tokio::test]
@@ -118,9 +119,10 @@ async fn a_lost_answer_doubles_no_report() {
     }
     rig.queue(&["a@one.test", "b@two.test", "c@three.test"])
         .await;
-    let queue = Arc::new(ForgetfulQueue {
+    let queue = Arc::new(FaultyQueue {
         store: rig.store.connect_process(),
-        reported: AtomicUsize::new(0),
+        fault: QueueFault::LostResponses,
+        calls: AtomicUsize::new(0),
     });
     let transport = Arc::new(ScriptedTransport(Arc::clone(&rig.remotes)));
     let _runner = QueueRunner::start(queue, transport, StoreClientId(100), settings());
@@ -365,6 +367,30 @@ async fn a_fault_of_the_transport_costs_one_attempt() {
         .set_behaviour("one.test", RemoteBehaviour::Accepts);
     rig.until_empty().await;
     assert_eq!(runner.handle().active_jobs(), 0);
+}
+
+/// Runs in real time, because the store expires the lost claim by the wall clock.
+#[tokio::test]
+async fn shard_worker_that_panics_runs_again_and_delivers_its_mail() {
+    let rig = Rig::new();
+    rig.remotes.skips_next_job.store(true, Ordering::Relaxed);
+    rig.queue(&["a@one.test"]).await;
+    let queue = Arc::new(FaultyQueue {
+        store: rig.store.connect_process(),
+        fault: QueueFault::ReleasePanics,
+        calls: AtomicUsize::new(0),
+    });
+    let transport = Arc::new(ScriptedTransport(Arc::clone(&rig.remotes)));
+    let runner = QueueRunner::start(queue, transport, StoreClientId(100), settings());
+    rig.until_empty().await;
+    assert_eq!(rig.remotes.delivered(), ["a@one.test"]);
+    let jobs = job_statuses();
+    let worker = jobs.iter().find(|job| job.name == "queue-shard-worker");
+    assert_eq!(worker.map(|job| job.crashes), Some(1));
+    rig.until("no job is active", async || {
+        runner.handle().active_jobs() == 0
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -51,6 +51,8 @@ pub(super) struct ScriptedRemotes {
     pub(super) delivered: Mutex<Vec<(String, Vec<u8>)>>,
     /// Disconnects this store after the next delivery.
     pub(super) disconnected_after_delivery: Mutex<Option<MemoryCluster>>,
+    /// Leaves the next job unattempted, so that its claim is released.
+    pub(super) skips_next_job: AtomicBool,
     pub(super) opened: AtomicUsize,
     pub(super) lost: AtomicUsize,
 }
@@ -113,6 +115,9 @@ impl TransportConnection for ScriptedConnection {
     fn send<'a>(&'a mut self, attempt: &'a DeliveryAttempt) -> BoxFuture<'a, AttemptResults> {
         async move {
             let recipients = attempt.job.recipients.len();
+            if self.0.skips_next_job.swap(false, Ordering::Relaxed) {
+                return AttemptResults::all(recipients, &DeliveryResult::NotAttempted);
+            }
             let failure = || {
                 DeliveryDiagnostic::from_remote("mx.remote.test", "5.1.1", "550 5.1.1 no such user")
             };
