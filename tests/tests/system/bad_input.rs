@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mailrook_tests::client::{Conn, Imap, Pop3, Smtp, dot_stuffed};
 use mailrook_tests::harness::{Fixture, Ports, Shared, mail, raise_file_limit};
+use mailrook_tests::script::Script;
 
 /// Limit of processor time for one kind of bad input.
 const CPU_MS_MAX: u64 = 1_000;
@@ -174,6 +175,8 @@ fn overlong_line_is_refused_by_imap_smtp_and_pop3() {
     .unwrap();
     let imap = String::from_utf8_lossy(&imap).into_owned();
     assert!(imap.contains("BAD") || imap.contains("BYE"), "{imap}");
+    // RFC 9051 §3.4: a server that does not answer the next command says BYE before it closes.
+    assert!(imap.contains("\na2 OK") || imap.contains("* BYE"), "{imap}");
     let smtp = throw_refused(
         watch.ports().smtp,
         &[line.clone(), b"QUIT\r\n".to_vec()].concat(),
@@ -192,6 +195,28 @@ fn overlong_line_is_refused_by_imap_smtp_and_pop3() {
         "lines of 100,000 octets",
         CPU_MS_MAX,
         2 * KIB_PER_CONNECTION_MAX,
+    );
+}
+
+#[test]
+fn command_after_an_overlong_line_succeeds_in_smtp_and_pop3() {
+    // Above the limits of RFC 5321 §4.5.3.1.4 and RFC 2449 §4, but too short to be an attack that
+    // justifies closing the connection (RFC 5321 §3.8, RFC 1939 §3).
+    let line = "A".repeat(1_500);
+    let watch = Watch::begin();
+    Script::new(watch.ports().smtp).with("line", &line).play(
+        "S: 220 ...
+         C: <<line>>
+         S: 50...
+         C: NOOP
+         S: 250 ...",
+    );
+    Script::new(watch.ports().pop3).with("line", line).play(
+        "S: +OK...
+         C: <<line>>
+         S: -ERR...
+         C: QUIT
+         S: +OK...",
     );
 }
 

@@ -87,7 +87,13 @@ fn capability_before_login_lists_sasl_mechanisms_and_starttls() {
 }
 
 #[test]
-fn login_accepts_quoted_strings_and_literals() {
+fn login_accepts_atoms_quoted_strings_and_literals() {
+    // RFC 9051 §9: both arguments are an `astring`.
+    fixture().imap().play(
+        "S: * OK ...
+         C: a1 LOGIN <<user>> <<pass>>
+         S~ a1 OK ...",
+    );
     fixture().imap().play(
         r#"S: * OK ...
          C: a1 LOGIN "<<user>>" "<<pass>>"

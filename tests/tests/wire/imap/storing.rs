@@ -193,12 +193,19 @@ fn a_uid_is_never_used_twice() {
 }
 
 #[test]
-fn append_with_nul_in_a_literal_leaves_the_session_usable() {
-    // RFC 3516 §4: only a literal8 may contain NUL.
-    fixture().imap_in().play(
-        "C- a1 APPEND INBOX {12+}\\r\\nX: y\\r\\n\\r\\n\\x00\\x00ab\\r\\n
-         S~ a1 ...
-         C: a2 NOOP
-         S~ a2 OK ...",
-    );
+fn message_with_nul_is_refused_or_fetched_without_nul() {
+    // RFC 9051 §4.3: only a literal8 may contain NUL.
+    let mut imap = fixture().client().unwrap();
+    let append = b"a1 APPEND INBOX {12+}\r\nX: y\r\n\r\n\0\0ab\r\n";
+    imap.conn.send(append).unwrap();
+    let is_stored = imap.finish("a1").unwrap().is_ok();
+    imap.ok("NOOP").unwrap();
+    let selected = imap.ok("SELECT INBOX").unwrap();
+    assert_eq!(selected.exists(), Some(u32::from(is_stored)));
+    if is_stored {
+        let fetched = imap.ok("FETCH 1 BODY.PEEK[]").unwrap().untagged.concat();
+        let fetched = String::from_utf8_lossy(&fetched);
+        assert!(fetched.contains("X: y\r\n"), "{fetched:?}");
+        assert!(!fetched.contains('\0'), "{fetched:?}");
+    }
 }
