@@ -178,13 +178,21 @@ fn inbound_problem(own_name: &str, others: &[(String, HealthReport)]) -> Option<
 mod tests {
     use std::path::Path;
 
-    use super::*;
+    use mailrook_supervisor::{catch_panic, job_statuses};
+    use serde_json::json;
 
-    fn report(settings: &str, problems: &[&str]) -> HealthReport {
+    use super::*;
+    use crate::job_problem;
+
+    fn config(settings: &str) -> Config {
         let text = format!(
             "hostname = \"m.test\"\n{settings}\n[[tls.certificate]]\nchain = \"a\"\nkey = \"b\"\n"
         );
-        let config = Config::parse(&text, Path::new("/etc/m.toml")).unwrap();
+        Config::parse(&text, Path::new("/etc/m.toml")).unwrap()
+    }
+
+    fn report(settings: &str, problems: &[&str]) -> HealthReport {
+        let config = config(settings);
         let problem = |found: &&str| Finding::new(Severity::Broken, "node", &"m.test", *found);
         HealthReport {
             problems: problems.iter().map(problem).collect(),
@@ -235,6 +243,30 @@ mod tests {
                 let answer = Err(PeerCallError::decode(cause.to_owned(), error));
                 assert!(read_report("n2", answer, LinkState::Up).is_none());
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn job_crash_on_one_node_is_listed_by_another() {
+        let crashed: Option<()> = catch_panic("flaky", async { panic!("injected fault") }).await;
+        assert_eq!(crashed, None);
+        let job = job_statuses().into_iter().find(|job| job.name == "flaky");
+        let job = job.unwrap();
+        let report_of = |node: &str| {
+            let status = json!({"version": "0", "pid": 1, "hostname": "m.test", "uptime_seconds": 1,
+                "ready": true, "not_ready_because": [], "listeners": [], "node": null});
+            let mut status: ServerStatus = serde_json::from_value(status).unwrap();
+            status.reported_problems = Vec::from_iter(job_problem(&status.hostname, node, &job));
+            HealthReport::of(&status, &config(""))
+        };
+        let sent = serde_json::to_vec(&report_of("n2")).unwrap();
+        let others = [("n2".to_owned(), serde_json::from_slice(&sent).unwrap())];
+        // The same crash on this node must not hide the other node's.
+        for own in [report("", &[]), report_of("n1")] {
+            let merged = merge_reports("n1", &own, &others);
+            let found: Vec<_> = merged.into_iter().map(|problem| problem.found).collect();
+            let expected = "On n2: The background job flaky of n2 has crashed.";
+            assert!(found.iter().any(|text| text == expected), "{found:?}");
         }
     }
 
