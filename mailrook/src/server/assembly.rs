@@ -202,7 +202,7 @@ fn cluster_sessions(
     });
     let sessions = ClusterSessions {
         here: local,
-        fellows: peer_nodes,
+        peers: peer_nodes,
     };
     (Arc::new(sessions), stall_log)
 }

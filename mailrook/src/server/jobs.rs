@@ -91,7 +91,7 @@ fn start_tls_jobs(jobs: &mut Supervisor, running: &Arc<RunningServer>) {
         })
     });
     if let Some(tls) = &running.tls {
-        let context = (tls.ticket_keys().clone(), running.sessions.fellows.clone());
+        let context = (tls.ticket_keys().clone(), running.sessions.peers.clone());
         jobs.spawn_graceful("tls-ticket-keys", context, |(keys, peers), shutdown| {
             Box::pin(share_ticket_keys(keys.clone(), peers.clone(), shutdown))
         });

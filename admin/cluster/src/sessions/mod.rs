@@ -30,7 +30,7 @@ pub struct ClusterSessions {
     /// Sessions of this node.
     pub here: Arc<LocalSessions>,
     /// Other nodes; `None` on a standalone node.
-    pub fellows: Option<Arc<dyn PeerNodes>>,
+    pub peers: Option<Arc<dyn PeerNodes>>,
 }
 
 /// A node that can be queried for sessions.
@@ -56,7 +56,7 @@ impl SessionNode {
 impl ClusterSessions {
     /// Returns all nodes, sorted by name.
     fn members(&self) -> Vec<SessionNode> {
-        let others = self.fellows.as_ref().map(|fellows| fellows.others());
+        let others = self.peers.as_ref().map(|peers| peers.others());
         let others = others
             .into_iter()
             .flatten()
@@ -79,8 +79,8 @@ impl ClusterSessions {
         member: &SessionNode,
         call: &Call<PeerQuestion, PeerAnswer, T>,
     ) -> Result<T, PeerCallError> {
-        let answer = match (member.id, &self.fellows) {
-            (Some(id), Some(fellows)) => fellows.ask(id, &call.request).await,
+        let answer = match (member.id, &self.peers) {
+            (Some(id), Some(peers)) => peers.ask(id, &call.request).await,
             _ => self
                 .here
                 .answer(call.request.clone())

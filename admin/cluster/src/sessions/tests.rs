@@ -110,7 +110,7 @@ fn sessions(own: &Arc<LocalSessions>, others: Vec<(&str, Other)>) -> ClusterSess
     let others = others.map(|(id, (name, other))| (NodeId(id), name.to_owned(), other));
     ClusterSessions {
         here: Arc::clone(own),
-        fellows: Some(Arc::new(Others(others.collect()))),
+        peers: Some(Arc::new(Others(others.collect()))),
     }
 }
 
@@ -354,7 +354,7 @@ async fn nodes_share_the_keys_of_tls_sessions_and_renew_them() {
         let others = nodes.iter().enumerate().filter(|(other, _)| *other != own);
         let others = others.map(|(_, other)| ("other", Other::Lives(Arc::clone(other))));
         let silent = [("silent", Other::Hangs), ("older", Other::IsOlder)];
-        let others = sessions(node, others.chain(silent).collect()).fellows;
+        let others = sessions(node, others.chain(silent).collect()).peers;
         let keys = node.ticket_keys.clone().unwrap();
         sharing.spawn(share_ticket_keys(keys, others, shutdown.clone()));
     }
