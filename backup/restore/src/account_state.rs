@@ -430,6 +430,7 @@ impl<'a> AccountState<'a> {
         mailbox: MailboxId,
         visit: &mut dyn FnMut(&[StoredUidl]) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
+        // Not a `Listing`, which pages only the directory.
         let (account, mut after) = (self.account, None);
         loop {
             let page = self.read_mailbox(adoption_query::uidls(account, mailbox, after))?;

@@ -553,6 +553,8 @@ fn seal_shard(
 }
 
 /// Returns one page of a shard's queue, and the cursor for the next page.
+/// Callers follow the cursor themselves, because some change the state or take a new view between
+/// pages.
 pub(super) fn list_jobs(
     view: &dyn ReadView,
     time_ms: i64,

@@ -6,6 +6,7 @@ use std::ops::Range;
 const TYPOGRAPHIC: [char; 9] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚'];
 
 /// Explains the syntax error at `span` of `text`; `message` is the TOML parser's message.
+/// The parser has no error kinds, so only its message identifies a duplicate key.
 pub fn explain_syntax_error(text: &str, span: Option<Range<usize>>, message: &str) -> String {
     let said = || message.replace('\n', ", ");
     let Some((line, wrong)) = span.and_then(|span| {

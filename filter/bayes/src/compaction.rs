@@ -147,6 +147,7 @@ impl ModelCopy {
     /// Resets the model, including the records of trained messages.
     pub(crate) async fn forget(&self) -> Result<(), StoreError> {
         let mut position = self.position.lock().await;
+        // Not `Table::update`: each attempt must first read the journal.
         for _ in 0..FORGET_ATTEMPTS_MAX {
             self.catch_up(&mut position).await?;
             let root = ModelRoot {

@@ -164,6 +164,7 @@ impl ModelCopy {
         };
         let mut open: Vec<_> = samples.map(begin).collect();
         let mut done = Vec::new();
+        // Not `Table::update`: all records are written in one round trip.
         for _ in 0..CONFLICT_RETRIES_MAX {
             if open.is_empty() {
                 break;

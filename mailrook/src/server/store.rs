@@ -58,6 +58,7 @@ const REACH_EVERY: Duration = Duration::from_millis(200);
 /// Interval between notifications to systemd that startup is still waiting.
 const STAND_BY_TOLD_EVERY: Duration = Duration::from_secs(20);
 /// Interval between log lines while startup waits for the account directory.
+/// Unlike with a `LogLimiter`, the first line waits too, so that a normal start logs none.
 const WAIT_TOLD_EVERY: Duration = Duration::from_secs(10);
 /// Timeout for directory reads in status requests: longer than it takes to detect a silent node,
 /// but short enough for interactive use.

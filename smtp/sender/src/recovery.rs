@@ -158,6 +158,7 @@ pub(crate) async fn run(shared: Arc<RunnerState>) {
 
 /// Retries the jobs of a shard that waited for a recovered host.
 async fn retry_waiting_jobs(shared: &RunnerState, shard: ShardId) -> Result<(), StoreError> {
+    // Not a `Listing`: the shard returns the cursor, and the scan is bounded.
     let mut after = None;
     let mut freed: Vec<DeliveryJobId> = Vec::new();
     for _ in 0..PAGES_MAX {

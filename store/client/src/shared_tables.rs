@@ -263,6 +263,7 @@ impl RangeScan<'_> {
     /// scan.
     async fn by_prefix(self) -> Result<(TablePage, Vec<u16>), StoreError> {
         let (mut page, mut moved) = (TablePageBuilder::new(self.limit), BTreeSet::new());
+        // Not a `Listing`: each page also names the slots that have moved.
         let mut after = None;
         loop {
             let call = shard_query::table_scan_slots(

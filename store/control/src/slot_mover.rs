@@ -190,6 +190,7 @@ impl SlotMover {
 
     /// Copies all table entries in the move's fenced slots to the target shard.
     async fn copy(&self, moved: &SlotMove) -> Result<(), SlotMoveInterruption> {
+        // Not a `Listing`: the shard marks the last page, and may refuse any page.
         let mut after = None;
         loop {
             let query = shard_query::slot_entries(Some(moved.id), moved.slots.clone(), after);

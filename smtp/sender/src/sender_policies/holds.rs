@@ -151,6 +151,7 @@ impl SendingHolds {
         account: AccountId,
         shard: ShardId,
     ) -> Result<(), StoreError> {
+        // Not a `Listing`: the shard returns the cursor, and a lifted hold ends the scan.
         let mut after = None;
         while self.is_held(account).await? {
             let (mut jobs, next) = queue.list_jobs(shard, after, None, JOBS_LISTED_MAX).await?;

@@ -176,6 +176,7 @@ impl SharedLog {
             write_latency: Arc::clone(&write_latency),
             is_abandoned: Arc::clone(&is_abandoned),
         };
+        // Not supervised: a panic may leave a batch half written, so no write may follow it.
         let (jobs, thread) = if simulation::is_active() {
             let (jobs, queue) = mpsc::unbounded_channel();
             tokio::spawn(writer.run_as_task(queue));

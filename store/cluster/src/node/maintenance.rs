@@ -58,6 +58,7 @@ pub(super) type MaintenanceThread = (Sender<()>, JoinHandle<()>);
 /// Starts the maintenance threads.
 pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>> {
     if simulation::is_active() {
+        // Not supervised: a restart would hide a bug from the simulation.
         inner.runtime.spawn(run_as_task(Arc::downgrade(inner)));
         return Ok(Vec::new());
     }

@@ -187,7 +187,8 @@ impl ClusterPeer {
         }
     }
 
-    /// Logs a connection error. Repetitions are logged at debug level.
+    /// Logs a connection error. Repetitions are logged at debug level. A `LogLimiter` would also
+    /// suppress a new cause.
     pub(crate) fn log_connect_error(&self, class: TrafficClass, cause: &str) {
         let mut logged = self.logged.lock();
         let known = logged

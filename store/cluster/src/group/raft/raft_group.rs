@@ -230,6 +230,7 @@ impl RaftGroup {
     /// because it failed to become leader. Any other replica may not know its leader yet.
     pub(crate) async fn start(options: RaftGroupOptions) -> Result<Arc<RaftGroup>, GroupError> {
         let group = Arc::new(RaftGroup::build(&options).await?);
+        // Not supervised: each task waits for one event, the end of this replica.
         let replica_state = Arc::clone(&group.replica_state);
         group
             .runtime

@@ -498,6 +498,8 @@ fn shortage(group: &RaftGroup, rotation_lacks_space: bool) -> Option<SpaceShorta
 
 /// Returns the pause after `work` that satisfies the rate limit and, if the collector `yields` to
 /// mail traffic, the duty cycle.
+///
+/// A `BytePacer` would carry debt or credit between steps; this pause depends on one step only.
 fn pause(work: Duration, written_bytes: u64, bytes_per_second: u64, yields: bool) -> Duration {
     let at_rate = Duration::from_secs_f64(written_bytes as f64 / bytes_per_second as f64);
     let for_rate = at_rate.saturating_sub(work);

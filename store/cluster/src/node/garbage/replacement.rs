@@ -17,6 +17,9 @@ use crate::{
 };
 
 /// Stop cause that marks a replica for replacement.
+///
+/// It is compared as a whole: a replica keeps only its first stop cause, so a separate flag could
+/// mark a replica that had stopped for damage.
 const CAUSE: &str = "the disk is too full to reclaim the space of deleted mail, so the replica will be deleted and rebuilt";
 
 /// Minimum space that replacing a replica must free, as a percentage of the replica's size and in
