@@ -37,6 +37,7 @@ impl ActiveMove<'_> {
         round: Option<u32>,
         while_used: bool,
     ) -> Result<u64, MoveInterruption> {
+        // Not a `Listing`: the shard returns the cursor, and may refuse any page.
         let (mut after, mut all) = (None, 0);
         loop {
             if while_used {
