@@ -6,12 +6,13 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use mailrook_store_api::{
     ClusterBroadcast, SharedTables, StoreError,
     shared_state::{Codec, Table},
     table_ids::PUSH,
 };
+use mailrook_supervisor::supervise;
 use mailrook_types::{AccountId, Timestamp};
 use tokio::{
     task::{AbortHandle, JoinSet},
@@ -212,8 +213,13 @@ impl Sender {
         });
         for Subscription { id, types, .. } in subscriptions {
             if running.iter().all(|task| task.id != id) {
-                let task = SubscriptionTask::new(&self.server, &self.push, account, id.clone());
-                let handle = self.tasks.spawn(task.run());
+                let (server, push, task_id) = (self.server.clone(), self.push.clone(), id.clone());
+                let run =
+                    move || SubscriptionTask::new(&server, &push, account, task_id.clone()).run();
+                let handle = self.tasks.spawn(async move {
+                    supervise("web-push-subscription", || run().map(drop)).await;
+                    account
+                });
                 running.push(RunningTask { id, types, handle });
             }
         }
