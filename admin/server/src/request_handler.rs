@@ -18,8 +18,8 @@ use mailrook_sieve_store::SieveStore;
 use mailrook_store_api::{
     AccountDirectory, DirectoryCalls, MailQueue, Mailstore, SharedTables, StoreError,
     meta::{
-        AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, MetaAnswer,
-        MetaCommand, MetaQuery, MetaRefusal, NewAccount, meta_command, meta_query,
+        AccountRecord, AliasRecord, Credential, CredentialScope, DomainRecord, MetaCommand,
+        MetaRefusal, NewAccount, meta_command, meta_query,
     },
     quota::finite,
 };
@@ -440,12 +440,9 @@ impl RequestHandler {
             }
             AdminRequest::AccountRemove { address } => {
                 self.check_receives_no_journal(&address).await?;
-                let known = self
-                    .directory
-                    .query(MetaQuery::Account(address.clone()))
-                    .await?;
+                let known = self.directory.account_by_address(&address).await?;
                 let removed = self.change(MetaCommand::RemoveAccount(address)).await?;
-                if let MetaAnswer::Account(Some(record)) = known {
+                if let Some(record) = known {
                     // Ignore errors: the account is already removed, and a leftover record takes
                     // only a few bytes.
                     let _ = self.forget_placed_by(record.id).await;

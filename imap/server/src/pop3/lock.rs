@@ -8,6 +8,7 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use mailrook_imap_proto::pop3::Pop3ResponseCode;
+use mailrook_pacing::Backoff;
 use mailrook_store_api::{
     MaildropLockOutcome, Mailstore, StoreError,
     shard::{MaildropLockAction, MaildropLockCommand, MaildropLockHolder},
@@ -67,11 +68,12 @@ impl MaildropGuard {
         account: AccountId,
     ) -> Result<MaildropGuard, ErrorReply> {
         let deadline = Instant::now() + context.settings.maildrop_lock_timeout;
-        let mut wait = WAIT_MIN;
+        let mut backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
         loop {
             if let Some(lock) = MaildropGuard::try_acquire(context, account).await? {
                 return Ok(lock);
             }
+            let wait = backoff.next_delay();
             if Instant::now() + wait > deadline {
                 return Err(ErrorReply::with_code(
                     Pop3ResponseCode::InUse,
@@ -79,7 +81,6 @@ impl MaildropGuard {
                 ));
             }
             sleep(wait).await;
-            wait = (2 * wait).min(WAIT_MAX);
         }
     }
 
