@@ -2,8 +2,7 @@
 
 use chrono::Local;
 use clap::Subcommand;
-use mailrook_admin_api::{AccountInfo, AccountUsage, AdminCall, AdminRequest};
-use mailrook_config::ByteSize;
+use mailrook_admin_api::{AccountInfo, AccountUsage, AdminCall, AdminRequest, LimitSetting};
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
@@ -39,12 +38,12 @@ pub enum Command {
         /// Create the account without a password; logins fail until one is added
         #[arg(long, conflicts_with_all = ["password_stdin", "generate"])]
         no_password: bool,
-        /// Storage quota, such as 5GB
-        #[arg(long, value_parser = ByteSize::parse, value_name = "SIZE")]
-        quota: Option<ByteSize>,
-        /// Maximum number of messages
-        #[arg(long, value_name = "N")]
-        quota_messages: Option<u64>,
+        /// Storage quota, such as 5GB; "none" for no limit; the domain or site quota if omitted
+        #[arg(long, value_parser = quota::parse_size, value_name = "SIZE")]
+        quota: Option<LimitSetting>,
+        /// Maximum number of messages; "none" for no limit
+        #[arg(long, value_parser = quota::parse_count, value_name = "N")]
+        quota_messages: Option<LimitSetting>,
     },
     /// Import accounts with their password hashes, quotas and aliases from another server
     #[command(
@@ -185,7 +184,8 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
                 Some(source.obtain(&address, context)?)
             };
             let password = chosen.as_ref().map(|chosen| chosen.secret.clone());
-            let quota_bytes = quota.map(|quota| quota.0);
+            let quota_bytes = quota.and_then(LimitSetting::to_stored);
+            let quota_messages = quota_messages.and_then(LimitSetting::to_stored);
             let call = AdminRequest::account_add(address, password, quota_bytes, quota_messages);
             add(context, call, chosen)
         }

@@ -89,7 +89,7 @@ fn why_empty(domain: &Domain, context: &Context) -> Result<String, CliError> {
             .find(|info| info.domain == *domain)
             .map(|info| info.alias_of)
         {
-            None => format!("{domain} is not a local domain."),
+            None => super::domain::not_found_text(domain, context) + ".",
             Some(Some(primary)) => {
                 format!("{domain} is an alias of {primary}, which has the accounts.")
             }

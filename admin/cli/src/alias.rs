@@ -123,7 +123,12 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
 }
 
 fn show(address: &Address, context: &Context) -> Result<(), CliError> {
-    let Some(alias) = find(address, context)? else {
+    let primary = domain::primary_of(&address.domain, context);
+    let canonical = Address {
+        local: address.local.clone(),
+        domain: primary.unwrap_or_else(|| address.domain.clone()),
+    };
+    let Some(alias) = find(&canonical, context)? else {
         let domain = &address.domain;
         return Err(CliError::Refused(match is_anybody(address) {
             true => format!("`mailrook domain show {domain}` shows the catch-all of {domain}"),
@@ -268,8 +273,8 @@ pub(super) fn all(domain: Option<Domain>, context: &Context) -> Result<Vec<Alias
     context.collect(AdminRequest::alias_list(domain, None, None, None))
 }
 
-fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
-    let aliases = all(domain, context)?;
+fn list(only: Option<Domain>, context: &Context) -> Result<(), CliError> {
+    let aliases = all(only.clone(), context)?;
     let row = |alias: &AliasInfo| {
         vec![
             alias.alias.to_string(),
@@ -279,11 +284,11 @@ fn list(domain: Option<Domain>, context: &Context) -> Result<(), CliError> {
     };
     let text = || {
         let rows: Vec<_> = aliases.iter().map(row).collect();
-        table(
-            &["ALIAS", "TARGETS", "SENDERS"],
-            &rows,
-            "There are no aliases.",
-        )
+        let note = (only.as_ref())
+            .filter(|_| aliases.is_empty())
+            .and_then(|name| domain::alias_note(name, "alias list", context));
+        let empty = note.as_deref().unwrap_or("There are no aliases.");
+        table(&["ALIAS", "TARGETS", "SENDERS"], &rows, empty)
     };
     context.output.print(&aliases, text);
     Ok(())

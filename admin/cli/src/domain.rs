@@ -187,10 +187,33 @@ pub fn all(context: &Context) -> Result<Vec<DomainInfo>, CliError> {
     context.collect(AdminRequest::domain_list(None, None))
 }
 
+/// Returns the primary domain of an alias domain; `None` for any other name, or if the domains
+/// cannot be listed.
+pub(super) fn primary_of(name: &Domain, context: &Context) -> Option<Domain> {
+    let mut domains = all(context).ok()?.into_iter();
+    domains.find(|known| known.domain == *name)?.alias_of
+}
+
+/// Points from an alias domain to `command` for its primary domain; `None` for any other name.
+pub(super) fn alias_note(name: &Domain, command: &str, context: &Context) -> Option<String> {
+    let primary = primary_of(name, context)?;
+    Some(format!(
+        "{name} is an alias of {primary}: see `mailrook {command} --domain {primary}`."
+    ))
+}
+
+/// Explains why a domain is not listed. A remote caller sees only the domains of its role.
+pub(super) fn not_found_text(name: &Domain, context: &Context) -> String {
+    match context.is_remote() {
+        true => format!("{name} is not a local domain, or is outside your role"),
+        false => format!("{name} is not a local domain"),
+    }
+}
+
 fn show(name: &Domain, context: &Context) -> Result<(), CliError> {
     let domains = all(context)?;
     let Some(domain) = domains.iter().find(|known| known.domain == *name) else {
-        return Err(CliError::Refused(format!("{name} is not a local domain")));
+        return Err(CliError::Refused(not_found_text(name, context)));
     };
     let mirrors = (domains.iter()).filter(|known| known.alias_of.as_ref() == Some(name));
     let alias_domains = Vec::from_iter(mirrors.map(|known| known.domain.to_string()));
@@ -198,20 +221,20 @@ fn show(name: &Domain, context: &Context) -> Result<(), CliError> {
     let primary = domain.alias_of.as_ref().unwrap_or(name);
     let accounts = account::all(Some(primary.clone()), context)?.len();
     let aliases = alias::all(Some(primary.clone()), context)?.len();
-    let result = json!({"domain": domain, "alias_domains": alias_domains,
+    let catch_all = (domains.iter())
+        .find(|known| known.domain == *primary)
+        .and_then(|known| known.catch_all.as_ref());
+    let result = json!({"domain": domain, "alias_domains": alias_domains, "catch_all": catch_all,
         "accounts": accounts, "aliases": aliases});
     context.output.print(&result, || {
         let mut rows = vec![("domain", name.to_string())];
         rows.extend((domain.alias_of.iter()).map(|primary| ("alias of", primary.to_string())));
         rows.push(("accounts", accounts.to_string()));
         rows.push(("aliases", aliases.to_string()));
-        if domain.alias_of.is_none() {
-            let catch_all = domain.catch_all.as_ref();
-            rows.push((
-                "catch-all",
-                catch_all.map_or("-".to_owned(), Address::to_string),
-            ));
-        }
+        rows.push((
+            "catch-all",
+            catch_all.map_or("-".to_owned(), Address::to_string),
+        ));
         if !alias_domains.is_empty() {
             rows.push(("alias domains", alias_domains.join(", ")));
         }

@@ -3,14 +3,14 @@
 use clap::Subcommand;
 use mailrook_admin_api::{
     AccountInfo, AccountWithUsage, AdminCall, AdminRequest, DefaultQuotaInfo, EffectiveLimit,
-    EffectiveQuota, LimitSetting, Pages, QuotaRequest, QuotaSource, ScriptOwner,
+    EffectiveQuota, LimitSetting, Pages, QuotaRequest, QuotaSource,
 };
 use mailrook_config::ByteSize;
 use mailrook_types::{Address, Domain};
 use serde_json::json;
 
 use super::{
-    CliError, Context,
+    CliError, Context, domain,
     output::{counted, human_bytes, table},
     scope::{RequiredScope, Scope},
 };
@@ -53,26 +53,32 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
             None => list_defaults(context, scope.domain),
         },
         Command::Set {
-            scope,
+            scope: RequiredScope { scope },
             size,
             messages,
         } => {
-            let domain = match scope.selected() {
-                ScriptOwner::Account(address) => {
-                    return set_for_account(context, address, size, messages);
-                }
-                ScriptOwner::Domain(domain) => Some(domain),
-                ScriptOwner::Site => None,
-            };
+            if let Some(address) = scope.account {
+                return set_for_account(context, address, size, messages);
+            }
             let (default, changed) =
-                context.send(QuotaRequest::default_set(domain, size, messages))?;
+                context.send(QuotaRequest::default_set(scope.domain, size, messages))?;
             apply(context, &default, changed)
         }
     }
 }
 
-fn list_defaults(context: &Context, domain: Option<Domain>) -> Result<(), CliError> {
-    let defaults = context.send(QuotaRequest::default_list(domain))?;
+fn list_defaults(context: &Context, only: Option<Domain>) -> Result<(), CliError> {
+    let only = only.map(|name| {
+        if !context.output.is_json() {
+            return domain::primary_of(&name, context).unwrap_or(name);
+        }
+        // Scripts rely on the list having no domain but the one that they name.
+        if let Some(note) = domain::alias_note(&name, "quota show", context) {
+            context.output.warn(&note);
+        }
+        name
+    });
+    let defaults = context.send(QuotaRequest::default_list(only))?;
     let row = |default: &DefaultQuotaInfo| describe(default).to_vec();
     let rows: Vec<_> = defaults.iter().map(row).collect();
     let text = || table(&["DEFAULT FOR", "SIZE", "MESSAGES"], &rows, "");
@@ -256,7 +262,7 @@ pub(super) fn parse_keyword(text: &str) -> Option<LimitSetting> {
     }
 }
 
-fn parse_size(text: &str) -> Result<LimitSetting, String> {
+pub(super) fn parse_size(text: &str) -> Result<LimitSetting, String> {
     if let Some(setting) = parse_keyword(text) {
         return Ok(setting);
     }
@@ -264,7 +270,7 @@ fn parse_size(text: &str) -> Result<LimitSetting, String> {
     Ok(LimitSetting::Value(size.0))
 }
 
-fn parse_count(text: &str) -> Result<LimitSetting, String> {
+pub(super) fn parse_count(text: &str) -> Result<LimitSetting, String> {
     let count = || text.trim().parse().ok().map(LimitSetting::Value);
     let wrong = || "use a number such as 100000, \"none\" or \"default\"".to_owned();
     parse_keyword(text).or_else(count).ok_or_else(wrong)

@@ -57,7 +57,7 @@ pub struct ListArguments {
     #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Account that the rule belongs to
-    #[arg(long, value_parser = parse_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     account: Option<Address>,
 }
 
@@ -116,7 +116,7 @@ pub struct TestArguments {
     #[arg(long)]
     proven: bool,
     /// Assume that this account submits the message
-    #[arg(long = "account", alias = "login", value_parser = parse_address, value_name = "ACCOUNT")]
+    #[arg(long = "account", alias = "login", value_parser = parse_address, value_name = "ADDRESS")]
     login: Option<Address>,
 }
 

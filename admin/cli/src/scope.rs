@@ -4,7 +4,10 @@ use clap::{ArgGroup, Args};
 use mailrook_admin_api::ScriptOwner;
 use mailrook_types::{Address, Domain};
 
-use crate::names::{parse_address, parse_domain};
+use crate::{
+    CliError,
+    names::{parse_address, parse_domain},
+};
 
 /// Scope of a setting.
 #[derive(Debug, Args)]
@@ -23,11 +26,19 @@ pub struct Scope {
 
 impl Scope {
     /// Returns the selected scope; `None` if no option was given.
-    pub fn selected(self) -> Option<ScriptOwner> {
+    ///
+    /// Fails for the domain `site`: a request carries its owner as text, which the server would read
+    /// as the whole site.
+    pub fn selected(self) -> Result<Option<ScriptOwner>, CliError> {
         match (self.account, self.domain) {
-            (Some(address), _) => Some(ScriptOwner::Account(address)),
-            (None, Some(domain)) => Some(ScriptOwner::Domain(domain)),
-            (None, None) => self.site.then_some(ScriptOwner::Site),
+            (Some(address), _) => Ok(Some(ScriptOwner::Account(address))),
+            (None, Some(domain)) if domain.as_str().eq_ignore_ascii_case("site") => {
+                let text =
+                    "--domain needs a domain such as example.org; for the whole site, use --site";
+                Err(CliError::Usage(text.to_owned()))
+            }
+            (None, Some(domain)) => Ok(Some(ScriptOwner::Domain(domain))),
+            (None, None) => Ok(self.site.then_some(ScriptOwner::Site)),
         }
     }
 }
@@ -36,15 +47,16 @@ impl Scope {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("required_scope").args(["account", "domain", "site"]).required(true)))]
 pub struct RequiredScope {
+    /// The options, of which exactly one is given.
     #[command(flatten)]
-    scope: Scope,
+    pub scope: Scope,
 }
 
 impl RequiredScope {
-    /// Returns the selected scope.
-    pub fn selected(self) -> ScriptOwner {
+    /// Returns the selected scope, or fails like [`Scope::selected`].
+    pub fn selected(self) -> Result<ScriptOwner, CliError> {
         // clap requires one of the options.
-        self.scope.selected().unwrap_or(ScriptOwner::Site)
+        Ok(self.scope.selected()?.unwrap_or(ScriptOwner::Site))
     }
 }
 
@@ -54,5 +66,27 @@ pub fn options_for(owner: &ScriptOwner) -> String {
         ScriptOwner::Account(address) => format!("--account {address}"),
         ScriptOwner::Domain(domain) => format!("--domain {domain}"),
         ScriptOwner::Site => "--site".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domain_option_never_selects_the_site() {
+        let select = |name: &str| {
+            let scope = Scope {
+                account: None,
+                domain: Some(parse_domain(name).unwrap()),
+                site: false,
+            };
+            scope.selected()
+        };
+        for name in ["site", "SITE", "@site", "site."] {
+            assert!(matches!(select(name), Err(CliError::Usage(_))), "{name}");
+        }
+        let owner = select("site.test").unwrap();
+        assert!(matches!(owner, Some(ScriptOwner::Domain(_))));
     }
 }

@@ -43,7 +43,7 @@ pub enum Command {
         /// Show only the shares that this account owns, or that are granted to it or its groups
         #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
         account: Option<Address>,
-        /// List the shares of the account's single mailboxes instead
+        /// List the single mailboxes that the account shares instead; not those shared with it
         #[arg(long, requires = "account")]
         mailboxes: bool,
         /// List the shares of this mailbox of the account instead
@@ -80,7 +80,20 @@ pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
         Command::List { account, .. } => {
             let heads = ["ACCOUNT", "GRANTEE", "TYPE", "ACCESS"];
             let none = "There are no shares of whole accounts.";
-            delegation::list(DelegationRequest::shares(account), heads, none, context)
+            let call = DelegationRequest::shares(account.clone());
+            delegation::list(call, heads, none, context)?;
+            if let Some(owner) = account
+                && !context.output.is_json()
+                && !mailbox_shares(&owner, context).is_empty()
+            {
+                context.output.print(&owner, || {
+                    format!(
+                        "{owner} shares single mailboxes: see `mailrook share list --account {owner} \
+                         --mailboxes`."
+                    )
+                });
+            }
+            Ok(())
         }
     }
 }
@@ -108,11 +121,37 @@ fn set(share: ShareArguments, access: Option<&str>, context: &Context) -> Result
             "`anyone` needs --mailbox; to share a whole account with a group, name its alias";
         return Err(CliError::Usage(text.to_owned()));
     };
-    let call = match access {
-        Some(access) => DelegationRequest::share(owner, grantee, is_read_only(access)?),
-        None => DelegationRequest::unshare(owner, grantee),
+    let Some(access) = access else {
+        return unshare_account(&owner, &grantee, context);
     };
+    let call = DelegationRequest::share(owner, grantee, is_read_only(access)?);
     delegation::change(call, context)
+}
+
+/// Revokes the share of a whole account. A refusal names a mailbox that the grantee still has.
+fn unshare_account(owner: &Address, grantee: &Address, context: &Context) -> Result<(), CliError> {
+    let call = DelegationRequest::unshare(owner.clone(), grantee.clone());
+    let mut refusal = match delegation::change(call, context) {
+        Err(CliError::Refused(refusal)) => refusal,
+        other => return other,
+    };
+    let is_granted = |share: &MailboxShare| matches!(&share.with, ShareGrantee::User(user) if user.to_lowercase() == grantee.to_lowercase());
+    if let Some(share) = mailbox_shares(owner, context).into_iter().find(is_granted) {
+        refusal += &format!(
+            "; to stop sharing a single mailbox, add --mailbox {:?}",
+            share.mailbox
+        );
+    }
+    Err(CliError::Refused(refusal))
+}
+
+/// Fetches the shares of an account's single mailboxes for a hint; empty if the query fails.
+fn mailbox_shares(owner: &Address, context: &Context) -> Vec<MailboxShare> {
+    let call = AdminRequest::mailbox_shares(owner.clone(), None);
+    let mut shares = context.send(call).unwrap_or_default();
+    // `*` stands for a share of the whole account.
+    shares.retain(|share| share.mailbox != "*");
+    shares
 }
 
 fn list_mailbox_shares(

@@ -13,7 +13,7 @@ use mailrook_types::Address;
 use serde_json::json;
 
 use super::{
-    CliError, Context,
+    CliError, Context, domain,
     output::{human_bytes, table},
     scope::{RequiredScope, options_for},
     sieve_test,
@@ -95,19 +95,19 @@ pub enum Command {
 /// Runs the command.
 pub fn run(command: Command, context: &Context) -> Result<(), CliError> {
     match command {
-        Command::List { scope } => list(&scope.selected(), context),
-        Command::Get { scope, name } => get(scope.selected(), name, context),
+        Command::List { scope } => list(&scope.selected()?, context),
+        Command::Get { scope, name } => get(scope.selected()?, name, context),
         Command::Put {
             scope,
             name,
             file,
             activate,
-        } => put(&scope.selected(), &name, &file, activate, context),
+        } => put(&scope.selected()?, &name, &file, activate, context),
         Command::Activate { address, name } => set_active(&address, Some(name), context),
         Command::Test(arguments) => sieve_test::run(&arguments, &context.output),
         Command::Deactivate { address } => set_active(&address, None, context),
         Command::Remove { scope, name } => {
-            let owner = scope.selected();
+            let owner = scope.selected()?;
             let said = format!("Removed the script {name:?} of {owner}.");
             let reply = context.ask(&AdminRequest::SieveRemove { owner, name })?;
             context.output.print(&reply, || said);
@@ -138,7 +138,13 @@ fn list(owner: &ScriptOwner, context: &Context) -> Result<(), CliError> {
     };
     context.output.print(&scripts, || {
         let rows: Vec<_> = scripts.iter().map(row).collect();
-        let empty = format!("{owner} has no scripts.");
+        let note = match owner {
+            ScriptOwner::Domain(name) if scripts.is_empty() => {
+                domain::alias_note(name, "sieve list", context)
+            }
+            _ => None,
+        };
+        let empty = note.unwrap_or_else(|| format!("{owner} has no scripts."));
         table(&["NAME", "ACTIVE", "SIZE"], &rows, &empty)
     });
     Ok(())

@@ -208,8 +208,8 @@ impl RequestHandler {
         if present.as_ref().is_some_and(|record| record.enabled) {
             return Err(AdminError::Refused(format!(
                 "{address} is an account that can log in. To make it a team mailbox, first run \
-                 `mailrook account disable {address}`; to keep its login, use `mailrook account \
-                 share` and `mailrook account send-as add`"
+                 `mailrook account disable {address}`; to keep its login, use `mailrook share \
+                 add` and `mailrook account send-as add`"
             )));
         }
         if present.is_none() && self.party(address).await.is_ok() {

@@ -57,6 +57,7 @@ fn current_and_former_command_lines_are_accepted() {
         "mailrook dkim remove example.org rsa-20260131",
         "mailrook account add a@example.org --generate --quota 5GB --quota-messages 10",
         "mailrook account add a@example.org --password-stdin",
+        "mailrook account add a@example.org --quota none --quota-messages none",
         "mailrook account list --domain example.org",
         "mailrook account show a@example.org",
         "mailrook account remove a@example.org --yes",

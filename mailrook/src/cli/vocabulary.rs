@@ -208,6 +208,21 @@ fn unknown_commands_and_options_get_a_suggestion() {
         ("session list -u a@x.test", "did you mean '--account'?"),
         ("queue list --usr a@x.test", "did you mean '--account'?"),
         ("rule add --from a@x.test", "did you mean '--sender'?"),
+        ("queue list --domain x.test", "'--recipient DOMAIN'"),
+        ("queue delete --domain=x.test", "'--sender DOMAIN'"),
+        ("queue delete ALL", "did you mean '--all'?"),
+        ("queue flush x.test", "queue retry --recipient"),
+        (
+            "sieve activate --domain x.test s",
+            "use '--account ADDRESS'",
+        ),
+        ("trace --sender a@x.test", "without an option name"),
+        ("quota list", "'mailrook quota show'"),
+        ("quota set a@x.test 5GB", "use '--account ADDRESS'"),
+        ("quota show a@x.test", "use '--account ADDRESS'"),
+        ("account passwd a@x.test", "account password set"),
+        ("restart", "'mailrook reload'"),
+        ("version", "'mailrook --version'"),
         ("audit --before 2d", "did you mean '--until'?"),
         (
             "account show --user a@x.test",
@@ -225,6 +240,49 @@ fn unknown_commands_and_options_get_a_suggestion() {
         let error = usage::read(words(line)).unwrap_err();
         assert_eq!(error.exit_code(), 2, "{line}");
         assert!(error.to_string().contains(tip), "{line}: {error}");
+    }
+}
+
+#[test]
+fn unknown_option_gets_no_unrelated_suggestion() {
+    for (line, unrelated) in [
+        ("queue list --domain x.test", "--admin-url"),
+        ("queue summary --domain x.test", "--admin-url"),
+        ("trace --sender a@x.test", "--since"),
+    ] {
+        let error = usage::read(words(line)).unwrap_err().to_string();
+        assert!(!error.contains(unrelated), "{line}: {error}");
+    }
+}
+
+#[test]
+fn ongoing_hold_requires_only_the_account() {
+    for line in [
+        "queue hold --ongoing",
+        "queue release --ongoing",
+        "queue release --delete",
+        "sending hold",
+    ] {
+        let error = usage::read(words(line)).unwrap_err().to_string();
+        assert!(error.contains("--account <ADDRESS>"), "{line}: {error}");
+        assert!(!error.contains("<ID>"), "{line}: {error}");
+    }
+}
+
+#[test]
+fn account_option_has_one_placeholder() {
+    let root = Cli::command();
+    for (path, command) in visible_commands(&root) {
+        for option in command.get_arguments() {
+            // `setup` also takes a bare user name.
+            if option.get_long() == Some("account")
+                && option.get_action().takes_values()
+                && path[0] != "setup"
+            {
+                let placeholder = &option.get_value_names().unwrap()[0];
+                assert_eq!(placeholder.as_str(), "ADDRESS", "{path:?}");
+            }
+        }
     }
 }
 

@@ -250,6 +250,21 @@ fn domain_show_and_alias_show_describe_one_object() {
     );
     let shown = done("domain show b.test");
     assert!(shown.contains("alias of          a.test"), "{shown}");
+    assert!(shown.contains("catch-all         ann@a.test"), "{shown}");
+    assert_eq!(
+        done("alias show team@b.test"),
+        done("alias show team@a.test")
+    );
+    for command in ["alias list", "sieve list"] {
+        let listed = done(&format!("{command} --domain b.test"));
+        let pointer = format!("{command} --domain a.test");
+        assert!(listed.contains(&pointer), "{listed}");
+    }
+    done("quota set --domain a.test 5GB");
+    assert_eq!(
+        done("quota show --domain b.test"),
+        done("quota show --domain a.test")
+    );
     let refusal = node.refused(&["domain", "show", "c.test"]);
     assert!(
         refusal.contains("c.test is not a local domain"),
@@ -265,4 +280,24 @@ fn domain_show_and_alias_show_describe_one_object() {
         refusal.contains("there is no alias ann@a.test"),
         "{refusal}"
     );
+}
+
+#[test]
+fn share_commands_point_to_the_shares_of_single_mailboxes() {
+    let mut machines = Machines::new(1);
+    machines.nodes[0].configure(&failing_dns());
+    machines.start(1);
+    let node = &machines.nodes[0];
+    let done = |line: &str| node.done(&line.split(' ').collect::<Vec<_>>());
+    done("domain add a.test");
+    done("account add ann@a.test --no-password");
+    done("account add bob@a.test --no-password");
+    let listed = done("share list --account ann@a.test");
+    assert!(!listed.contains("--mailboxes"), "{listed}");
+
+    done("share add ann@a.test bob@a.test read --mailbox INBOX");
+    let listed = done("share list --account ann@a.test");
+    assert!(listed.contains("--mailboxes"), "{listed}");
+    let refusal = node.refused(&["share", "remove", "ann@a.test", "bob@a.test"]);
+    assert!(refusal.contains("--mailbox \"INBOX\""), "{refusal}");
 }

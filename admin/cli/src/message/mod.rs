@@ -32,7 +32,7 @@ pub struct SearchArguments {
     #[arg(long, value_parser = parse_domain, conflicts_with = "account")]
     domain: Option<Domain>,
     /// Search only this account; may be repeated
-    #[arg(long, value_parser = parse_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     account: Vec<Address>,
     /// Search only the mailbox with this full name, such as INBOX
     #[arg(long, value_name = "NAME")]

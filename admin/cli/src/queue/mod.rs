@@ -54,6 +54,7 @@ pub enum Command {
          ongoing hold, the account can still submit mail, and local recipients still get it. If \
          its password was\nstolen, also run `mailrook account lockout`."
     )]
+    #[command(mut_arg("ids", |ids| ids.required_unless_present_any(["ongoing", "reason"])))]
     Hold {
         #[command(flatten)]
         which: SelectionArguments,
@@ -75,6 +76,7 @@ pub enum Command {
          mailrook queue release --account alice@example.org --ongoing\n  mailrook queue release \
          --account alice@example.org --ongoing --delete"
     )]
+    #[command(mut_arg("ids", |ids| ids.required_unless_present_any(["ongoing", "delete"])))]
     Release {
         #[command(flatten)]
         which: SelectionArguments,

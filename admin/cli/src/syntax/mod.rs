@@ -7,6 +7,7 @@
 
 mod familiar;
 mod former;
+mod mistakes;
 mod reference;
 mod suggest;
 mod topics;

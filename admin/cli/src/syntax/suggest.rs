@@ -8,7 +8,9 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::{descend, familiar::is_name_of, find_option, leading_words, visible_commands};
+use super::{
+    descend, familiar::is_name_of, find_option, leading_words, mistakes, visible_commands,
+};
 
 /// Maximum number of commands suggested.
 const SUGGESTIONS_MAX: usize = 4;
@@ -99,13 +101,30 @@ pub(super) fn add_tips(mut error: clap::Error, root: &Command, line: &[OsString]
         text(ContextKind::InvalidArg),
         text(ContextKind::SuggestedArg),
     );
-    let tips = match error.kind() {
-        ErrorKind::InvalidSubcommand => command_tips(root, &path, &words[path.len()..]),
-        ErrorKind::UnknownArgument if unknown.starts_with('-') => {
-            let name = unknown.trim_start_matches('-');
-            let name = name.split('=').next().unwrap_or(name);
+    let unknown = unknown.split('=').next().unwrap_or_default();
+    let name = unknown.trim_start_matches('-');
+    let typo_of = typo_of.trim_start_matches('-');
+    let is_typo = typo_of.starts_with(name) || strsim::jaro(name, typo_of) >= TYPO_SIMILARITY_MIN;
+    if !typo_of.is_empty() && !is_typo {
+        error.remove(ContextKind::SuggestedArg);
+        // clap puts its suggestion into the usage line too.
+        error.remove(ContextKind::Usage);
+    }
+    let rest = &words[path.len()..];
+    let mistaken = match error.kind() {
+        ErrorKind::UnknownArgument if unknown.starts_with('-') => Some(unknown),
+        ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand | ErrorKind::ValueValidation => {
+            rest.first().copied()
+        }
+        _ => None,
+    };
+    let known_tip = mistaken.and_then(|word| mistakes::tip_for(&path, word));
+    let tips = match (known_tip, error.kind()) {
+        (Some(tip), _) => vec![tip.to_owned()],
+        (None, ErrorKind::InvalidSubcommand) => command_tips(root, &path, rest),
+        (None, ErrorKind::UnknownArgument) if unknown.starts_with('-') => {
             // clap may suggest a former name.
-            let typo_of = find_option(command, typo_of.trim_start_matches('-'));
+            let typo_of = find_option(command, typo_of).filter(|_| is_typo);
             let option = similar_option(command, name).or(typo_of.and_then(clap::Arg::get_long));
             match operand_tip(&path, command, name).filter(|_| option != Some("account")) {
                 Some(tip) => vec![tip],
