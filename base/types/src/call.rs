@@ -59,7 +59,7 @@ impl<Request: Clone, Reply, T> Clone for Call<Request, Reply, T> {
     }
 }
 
-/// Declares functions that return a [`Call`](crate::Call). Each body has the request, then a match
+/// Declares functions that return a [`Call`]. Each body has the request, then a match
 /// arm for every reply that the request can get.
 ///
 /// ```text
