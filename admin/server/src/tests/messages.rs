@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use mailrook_admin_api::{FoundMessage, MessagePage, MessageReply, MessageRequest, MessageSearch};
-use mailrook_store_api::{DeliveryRequest, MailboxRecipient, PreparedMessage};
+use mailrook_store_api::{
+    DeliveryRequest, MailboxRecipient, MailstoreCalls, PreparedMessage, shard::shard_query,
+};
 use mailrook_types::{Flags, MailboxName, Timestamp, Uid, UidSet, UidValidity};
 
 use super::*;
@@ -303,7 +305,8 @@ async fn message_is_found_beyond_the_signatures_that_fit_in_one_answer() {
     let store: &dyn Mailstore = &server.twin;
     let location = &messages[0].location;
     let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
-    let answer = store.signatures(location.account_id, location.mailbox_id, all, 1024);
+    let query = shard_query::signatures(location.account_id, location.mailbox_id, all, 1024);
+    let answer = store.read_account(location.account_id, query);
     let count = answer.await.unwrap().unwrap().len();
     assert!(count < 520, "the answer was not cut short: {count}");
 }
