@@ -193,8 +193,8 @@ impl MessageScan<'_> {
 
     /// Runs the text tests on the signatures of a page, with one read per mailbox.
     ///
-    /// A candidate without a signature stays undecided: it may have moved, or the store may have
-    /// cut its answer short. The read of its details shows whether it has vanished.
+    /// A candidate without a signature stays undecided: it may have moved to another mailbox. The
+    /// read of its details shows whether it has vanished.
     async fn test_signatures(
         &self,
         mut page: Vec<ScanCandidate>,
