@@ -169,11 +169,12 @@ impl MessageScan<'_> {
             let mut undecided = Vec::with_capacity(candidates.len());
             let mut rest = candidates.into_iter();
             while rest.len() > 0 {
-                let page = rest
+                let mut page: Vec<_> = rest
                     .by_ref()
                     .take(self.limits.signature_page as usize)
                     .collect();
-                for candidate in self.test_signatures(page).await? {
+                self.test_signatures(&mut page).await?;
+                for candidate in page {
                     match self.query.decide(candidate.at, &candidate.results) {
                         None => undecided.push(candidate),
                         Some(false) => {}
@@ -195,10 +196,7 @@ impl MessageScan<'_> {
     ///
     /// A candidate without a signature stays undecided: it may have moved to another mailbox. The
     /// read of its details shows whether it has vanished.
-    async fn test_signatures(
-        &self,
-        mut page: Vec<ScanCandidate>,
-    ) -> Result<Vec<ScanCandidate>, ScanError> {
+    async fn test_signatures(&self, page: &mut [ScanCandidate]) -> Result<(), StoreError> {
         let mut order: Vec<usize> = (0..page.len()).collect();
         order.sort_unstable_by_key(|index| (page[*index].mailbox, page[*index].uid));
         let mut rest = &order[..];
@@ -223,7 +221,7 @@ impl MessageScan<'_> {
                 }
             }
         }
-        Ok(page)
+        Ok(())
     }
 
     /// Decides candidates by their details, and by their text if necessary.

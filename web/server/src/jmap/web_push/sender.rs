@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use mailrook_store_api::{
     ClusterBroadcast, SharedTables, StoreError,
     shared_state::{Codec, Table},
@@ -217,7 +217,7 @@ impl Sender {
                 let run =
                     move || SubscriptionTask::new(&server, &push, account, task_id.clone()).run();
                 let handle = self.tasks.spawn(async move {
-                    supervise("web-push-subscription", || run().map(drop)).await;
+                    supervise("web-push-subscription", run).await;
                     account
                 });
                 running.push(RunningTask { id, types, handle });

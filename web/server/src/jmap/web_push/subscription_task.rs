@@ -88,12 +88,12 @@ impl SubscriptionTask {
         }
     }
 
-    /// Serves the subscription until it ends, removes it, and returns its account.
-    pub(super) async fn run(mut self) -> AccountId {
+    /// Serves the subscription until it ends, and removes it.
+    pub(super) async fn run(mut self) {
         loop {
             let Err(interruption) = self.follow().await;
             let delay = match interruption {
-                Interruption::Ended if self.remove().await.is_ok() => return self.account,
+                Interruption::Ended if self.remove().await.is_ok() => return,
                 Interruption::Store => MESSAGE_INTERVAL,
                 Interruption::Ended => self.backoff.next_delay(),
                 Interruption::Service(asked) => asked.clamp(self.backoff.next_delay(), BACKOFF_MAX),
