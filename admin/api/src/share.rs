@@ -58,3 +58,13 @@ pub struct MailboxShare {
     /// RFC 4314 rights letters.
     pub rights: String,
 }
+
+impl MailboxShare {
+    /// Mailbox name under which a share of the whole account is listed.
+    pub const ALL_MAILBOXES: &str = "*";
+
+    /// True for a share of the whole account.
+    pub fn is_whole_account(&self) -> bool {
+        self.mailbox == Self::ALL_MAILBOXES
+    }
+}

@@ -32,7 +32,7 @@ impl Scope {
     pub fn selected(self) -> Result<Option<ScriptOwner>, CliError> {
         match (self.account, self.domain) {
             (Some(address), _) => Ok(Some(ScriptOwner::Account(address))),
-            (None, Some(domain)) if domain.as_str().eq_ignore_ascii_case("site") => {
+            (None, Some(domain)) if matches!(domain.as_str().parse(), Ok(ScriptOwner::Site)) => {
                 let text =
                     "--domain needs a domain such as example.org; for the whole site, use --site";
                 Err(CliError::Usage(text.to_owned()))

@@ -149,8 +149,7 @@ fn unshare_account(owner: &Address, grantee: &Address, context: &Context) -> Res
 fn mailbox_shares(owner: &Address, context: &Context) -> Vec<MailboxShare> {
     let call = AdminRequest::mailbox_shares(owner.clone(), None);
     let mut shares = context.send(call).unwrap_or_default();
-    // `*` stands for a share of the whole account.
-    shares.retain(|share| share.mailbox != "*");
+    shares.retain(|share| !share.is_whole_account());
     shares
 }
 

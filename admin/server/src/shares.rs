@@ -18,9 +18,6 @@ use super::{
 /// time.
 const LISTED_MAX: usize = 10_000;
 
-/// Mailbox name under which shares of the whole account are listed.
-const ALL_MAILBOXES: &str = "*";
-
 impl RequestHandler {
     /// Replaces a grantee's rights to a mailbox; empty rights revoke all access.
     pub(super) async fn share(
@@ -190,7 +187,7 @@ impl RequestHandler {
         for (grantee, rights) in &granted.whole {
             let address = address_of(&*self.directory, grantee).await?;
             shares.extend(address.map(|address| MailboxShare {
-                mailbox: ALL_MAILBOXES.to_owned(),
+                mailbox: MailboxShare::ALL_MAILBOXES.to_owned(),
                 with: ShareGrantee::User(address),
                 rights: rights.to_string(),
             }));

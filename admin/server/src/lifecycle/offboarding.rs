@@ -298,7 +298,7 @@ impl Offboarder<'_> {
         }
         let shares = handler.shares(user, None).await?;
         // Shares of the whole account were described with the other policy records.
-        for share in shares.into_iter().filter(|share| share.mailbox != "*") {
+        for share in shares.into_iter().filter(|share| !share.is_whole_account()) {
             let (mailbox, with, rights) = (share.mailbox, share.with, share.rights);
             found.push(format!("{with} has the rights {rights} to {mailbox:?}"));
         }
