@@ -39,6 +39,6 @@ pub use network::Network;
 pub use probe::{Probe, Seen, Service};
 pub use rig::{Cluster, ClusterOptions};
 pub use rounds::{Rounds, RoundsReport, run_rounds};
-pub use shim::{Control, Shim};
+pub use shim::{Control, DiskFault, DiskOp, Shim};
 pub use space::Space;
 pub use view::{GroupView, NodeView, View};

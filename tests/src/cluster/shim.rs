@@ -1,4 +1,4 @@
-//! Slow disk syncs and a wrong wall clock for one process: see `shim.c`.
+//! Disk faults and a wrong wall clock for one process: see `shim.c`.
 //!
 //! It replaces libfaketime and libfiu: these read their file at every call or keep it for seconds,
 //! which would distort the results of a server that asks for the time at every log entry.
@@ -9,6 +9,42 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+
+/// Positions of the arrays in `struct control`, and its length, in 64-bit numbers.
+const FAULTS: u64 = 3;
+const HITS: u64 = FAULTS + OPS;
+const END: u64 = HITS + OPS;
+const OPS: u64 = DiskOp::BodyRead as u64 + 1;
+
+/// Kind of system call that a fault applies to.
+#[derive(Clone, Copy, Debug)]
+pub enum DiskOp {
+    /// Reads of RocksDB's SST and blob files.
+    TableRead,
+    /// Writes to those files, by flushes and compactions.
+    TableWrite,
+    /// Syncs of those files.
+    TableSync,
+    /// Reads of the Raft log.
+    LogRead,
+    /// Writes to the Raft log.
+    LogWrite,
+    /// Syncs of the Raft log.
+    LogSync,
+    /// Reads of message bodies: RocksDB's blob files, and Dovecot's mdbox files.
+    BodyRead,
+}
+
+/// Fault of a system call.
+#[derive(Clone, Copy, Debug)]
+pub enum DiskFault {
+    /// The call takes this much longer.
+    Slow(Duration),
+    /// The call blocks until the fault ends.
+    Hang,
+    /// The call fails with `EIO`.
+    Fail,
+}
 
 /// Library built from the source beside this file, once for a cluster.
 pub struct Shim {
@@ -42,11 +78,13 @@ impl Shim {
             library: self.library.clone(),
             path: file.to_owned(),
             file: File::options()
+                .read(true)
                 .write(true)
                 .create(true)
                 .truncate(false)
                 .open(file)?,
         };
+        control.file.set_len(END * 8)?;
         control.calm()?;
         Ok(control)
     }
@@ -62,9 +100,33 @@ pub struct Control {
 impl Control {
     /// Adds the library to a command.
     pub fn load(&self, command: &mut Command) {
-        command
-            .env("LD_PRELOAD", &self.library)
-            .env("MAILROOK_TEST_SHIM", &self.path);
+        command.envs(self.environment());
+    }
+
+    /// Environment variables that add the library to a process.
+    pub fn environment(&self) -> [(&'static str, &str); 2] {
+        [
+            ("LD_PRELOAD", &self.library),
+            ("MAILROOK_TEST_SHIM", &self.path),
+        ]
+        .map(|(name, path)| (name, path.to_str().expect("the paths of tests are UTF-8")))
+    }
+
+    /// Injects a fault into every call of a kind, until [`Control::calm`].
+    pub fn inject(&self, op: DiskOp, fault: DiskFault) -> io::Result<()> {
+        let value = match fault {
+            DiskFault::Slow(by) => i64::try_from(by.as_micros()).map_err(io::Error::other)?,
+            DiskFault::Hang => -1,
+            DiskFault::Fail => -2,
+        };
+        self.set(FAULTS + op as u64, value)
+    }
+
+    /// Number of calls of a kind that have met a fault.
+    pub fn hits(&self, op: DiskOp) -> io::Result<u64> {
+        let mut hits = [0; 8];
+        self.file.read_exact_at(&mut hits, (HITS + op as u64) * 8)?;
+        Ok(u64::from_ne_bytes(hits))
     }
 
     /// Makes every sync take this much longer.
@@ -84,7 +146,7 @@ impl Control {
 
     /// Resets disk and clock.
     pub fn calm(&self) -> io::Result<()> {
-        (0..3).try_for_each(|at| self.set(at, 0))
+        (0..HITS).try_for_each(|at| self.set(at, 0))
     }
 
     fn set(&self, at: u64, value: i64) -> io::Result<()> {
