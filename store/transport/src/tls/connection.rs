@@ -49,6 +49,10 @@ pub(crate) const STREAMS_MAX: usize = 4096;
 /// windows would allow far more.
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
+/// Interval between pongs while a frame is arriving. On a narrow link, the peer's pings wait behind
+/// that frame, and it would replace the connection before the frame is complete.
+const UNSOLICITED_PONG_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Timeout for writing the last frame and for the peer to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -260,6 +264,7 @@ impl NodeConnection {
         from: &mut (impl AsyncRead + Unpin),
         decoder: &mut FrameDecoder,
     ) -> ConnectionEnd {
+        let mut next_pong = Instant::now() + UNSOLICITED_PONG_INTERVAL;
         loop {
             loop {
                 match decoder.next() {
@@ -271,6 +276,10 @@ impl NodeConnection {
                     Ok(None) => break,
                     Err(error) => return error.into(),
                 }
+            }
+            if decoder.has_partial_frame() && Instant::now() >= next_pong {
+                self.send_pong();
+                next_pong = Instant::now() + UNSOLICITED_PONG_INTERVAL;
             }
             if let Err(error) = decoder.fill(from).await {
                 return error.into();
@@ -308,11 +317,7 @@ impl NodeConnection {
                     .handshake_policy
                     .check_introduction(self.peer(), body)
                     .map_err(ConnectionEnd::Rejected)?;
-                // A peer that sends pings but does not read gets no more pongs.
-                let pong = Frame::new(FrameKind::Pong, 0, request_server.pong_body());
-                if let Some(permit) = self.outbox.try_acquire_permit(pong.body.len()) {
-                    self.outbox.push(pong, Some(permit));
-                }
+                self.send_pong();
             }
             (FrameKind::Reply, None) => self.receive_response(id, CallResponse::Reply(body))?,
             (FrameKind::Failure, None) => {
@@ -333,6 +338,17 @@ impl NodeConnection {
             }
         }
         Ok(())
+    }
+
+    /// Sends a pong, if this is the accepting side. A peer that does not read gets no more pongs.
+    fn send_pong(&self) {
+        let Some(request_server) = &self.request_server else {
+            return;
+        };
+        let pong = Frame::new(FrameKind::Pong, 0, request_server.pong_body());
+        if let Some(permit) = self.outbox.try_acquire_permit(pong.body.len()) {
+            self.outbox.push(pong, Some(permit));
+        }
     }
 
     fn register_id(&self, id: u64) -> Result<(), ProtocolViolation> {

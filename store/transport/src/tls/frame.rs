@@ -202,6 +202,11 @@ impl FrameDecoder {
         self.body_max = body_max;
     }
 
+    /// True if bytes remain after the frames that have been returned.
+    pub(crate) fn has_partial_frame(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Next frame, if it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some((kind, length)) = self.peek_header()? else {
