@@ -549,6 +549,31 @@ fn catch_up_progress_of_a_new_replica_shows_in_every_status() {
 }
 
 #[test]
+#[ignore = "needs --system"]
+fn node_catches_up_over_a_narrow_link() {
+    let mut cluster = Cluster::start(ClusterOptions {
+        accounts: 4,
+        shards: 4,
+        ..ClusterOptions::default()
+    })
+    .unwrap();
+    cluster.stop(2).unwrap();
+    // Each entry of 256 KiB takes longer to arrive than the failure detector waits for a pong.
+    let mut random = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(1);
+    for account in 0..4 {
+        let line = |_| format!("{:032x}\r\n", rand::Rng::random::<u128>(&mut random));
+        let body: String = (0..16_000).map(line).collect();
+        let message = format!("Subject: missed\r\n\r\n{body}").into_bytes();
+        let mut imap = cluster.imap(0, account).unwrap();
+        imap.append_many("INBOX", &[("", &message)]).unwrap();
+    }
+    cluster.network.limit_bandwidth(2, 1_000).unwrap();
+    cluster.start_node(2).unwrap();
+    cluster.wait_until_whole().unwrap();
+    cluster.verify().unwrap();
+}
+
+#[test]
 #[ignore = "needs --long"]
 fn node_behind_the_truncated_raft_log_catches_up_incrementally() {
     const MAIL_BYTES: u64 = 90 << 20;

@@ -91,6 +91,14 @@ impl Network {
         Ok(space)
     }
 
+    /// Limits the bandwidth towards a node.
+    pub fn limit_bandwidth(&self, node: usize, kilobits_per_second: u32) -> io::Result<()> {
+        let (port, rate) = (format!("node{node}"), format!("{kilobits_per_second}kbit"));
+        let queue = ["tc", "qdisc", "replace", "dev", &port, "root", "tbf"];
+        let limits = ["rate", &rate, "burst", "16kb", "latency", "200ms"];
+        self.bridge.run(&[&queue[..], &limits].concat()).map(drop)
+    }
+
     /// Address of a node for the others.
     pub fn address(node: usize) -> String {
         format!("{SUBNET}.{}", node + 1)

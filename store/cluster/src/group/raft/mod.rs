@@ -18,6 +18,7 @@ mod raft_group;
 mod read_barrier;
 mod replica_client;
 mod replica_state;
+mod replication_backlog;
 mod request_handler;
 mod runtime;
 mod sender_check;

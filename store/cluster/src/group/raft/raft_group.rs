@@ -18,7 +18,7 @@ use openraft::{
 use tokio::sync::{OnceCell, Semaphore, broadcast};
 
 use super::{
-    catch_up::{CatchUpProgress, CatchUpTraffic},
+    catch_up::{CatchUpProgress, CatchUpTraffic, CommitMonitor},
     group_log::GroupLog,
     log_clock::{ClockCorrection, LogClock, WallClock},
     peer_contact_gate::PeerContactGate,
@@ -198,7 +198,9 @@ async fn start_engine(
     state_machine: GroupStateMachine,
     may_lead: bool,
 ) -> Result<Raft, GroupError> {
+    let commits = Arc::new(CommitMonitor::default());
     let client_factory = ReplicaClientFactory {
+        commits: Arc::clone(&commits),
         shard: options.shard,
         network: Arc::clone(&options.network),
         snapshots: options.snapshots.clone(),
@@ -210,6 +212,7 @@ async fn start_engine(
     let raft = Raft::new(node_id, config, client_factory, log.clone(), state_machine)
         .await
         .map_err(stopped)?;
+    commits.observe(&raft);
     // openraft's metrics contain no membership until its first loop iteration.
     let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     let members = members.await.map_err(stopped)?;

@@ -23,8 +23,10 @@ use openraft::{
 use tokio::{sync::mpsc, time::Instant};
 
 use super::{
+    catch_up::CommitMonitor,
     peer_calls,
     replica_state::ReplicaState,
+    replication_backlog::{BacklogShare, ReplicationBacklog},
     sender_check::stop_stale_replica,
     snapshot::SnapshotSource,
     snapshot_sender::SnapshotSender,
@@ -32,10 +34,6 @@ use super::{
     wire::{self, RaftResponse, WireAppendResult},
 };
 use crate::FaultInjection;
-
-/// Timeout for an AppendEntries response, allowing for a slow disk. On timeout, the stream is
-/// reopened.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reconnect delay. It is short, because the group benefits from a returning voter immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -47,6 +45,7 @@ pub(super) struct ReplicaClientFactory {
     pub(super) network: Arc<dyn ClusterNetwork>,
     pub(super) snapshots: SnapshotSender,
     pub(super) replica_state: Arc<ReplicaState>,
+    pub(super) commits: Arc<CommitMonitor>,
     pub(super) fault_injection: Option<FaultInjection>,
 }
 
@@ -139,13 +138,13 @@ impl ReplicaClient {
             .network
             .open_stream(self.to, TrafficClass::Consensus, opening)
             .map_err(rpc_error)?;
-        // Last log ID of each in-flight request.
         let (sent_requests, unanswered) = mpsc::unbounded_channel();
         tokio::spawn(forward_requests(
             self.factory.shard,
             input,
             stream.outgoing,
             sent_requests,
+            self.factory.snapshots.backlogs.of(self.to),
         ));
         let responses = AppendResponses {
             incoming: stream.incoming,
@@ -159,13 +158,17 @@ impl ReplicaClient {
     }
 }
 
+/// Last log ID of an in-flight request, and its share of the peer's backlog.
+type SentRequest = (Option<LogId>, BacklogShare);
+
 /// Forwards requests to the stream until either side closes. The stream's flow control limits the
 /// requests in flight.
 async fn forward_requests<S>(
     shard: ShardId,
     mut input: S,
     outgoing: mpsc::Sender<Bytes>,
-    sent_requests: mpsc::UnboundedSender<Option<LogId>>,
+    sent_requests: mpsc::UnboundedSender<SentRequest>,
+    backlog: ReplicationBacklog,
 ) where
     S: Stream<Item = AppendEntriesRequest<RaftTypes>> + Unpin,
 {
@@ -180,12 +183,9 @@ async fn forward_requests<S>(
         let Some(request) = request else { return };
         let last = request.entries.last().map(|entry| entry.log_id);
         let last = last.or(request.prev_log_id);
-        if sent_requests.send(last).is_err()
-            || outgoing
-                .send(wire::encode_append(shard, &request))
-                .await
-                .is_err()
-        {
+        let item = wire::encode_append(shard, &request);
+        let sent = (last, backlog.add(item.len()));
+        if sent_requests.send(sent).is_err() || outgoing.send(item).await.is_err() {
             return;
         }
     }
@@ -194,7 +194,7 @@ async fn forward_requests<S>(
 /// Reads the responses on a replication stream.
 struct AppendResponses {
     incoming: mpsc::Receiver<Bytes>,
-    unanswered: mpsc::UnboundedReceiver<Option<LogId>>,
+    unanswered: mpsc::UnboundedReceiver<SentRequest>,
     broken: bool,
     response_count: u64,
     from: NodeId,
@@ -212,7 +212,7 @@ impl AppendResponses {
             return None;
         }
         // Yields `None` once every request has been sent and has received its response.
-        let last = self.unanswered.recv().await?;
+        let (last, share) = self.unanswered.recv().await?;
         // The first response confirms that the follower's log matches up to this point.
         let skips_confirmation = self.factory.fault_injection
             == Some(FaultInjection::AckBeforeQuorum)
@@ -222,7 +222,7 @@ impl AppendResponses {
             let _ = self.incoming.try_recv();
             Ok(Ok(last))
         } else {
-            self.receive_response().await
+            self.receive_response(share.response_timeout()).await
         };
         self.response_count += 1;
         self.broken = response.is_err();
@@ -231,8 +231,9 @@ impl AppendResponses {
 
     async fn receive_response(
         &mut self,
+        timeout: Duration,
     ) -> Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>> {
-        match tokio::time::timeout(RESPONSE_TIMEOUT, self.incoming.recv()).await {
+        match tokio::time::timeout(timeout, self.incoming.recv()).await {
             Ok(Some(item)) => self.decode_response(&item),
             Ok(None) => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
                 "the replication stream was closed",

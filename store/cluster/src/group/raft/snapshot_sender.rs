@@ -24,8 +24,9 @@ use thiserror::Error;
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
-    catch_up::{self, CatchUpTraffic, LogPins},
+    catch_up::{self, CatchUpTraffic, LogPins, Urgency},
     replica_client::ReplicaClientFactory,
+    replication_backlog::ReplicationBacklogs,
     snapshot::SnapshotSource,
     snapshot_protocol::{
         CHUNK_BYTES, INSTALLED, MissingFile, SnapshotFile, SnapshotOffer, SnapshotReply,
@@ -43,6 +44,9 @@ use crate::{
 /// pins a log.
 const SNAPSHOTS_SENDING_MAX: usize = 2;
 
+/// Maximum number of urgent transfers, which do not wait for the others.
+const URGENT_SENDING_MAX: usize = 4;
+
 /// Timeout for a response from the receiver, which may be looking for reusable files or writing a
 /// chunk.
 const RECEIVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,11 +55,13 @@ const RECEIVER_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(crate) struct SnapshotSender {
     permits: Arc<Semaphore>,
+    urgent_permits: Arc<Semaphore>,
     /// Number of the next checkpoint.
     next_checkpoint: Arc<AtomicU64>,
     refusals: Arc<Mutex<Refusals>>,
     pub(crate) traffic: Arc<CatchUpTraffic>,
     pub(crate) log_pins: LogPins,
+    pub(super) backlogs: ReplicationBacklogs,
 }
 
 /// Replicas that refused their last snapshot, with the time of the next offer and the current
@@ -113,10 +119,12 @@ impl SnapshotSender {
     pub(crate) fn new(bytes_per_second: u64) -> SnapshotSender {
         SnapshotSender {
             permits: Arc::new(Semaphore::new(SNAPSHOTS_SENDING_MAX)),
+            urgent_permits: Arc::new(Semaphore::new(URGENT_SENDING_MAX)),
             next_checkpoint: Arc::default(),
             refusals: Arc::default(),
             traffic: Arc::new(CatchUpTraffic::new(bytes_per_second)),
             log_pins: LogPins::default(),
+            backlogs: ReplicationBacklogs::default(),
         }
     }
 
@@ -146,19 +154,28 @@ impl SnapshotSender {
             return Err(waited());
         }
         let probed = catch_up::probe(&*factory.network, to).await;
-        let takes_differences = probed.map_err(|error| unreachable_error(&error))?;
+        let version = probed.map_err(|error| unreachable_error(&error))?;
+        let urgency = factory.commits.urgency(to);
+        let is_urgent = urgency.is_urgent();
+        let permits = match is_urgent {
+            true => &self.urgent_permits,
+            false => &self.permits,
+        };
         // The meta group bypasses the limit, because it is small and all shards depend on it.
-        let permit = (factory.shard != ShardId::META).then(|| self.permits.try_acquire());
+        let permit = (factory.shard != ShardId::META).then(|| permits.try_acquire());
         let Ok(_permit) = permit.transpose() else {
             // The semaphore is never closed.
-            drop(self.permits.acquire().await);
+            match is_urgent {
+                true => drop(permits.acquire().await),
+                false => urgency.unless_urgent(permits.acquire()).await,
+            }
             return Err(waited());
         };
         let pin = self.log_pins.pin(factory.shard);
         let number = self.next_checkpoint.fetch_add(1, Ordering::Relaxed);
         let sent = match source {
-            SnapshotSource::CurrentState(state) if takes_differences => {
-                catch_up::send_differences(factory, to, vote, state, number).await
+            SnapshotSource::CurrentState(state) if version > 0 => {
+                catch_up::send_differences(factory, to, version, vote, state, number).await
             }
             source => self.send_files(factory, to, vote, source, number).await,
         };
@@ -184,7 +201,8 @@ impl SnapshotSender {
         let stream = factory.network.open_stream(to, TrafficClass::Bulk, opening);
         let stream = stream.map_err(io::Error::other)?;
         tracing::info!(shard = %factory.shard, to = %NodeName(to), files = files.len(), "sending a snapshot");
-        transfer_files(stream, &checkpoint.folder, &files, &self.traffic).await
+        let urgency = factory.commits.urgency(to);
+        transfer_files(stream, &checkpoint.folder, &files, &self.traffic, urgency).await
     }
 
     /// True if a replica of the shard keeps refusing snapshots, for example for lack of space.
@@ -266,6 +284,7 @@ async fn transfer_files(
     folder: &Path,
     files: &[SnapshotFile],
     traffic: &CatchUpTraffic,
+    urgency: Urgency<'_>,
 ) -> io::Result<Vote> {
     let missing = match receive_reply(&mut stream).await? {
         SnapshotReply::Missing(missing) => missing,
@@ -288,7 +307,7 @@ async fn transfer_files(
             let (bytes, back) = run_blocking(move || read_file_chunk(reader, remaining)).await??;
             reader = back;
             remaining = remaining.saturating_sub(bytes.len() as u64);
-            traffic.pace(bytes.len(), 0).await;
+            urgency.unless_urgent(traffic.pace(bytes.len(), 0)).await;
             let sent = stream.outgoing.send(encode_chunk(file, &bytes));
             if !matches!(
                 tokio::time::timeout(RECEIVER_TIMEOUT, sent).await,

@@ -124,6 +124,7 @@ impl Copy {
     async fn follow(&self, node_id: u64) -> Raft {
         let (machine, log) = self.machine(node_id).await;
         let ways = ReplicaClientFactory {
+            commits: Arc::default(),
             shard: ONE,
             network: Arc::new(SingleNodeNetwork(NodeId(node_id))),
             snapshots: SnapshotSender::default(),

@@ -304,6 +304,26 @@ async fn replica_of_an_older_release_gets_whole_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn transfer_that_the_quorum_waits_for_skips_the_queue_and_the_rate_limit() {
+    // At this rate, the transfer would take ten minutes.
+    let options = |options: &mut NodeOptions| {
+        short_log(options);
+        options.catch_up_bytes_per_second = 10 << 10;
+    };
+    let mut absence = Absence::new(options, 0..1, 1..25).await;
+    let other = absence.cluster.other_than(absence.leader);
+    let leader = &absence.cluster.nodes[&absence.leader];
+    let _transfers = leader.inner.snapshots.occupy().await;
+    absence.cluster.start(absence.absent).await;
+    absence.cluster.stop(other).await;
+    let put = absence.cluster.put(ONE, 25, b"needs both replicas");
+    let committed = tokio::time::timeout(TIMEOUT, put).await;
+    committed.expect("the transfer is throttled");
+    absence.wait_for_keys(0..25).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn meta_group_does_not_wait_for_transfers_of_shards() {
     let cluster = Cluster::new(1, |_| {}).await;
     cluster.put(ShardId::META, 1, b"directory").await;

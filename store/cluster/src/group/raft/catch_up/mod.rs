@@ -20,6 +20,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod urgency;
 
 pub(crate) use log_pins::{LogPins, pinned_log_bytes_max};
 pub(super) use progress::CatchUpProgress;
@@ -28,3 +29,4 @@ pub(crate) use progress::SpaceShortage;
 pub(crate) use protocol::{PROBE, PROBE_REFUSAL, VERSION};
 pub(super) use sender::{probe, send_differences};
 pub(crate) use traffic::CatchUpTraffic;
+pub(super) use urgency::{CommitMonitor, Urgency};

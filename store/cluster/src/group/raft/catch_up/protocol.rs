@@ -33,7 +33,10 @@ use crate::{
 pub(crate) const PROBE: &[u8] = b"catch-up";
 
 /// Version of the protocol.
-pub(crate) const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 2;
+
+/// First version with [`LeaderMessage::Urgent`].
+pub(super) const URGENT_VERSION: u8 = 2;
 
 /// Error text returned for the [`PROBE`] by releases that only support full-file snapshot
 /// transfers.
@@ -54,6 +57,8 @@ pub(super) enum LeaderMessage {
     /// Results for the first one or more of the requested body keys.
     Bodies(Vec<BodyAnswer>),
     Failed(String),
+    /// Precedes each response while the quorum is waiting for the replica.
+    Urgent,
 }
 
 /// Message from the replica to the leader.

@@ -197,6 +197,7 @@ impl RaftGroup {
             progress: &self.catch_up,
             check_space: &check_space,
             log_appends: &|| if yields { self.log.node_appends() } else { 0 },
+            is_urgent: false,
         };
         let reconciled = self.unless_stopped(reconciler.run()).await;
         drop(reconciler);

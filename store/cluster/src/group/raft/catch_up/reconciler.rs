@@ -53,6 +53,8 @@ pub(super) struct Reconciler<'a> {
     pub(super) check_space: &'a (dyn Fn() -> io::Result<()> + Sync),
     /// Counter that increases while the node is storing mail. A constant value disables the pauses.
     pub(super) log_appends: &'a (dyn Fn() -> u64 + Sync),
+    /// True while the leader reports that the quorum is waiting, which lifts all limits.
+    pub(super) is_urgent: bool,
 }
 
 /// Records of the staging store with `start <= key < end`.
@@ -94,7 +96,7 @@ impl Reconciler<'_> {
             let (hasher, from) = (self.hasher, start.clone());
             let page = self.with_staging(move |staging| read_page(staging, hasher, space, from));
             let (ranges, read_bytes) = page.await?;
-            self.traffic.pace(0, read_bytes).await;
+            self.pace(0, read_bytes).await;
             let digest = |range: &Range| (ByteBuf::from(range.end.clone()), range.digest);
             let digests = ranges.iter().map(digest).collect();
             let differs = self
@@ -233,7 +235,7 @@ impl Reconciler<'_> {
             Ok((wanted, read_bytes))
         });
         let (wanted, read_bytes) = hashed.await?;
-        self.traffic.pace(0, read_bytes).await;
+        self.pace(0, read_bytes).await;
         Ok(wanted)
     }
 
@@ -293,13 +295,24 @@ impl Reconciler<'_> {
     async fn request(&mut self, request: &ReplicaMessage) -> io::Result<LeaderMessage> {
         (self.check_space)()?;
         self.channel.send(request).await?;
-        let (reply, len) = self.channel.receive::<LeaderMessage>().await?;
+        let (mut reply, mut len) = self.channel.receive::<LeaderMessage>().await?;
+        self.is_urgent = matches!(reply, LeaderMessage::Urgent);
+        if self.is_urgent {
+            (reply, len) = self.channel.receive().await?;
+        }
         if let LeaderMessage::Failed(cause) = reply {
             return Err(io::Error::other(cause));
         }
         self.progress.advance(0, len);
-        self.traffic.pace_received(len).await;
+        self.traffic.count_received(len);
+        self.pace(len, 0).await;
         Ok(reply)
+    }
+
+    async fn pace(&self, transferred_bytes: usize, read_bytes: usize) {
+        if !self.is_urgent {
+            self.traffic.pace(transferred_bytes, read_bytes).await;
+        }
     }
 
     async fn with_staging<T: Send + 'static>(
@@ -309,7 +322,7 @@ impl Reconciler<'_> {
         let staging = Arc::clone(&self.staging);
         let (started, appends) = (Instant::now(), (self.log_appends)());
         let done = run_blocking(move || work(&*staging)).await?;
-        if (self.log_appends)() != appends {
+        if !self.is_urgent && (self.log_appends)() != appends {
             self.traffic.yield_after(started.elapsed()).await;
         }
         done.map_err(io::Error::other)

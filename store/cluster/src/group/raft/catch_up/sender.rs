@@ -28,19 +28,19 @@ use crate::{
 /// Timeout for the probe, which requires no work from the peer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tests whether a node supports incremental catch-up. Returns false for releases that only support
+/// Returns the highest protocol version that a node supports; 0 for releases that only support
 /// full-file transfers.
 pub(in crate::group::raft) async fn probe(
     network: &dyn ClusterNetwork,
     to: NodeId,
-) -> Result<bool, NodeCallError> {
+) -> Result<u8, NodeCallError> {
     let deadline = Instant::now() + PROBE_TIMEOUT;
     let call = network.call(to, TrafficClass::Bulk, Bytes::from_static(PROBE), deadline);
     match call.await {
-        Ok(_highest_version) => Ok(true),
+        Ok(version) => Ok(version.first().copied().unwrap_or(0)),
         // Other errors, such as from a node that is still starting, must not trigger a full
         // transfer.
-        Err(NodeCallError::Refused { cause, .. }) if cause.contains(PROBE_REFUSAL) => Ok(false),
+        Err(NodeCallError::Refused { cause, .. }) if cause.contains(PROBE_REFUSAL) => Ok(0),
         Err(error) => Err(error),
     }
 }
@@ -50,6 +50,7 @@ pub(in crate::group::raft) async fn probe(
 pub(in crate::group::raft) async fn send_differences(
     factory: &ReplicaClientFactory,
     to: NodeId,
+    version: u8,
     vote: Vote,
     state: Arc<GroupStateStore>,
     checkpoint_number: u64,
@@ -65,7 +66,8 @@ pub(in crate::group::raft) async fn send_differences(
         let (_checkpoint, source, offer) = prepared?;
         tracing::info!(shard = %factory.shard, to = %NodeName(to), "sending missing data to a lagging replica");
         channel.send(&LeaderMessage::Offer(offer)).await?;
-        source.serve(&mut channel, &factory.snapshots.traffic).await
+        let (traffic, urgency) = (&factory.snapshots.traffic, factory.commits.urgency(to));
+        source.serve(&mut channel, version, traffic, urgency).await
     };
     let served: io::Result<wire::WireVote> = tokio::select! {
         biased;

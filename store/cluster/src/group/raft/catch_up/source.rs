@@ -1,17 +1,19 @@
 //! Serves a replica's catch-up requests from the leader's checkpoint.
 
-use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc};
+use std::{collections::BTreeMap, io, ops::ControlFlow, sync::Arc, time::Duration};
 
 use mailrook_kv::{KeySpace, KvError, ReadView};
 use serde_bytes::ByteBuf;
+use tokio::time::Instant;
 
 use super::{
     channel::CatchUpChannel,
     protocol::{
         BodyAnswer, LeaderMessage, Patch, RangeDigest, RangeListing, RecordHash, RecordHasher,
-        RecordId, ReplicaMessage, WireSpace,
+        RecordId, ReplicaMessage, URGENT_VERSION, WireSpace,
     },
     traffic::CatchUpTraffic,
+    urgency::Urgency,
 };
 use crate::{
     group::raft::{snapshot_sender::SnapshotRefused, wire::WireVote},
@@ -25,6 +27,22 @@ const PATCH_BYTES: usize = 1 << 20;
 /// Soft limit on the body bytes in one response. Allows 40 MiB/s per transfer with 50 ms between
 /// nodes.
 const BODY_BYTES: usize = 2 << 20;
+
+/// Initial and lowest limit on one response.
+const RESPONSE_BYTES_MIN: usize = 128 << 10;
+
+/// Intended duration of a round trip. Keepalives wait behind a response, and a response that times
+/// out is lost, so responses must be small on a narrow link.
+const ROUND_TRIP_TARGET: Duration = Duration::from_secs(3);
+
+/// Returns the limit on the next response, given the size and round trip of the last one.
+fn next_response_limit(limit: usize, len: usize, round_trip: Duration) -> usize {
+    let next = match round_trip > ROUND_TRIP_TARGET {
+        true => limit / 2,
+        false => limit.max(2 * len),
+    };
+    next.clamp(RESPONSE_BYTES_MIN, BODY_BYTES)
+}
 
 /// The leader's checkpoint, with which a replica reconciles.
 #[derive(Clone)]
@@ -47,12 +65,16 @@ impl Source {
     pub(super) async fn serve(
         &self,
         channel: &mut CatchUpChannel,
+        replica_version: u8,
         traffic: &CatchUpTraffic,
+        urgency: Urgency<'_>,
     ) -> io::Result<WireVote> {
-        let mut sent_bytes = 0;
+        let (mut sent_bytes, mut len, mut limit) = (0, 0, RESPONSE_BYTES_MIN);
         loop {
             let source = self.clone();
+            let waiting_since = Instant::now();
             let (request, _) = channel.receive::<ReplicaMessage>().await?;
+            limit = next_response_limit(limit, len, waiting_since.elapsed());
             let answer = match request {
                 ReplicaMessage::Compare {
                     space,
@@ -60,9 +82,12 @@ impl Source {
                     ranges,
                 } => run_blocking(move || source.compare(space, &start, &ranges)).await,
                 ReplicaMessage::Fetch { space, ranges } => {
-                    run_blocking(move || source.patches(space, &ranges)).await
+                    run_blocking(move || source.patches(space, &ranges, limit.min(PATCH_BYTES)))
+                        .await
                 }
-                ReplicaMessage::Bodies(keys) => run_blocking(move || source.bodies(&keys)).await,
+                ReplicaMessage::Bodies(keys) => {
+                    run_blocking(move || source.bodies(&keys, limit)).await
+                }
                 ReplicaMessage::Installed(vote) => return Ok(vote),
                 ReplicaMessage::Failed(cause) if sent_bytes >= BODY_BYTES => {
                     // The replica made progress, so the next attempt needs no backoff.
@@ -73,9 +98,13 @@ impl Source {
                 }
             };
             let (reply, read_bytes) = answer??;
-            let len = channel.send(&reply).await?;
+            if replica_version >= URGENT_VERSION && urgency.is_urgent() {
+                channel.send(&LeaderMessage::Urgent).await?;
+            }
+            len = channel.send(&reply).await?;
             sent_bytes += len;
-            traffic.pace(len, read_bytes.saturating_sub(len)).await;
+            let pacing = traffic.pace(len, read_bytes.saturating_sub(len));
+            urgency.unless_urgent(pacing).await;
         }
     }
 
@@ -113,14 +142,14 @@ impl Source {
         Ok((LeaderMessage::Compared(differs.collect()), read_bytes))
     }
 
-    fn patches(&self, space: WireSpace, ranges: &[RangeListing]) -> Answer {
-        let (mut patches, mut sent_bytes, mut read_bytes) = (Vec::new(), 0, 0);
+    fn patches(&self, space: WireSpace, ranges: &[RangeListing], limit: usize) -> Answer {
+        let (mut patches, mut budget, mut read_bytes) = (Vec::new(), limit, 0);
         read_uncached(&*self.store, |view| {
             for range in ranges {
-                let (patch, read) = self.patch(view, space, range, &mut sent_bytes)?;
+                let (patch, read) = self.patch(view, space, range, &mut budget)?;
                 patches.push(patch);
                 read_bytes += read;
-                if sent_bytes >= PATCH_BYTES {
+                if budget == 0 {
                     break;
                 }
             }
@@ -137,7 +166,7 @@ impl Source {
         view: &dyn ReadView,
         space: WireSpace,
         range: &RangeListing,
-        sent_bytes: &mut usize,
+        budget: &mut usize,
     ) -> Result<(Patch, usize), KvError> {
         let mut unmatched: BTreeMap<RecordId, u32> =
             range.records.iter().copied().zip(0..).collect();
@@ -149,13 +178,13 @@ impl Source {
         };
         let bounds = (space, range.start.as_slice(), range.end.as_slice());
         let read_bytes = self.hasher.scan(view, bounds, |key, value, hash| {
-            if *sent_bytes >= PATCH_BYTES {
+            if *budget == 0 {
                 patch.end = ByteBuf::from(key);
                 return ControlFlow::Break(());
             }
             patch.digest.add(hash);
             if unmatched.remove(&hash.id).is_none() {
-                *sent_bytes += key.len() + value.len();
+                *budget = budget.saturating_sub(key.len() + value.len());
                 (patch.records).push((ByteBuf::from(key), ByteBuf::from(value)));
             }
             ControlFlow::Continue(())
@@ -164,7 +193,7 @@ impl Source {
         Ok((patch, read_bytes))
     }
 
-    fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)]) -> Answer {
+    fn bodies(&self, keys: &[(ByteBuf, Option<RecordHash>)], limit: usize) -> Answer {
         let (mut answers, mut read_bytes) = (Vec::new(), 0);
         for (key, theirs) in keys {
             // Read through the block cache, because adjacent keys share blocks. Blobs are not
@@ -180,10 +209,28 @@ impl Source {
                 }
                 Some(value) => BodyAnswer::Value(ByteBuf::from(value)),
             });
-            if read_bytes >= BODY_BYTES {
+            if read_bytes >= limit {
                 break;
             }
         }
         Ok((LeaderMessage::Bodies(answers), read_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn response_size_follows_the_throughput_of_the_link() {
+        for bytes_per_second in (14..28).map(|bits| 1_usize << bits) {
+            let mut limit = RESPONSE_BYTES_MIN;
+            for _ in 0..20 {
+                let round_trip = Duration::from_secs_f64(limit as f64 / bytes_per_second as f64);
+                assert!(round_trip.as_secs() < 10, "{bytes_per_second}: {limit}");
+                limit = next_response_limit(limit, limit, round_trip);
+            }
+            assert!(limit >= bytes_per_second.min(BODY_BYTES));
+        }
     }
 }

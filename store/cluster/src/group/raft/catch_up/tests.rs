@@ -17,11 +17,12 @@ use mailrook_kv::{
     encode,
 };
 use mailrook_transport::NodeChannel;
+use mailrook_types::NodeId;
 use serde_bytes::ByteBuf;
 use tokio::sync::mpsc;
 
 use super::{
-    CatchUpProgress, CatchUpTraffic,
+    CatchUpProgress, CatchUpTraffic, CommitMonitor, VERSION,
     channel::CatchUpChannel,
     protocol::{BodyAnswer, LeaderMessage, RangeDigest, RecordHasher, ReplicaMessage, WireSpace},
     reconciler::Reconciler,
@@ -170,10 +171,13 @@ async fn attempt(
         progress: &progress,
         check_space: &check_space,
         log_appends: &|| 0,
+        is_urgent: false,
     };
+    let commits = CommitMonitor::default();
+    let urgency = commits.urgency(NodeId(1));
     let reconciled = tokio::select! {
         reconciled = reconciler.run() => reconciled,
-        served = source.serve(&mut at_leader, &traffic) => panic!("the leader ended: {served:?}"),
+        served = source.serve(&mut at_leader, VERSION, &traffic, urgency) => panic!("the leader ended: {served:?}"),
     };
     match reconciled {
         Ok(()) => Some(traffic.received_bytes()),

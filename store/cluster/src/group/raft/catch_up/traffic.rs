@@ -52,9 +52,14 @@ impl CatchUpTraffic {
 
     /// Counts received bytes and charges them to the rate limit.
     pub(crate) async fn pace_received(&self, bytes: usize) {
+        self.count_received(bytes);
+        self.pace(bytes, 0).await;
+    }
+
+    /// Counts received bytes without charging them.
+    pub(super) fn count_received(&self, bytes: usize) {
         self.received_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);
-        self.pace(bytes, 0).await;
     }
 
     /// Bytes received since startup.
