@@ -34,6 +34,7 @@ pub struct Boot {
     pub id: NodeId,
     pub dir: PathBuf,
     pub disk: SimDisk,
+    pub tables: Arc<SimEngine>,
     pub clock: Arc<dyn Fn() -> i64 + Send + Sync>,
     pub peers: Vec<NodeId>,
     pub shared: Arc<Shared>,
@@ -108,9 +109,12 @@ pub async fn boot(boot: Boot) {
         known_nodes: member_list.other_members(),
         ..options(&boot, &network)
     };
+    let errors_before = boot.tables.error_count();
     let opened = Node::open_with_environment(options, state_machine_factory(), parts(&boot)).await;
+    let has_table_errors = boot.tables.error_count() > errors_before;
     let node = match opened {
         Ok(node) => Arc::new(node),
+        Err(_) if has_table_errors => return boot.shared.failed.lock().push(boot.id),
         Err(error) => {
             let id = boot.id;
             return boot.shared.incident(format!("{id} does not open: {error}"));
@@ -118,7 +122,9 @@ pub async fn boot(boot: Boot) {
     };
     // A damaged replica does not keep the others from being opened.
     for status in node.status().groups {
-        if let RaftRole::Stopped { cause } = status.role {
+        if let RaftRole::Stopped { cause } = status.role
+            && !has_table_errors
+        {
             let (id, shard) = (boot.id, status.shard);
             let what = format!("{id} does not open its copy of group {shard}: {cause}");
             boot.shared.incident(what);
@@ -190,7 +196,7 @@ fn parts(boot: &Boot) -> NodeEnvironment {
     let (shared, id, clock) = (Arc::clone(&boot.shared), boot.id, Arc::clone(&boot.clock));
     NodeEnvironment::default()
         .with_log_store(Arc::new(boot.disk.clone()))
-        .with_state_store_engine(Arc::new(SimEngine))
+        .with_state_store_engine(Arc::clone(&boot.tables) as _)
         .with_disk_space(Room)
         .with_wall_clock(move || clock())
         .with_fatal_log_error_handler(move |_| shared.failed.lock().push(id))

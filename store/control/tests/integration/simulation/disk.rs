@@ -16,6 +16,10 @@ pub enum Speed {
     Usual,
     /// Slow enough that other nodes should lead.
     Slow,
+    /// Within a fifth of this many milliseconds.
+    Around(u64),
+    /// This many milliseconds.
+    Exactly(u64),
 }
 
 #[derive(Clone, Default)]
@@ -66,9 +70,9 @@ impl SimDisk {
         self.inner.lock().speed = speed;
     }
 
-    /// Makes the next sync fail.
-    pub fn fail(&self) {
-        self.inner.lock().fails = true;
+    /// Makes syncs fail, at most until the next crash.
+    pub fn set_failing(&self, fails: bool) {
+        self.inner.lock().fails = fails;
     }
 
     /// Loses the process or the power: unsynced writes vanish, or all but the first few.
@@ -122,6 +126,8 @@ impl RaftLogStore for SimDisk {
             Speed::Usual if inner.chance.percent(2) => inner.chance.range(10, 60),
             Speed::Usual => inner.chance.range(0, 4),
             Speed::Slow => inner.chance.range(200, 3000),
+            Speed::Around(ms) => inner.chance.range(ms - ms / 5, ms + ms / 5),
+            Speed::Exactly(ms) => ms,
         };
         Duration::from_millis(ms)
     }

@@ -70,7 +70,7 @@ impl Faults {
                     member.disk.set_speed(speed);
                 }
             }
-            63..66 => drop(world.members.get(&node).map(|member| member.disk.fail())),
+            63..66 => world.members[&node].disk.set_failing(true),
             66..73 => {
                 // Up to a day in either direction.
                 let skew = self.chance.range(0, 172_800_000) as i64 - 86_400_000;

@@ -138,7 +138,10 @@ impl Load {
                 return;
             };
             if self.chance.percent(self.append_percent) {
-                self.append(&mut sequence, account).await;
+                if let Err(StoreError::Internal(cause)) = self.append(&mut sequence, account).await
+                {
+                    panic!("an append failed: {cause}");
+                }
             } else {
                 // A failed read is repeated later.
                 let _ = self.read(&mut inboxes, account).await;
@@ -146,13 +149,15 @@ impl Load {
         }
     }
 
-    async fn append(&self, sequence: &mut Option<OperationTracker>, account: AccountId) {
+    /// Appends a message, and records it in the ledger.
+    pub async fn append(
+        &self,
+        sequence: &mut Option<OperationTracker>,
+        account: AccountId,
+    ) -> Result<(), StoreError> {
         let sequence = match sequence {
             Some(sequence) => sequence,
-            None => match self.client.open_operation_sequence().await {
-                Ok(new) => sequence.insert(new),
-                Err(_) => return,
-            },
+            None => sequence.insert(self.client.open_operation_sequence().await?),
         };
         let number = self.ledger.lock().begin(account);
         let append = AppendRequest {
@@ -168,23 +173,22 @@ impl Load {
                 Ok(Ok(appended)) => {
                     let uid = appended.uids.ranges().next();
                     let uid = uid.map_or(0, |range| range.start().get());
-                    return self.ledger.lock().acknowledged(number, uid);
+                    self.ledger.lock().acknowledged(number, uid);
+                    return Ok(());
                 }
                 Ok(Err(refusal)) => panic!("append {number} was refused: {refusal:?}"),
-                Err(StoreError::Internal(cause)) => panic!("append {number} failed: {cause}"),
+                Err(error @ StoreError::Internal(_)) => return Err(error),
                 // In its own sequence it would be the same operation.
                 Err(_) if self.retry == Retry::UnderANewId => {
-                    match self.client.open_operation_sequence().await {
-                        Ok(new) => *sequence = new,
-                        Err(_) => return,
-                    }
+                    *sequence = self.client.open_operation_sequence().await?;
                 }
-                Err(_) => return,
+                Err(error) => return Err(error),
             }
         }
     }
 
-    async fn read(
+    /// Reads the inbox, and records its content in the ledger.
+    pub async fn read(
         &self,
         inboxes: &mut BTreeMap<AccountId, MailboxId>,
         account: AccountId,

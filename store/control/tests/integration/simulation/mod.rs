@@ -1,8 +1,8 @@
 //! Simulation of a whole cluster in one process, determined by a seed: real nodes with their groups, controllers and
 //! clients on a simulated network, disks and clocks.
 //!
-//! A failure prints its seed: `MAILROOK_SIM_SEED=7` repeats it, and `MAILROOK_SIM_SEEDS=1000` tries that many.
-//! `RUST_LOG=mailrook=debug,openraft=info` prints a log.
+//! A failure prints its seed: `MAILROOK_SIM_SEED=7` repeats it, and `MAILROOK_SIM_SEEDS=1000` tries that many,
+//! from `MAILROOK_SIM_FIRST_SEED` on. `RUST_LOG=mailrook=debug,openraft=info` prints a log.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "a test says how it went")]
@@ -14,11 +14,13 @@ mod disk;
 mod failure;
 mod faults;
 mod front;
+mod gray_faults;
 mod host;
 mod invariants;
 mod ledger;
 mod network;
 mod partial_partitions;
+mod probe;
 mod run;
 mod tables;
 mod watch;
@@ -32,7 +34,9 @@ use std::{
 use failure::Failure;
 use front::Retry;
 use mailrook_cluster::FaultInjection;
-use run::{NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_old_copy};
+use run::{
+    NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_gray_failure, run_old_copy,
+};
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
 const SEEDS: u64 = 8;
@@ -83,23 +87,44 @@ fn try_seed(seed: u64) -> Result<(), Failure> {
 
 #[test]
 fn the_invariants_hold_under_all_faults() {
+    try_seeds(SEEDS, try_seed);
+}
+
+#[test]
+fn a_healthy_majority_serves_under_gray_failures() {
+    try_seeds(gray_faults::KINDS, |seed| {
+        let (faults, result) = run_gray_failure(seed);
+        let outcome = match &result {
+            Ok(outage_ms) => format!("ok, longest outage {outage_ms} ms"),
+            Err(failure) => format!("FAILED, {failure}"),
+        };
+        println!("seed {seed}: {faults}: {}", outcome.lines().next().unwrap());
+        result.map(drop)
+    });
+}
+
+/// Runs `count` seeds, or those that the environment selects, on all cores.
+fn try_seeds(count: u64, try_seed: fn(u64) -> Result<(), Failure>) {
     log();
     if let Some(seed) = number("MAILROOK_SIM_SEED") {
         return try_seed(seed).unwrap_or_else(|broken| panic!("{broken}"));
     }
-    let seeds = number("MAILROOK_SIM_SEEDS").unwrap_or(SEEDS);
-    let next = AtomicU64::new(1);
+    let first = number("MAILROOK_SIM_FIRST_SEED").unwrap_or(1);
+    let end = first + number("MAILROOK_SIM_SEEDS").unwrap_or(count);
+    let next = AtomicU64::new(first);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let broken = std::thread::scope(|scope| {
         let worker = || {
             let mut broken = Vec::new();
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed > seeds {
+                if seed >= end {
                     return broken;
                 }
                 let repeat = |failure| format!("repeat with MAILROOK_SIM_SEED={seed}: {failure}");
-                broken.extend(try_seed(seed).err().map(repeat));
+                let result = std::panic::catch_unwind(|| try_seed(seed));
+                let result = result.unwrap_or_else(|_| Err(Failure::Safety("a panic".to_owned())));
+                broken.extend(result.err().map(repeat));
             }
         };
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();

@@ -2,6 +2,7 @@
 //! checked.
 
 mod clock_jumps;
+mod gray_failure;
 mod growth;
 mod old_copy;
 mod partial_partition;
@@ -36,6 +37,7 @@ use crate::simulation::{
     world::{EPOCH_MS, FRONT, World},
 };
 pub use clock_jumps::run_clock_jumps;
+pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
@@ -219,6 +221,20 @@ impl Run {
         })
     }
 
+    /// Leader of each group in its latest term, beginning with the meta group.
+    fn leaders(&self) -> Vec<Option<NodeId>> {
+        let leader = |shard| {
+            let replicas = self.world.ids().into_iter().filter_map(|id| {
+                let status = self.world.node(id)?.group(shard)?.status();
+                Some((status.term, status.role == RaftRole::Leader, id))
+            });
+            replicas
+                .max()
+                .and_then(|(_, leads, id)| leads.then_some(id))
+        };
+        (0..=self.world.shards).map(ShardId).map(leader).collect()
+    }
+
     /// True if all replicas of each group have applied the same entries.
     fn is_level(&self) -> bool {
         self.groups().all(|copies| {
@@ -298,12 +314,17 @@ impl Run {
         if !served {
             return Err(Failure::Liveness(self.describe(whole)));
         }
+        // Calls under way end first.
+        self.read_back(accounts, Duration::from_secs(6))
+    }
+
+    /// Reads every mailbox after `delay`, and waits until all replicas have applied the same entries.
+    fn read_back(&mut self, accounts: &[AccountId], delay: Duration) -> Result<(), Failure> {
         let read = Arc::new(AtomicBool::new(false));
         let done = Arc::clone(&read);
         let load = self.reader(accounts);
         self.world.front.spawn(async move {
-            // Calls under way end first.
-            tokio::time::sleep(Duration::from_secs(6)).await;
+            tokio::time::sleep(delay).await;
             front::read_all(load).await;
             done.store(true, Ordering::Relaxed);
         });
@@ -314,7 +335,7 @@ impl Run {
         // The controller may have acted a moment ago.
         match self.until(RECOVERED_MAX_MS, |run| run.is_level()) {
             true => Ok(()),
-            false => Err(Failure::Liveness(self.describe(whole))),
+            false => Err(Failure::Liveness(self.describe(true))),
         }
     }
 

@@ -5,13 +5,15 @@ use std::{
     fs,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 use mailrook_cluster::{SnapshotVisitor, StateStore, StateStoreEngine};
 use mailrook_kv::{
-    KeySpace, KvError, KvStore, KvWriteBatch, MemorySnapshot, MemoryStore, ReadView, ScanDirection,
-    decode, encode,
+    KeySpace, KvError, KvStore, KvWriteBatch, MemoryStore, ReadView, ScanDirection, decode, encode,
 };
 use parking_lot::Mutex;
 
@@ -19,11 +21,47 @@ const FILE: &str = "tables";
 
 type Pairs = [BTreeMap<Vec<u8>, Vec<u8>>; 3];
 
-/// Opens [`SimTables`].
-pub struct SimEngine;
+/// Operations that return an I/O error. Nothing stored is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableErrors {
+    Writes,
+    Reads,
+    All,
+}
+
+/// Opens the [`SimTables`] of one node.
+#[derive(Default)]
+pub struct SimEngine {
+    errors: Mutex<Option<TableErrors>>,
+    error_count: AtomicU64,
+}
+
+impl SimEngine {
+    /// Starts or ends I/O errors.
+    pub fn set_errors(&self, errors: Option<TableErrors>) {
+        *self.errors.lock() = errors;
+    }
+
+    /// Number of errors returned so far.
+    pub fn error_count(&self) -> u64 {
+        self.error_count.load(Ordering::Relaxed)
+    }
+
+    fn check(&self, operation: TableErrors) -> Result<(), KvError> {
+        let errors = *self.errors.lock();
+        if errors != Some(operation) && errors != Some(TableErrors::All) {
+            return Ok(());
+        }
+        self.error_count.fetch_add(1, Ordering::Relaxed);
+        Err(engine_error("injected I/O error"))
+    }
+}
 
 /// Tables of one group.
 struct SimTables {
+    engine: Arc<SimEngine>,
+    /// Set by a failed write. RocksDB then refuses writes until it is reopened.
+    is_read_only: AtomicBool,
     folder: PathBuf,
     store: MemoryStore,
     record: Mutex<Option<Vec<u8>>>,
@@ -35,6 +73,8 @@ fn engine_error(error: impl ToString) -> KvError {
 
 impl StateStoreEngine for SimEngine {
     fn open(self: Arc<Self>, folder: &Path, create: bool) -> Result<Arc<dyn StateStore>, KvError> {
+        self.check(TableErrors::Reads)?;
+        self.check(TableErrors::Writes)?;
         let store = MemoryStore::new();
         let mut record = None;
         if create {
@@ -52,6 +92,8 @@ impl StateStoreEngine for SimEngine {
             record = stored.1;
         }
         Ok(Arc::new(SimTables {
+            engine: self,
+            is_read_only: AtomicBool::new(false),
             folder: folder.to_owned(),
             store,
             record: Mutex::new(record),
@@ -60,7 +102,16 @@ impl StateStoreEngine for SimEngine {
 }
 
 impl SimTables {
+    fn check_write(&self) -> Result<(), KvError> {
+        if self.is_read_only.load(Ordering::Relaxed) {
+            return Err(engine_error("read-only after an I/O error"));
+        }
+        let checked = self.engine.check(TableErrors::Writes);
+        checked.inspect_err(|_| self.is_read_only.store(true, Ordering::Relaxed))
+    }
+
     fn save(&self, folder: &Path) -> Result<(), KvError> {
+        self.check_write()?;
         let mut all = Pairs::default();
         for (space, key, value) in self.store.snapshot().pairs() {
             let at = KeySpace::ALL.iter().position(|other| *other == space);
@@ -81,6 +132,7 @@ impl StateStore for SimTables {
     }
 
     fn commit(&self, batch: KvWriteBatch, record: Vec<u8>) -> Result<(), KvError> {
+        self.check_write()?;
         self.store.write(batch)?;
         *self.record.lock() = Some(record);
         Ok(())
@@ -93,14 +145,12 @@ impl StateStore for SimTables {
     fn close(&self) {}
 
     fn visit(&self, visit: &mut dyn FnMut(&dyn ReadView)) {
-        let snapshot: MemorySnapshot = self.store.snapshot();
-        visit(&snapshot);
+        // Nothing is written during a visit, as there is one thread.
+        visit(self);
     }
 
     fn visit_with_record(&self, visit: SnapshotVisitor<'_>) -> Result<(), KvError> {
-        // Nothing is written between the two, as there is one thread.
-        let snapshot: MemorySnapshot = self.store.snapshot();
-        visit(&snapshot, self.record()?);
+        visit(self, self.record()?);
         Ok(())
     }
 
@@ -112,6 +162,7 @@ impl StateStore for SimTables {
 
 impl ReadView for SimTables {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.engine.check(TableErrors::Reads)?;
         self.store.snapshot().get(space, key)
     }
 
@@ -123,6 +174,7 @@ impl ReadView for SimTables {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
+        self.engine.check(TableErrors::Reads)?;
         self.store
             .snapshot()
             .scan(space, start, end, direction, visit)

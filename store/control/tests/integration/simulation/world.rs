@@ -21,6 +21,7 @@ use crate::simulation::{
     disk::SimDisk,
     host::Host,
     network::SimNet,
+    tables::SimEngine,
 };
 
 /// Host of the clients. It never fails, as the clients' observations are the reference.
@@ -56,6 +57,7 @@ impl Shared {
 pub struct Member {
     pub dir: PathBuf,
     pub disk: SimDisk,
+    pub tables: Arc<SimEngine>,
     /// Error of the node's clock.
     pub skew_ms: Arc<AtomicI64>,
     pub host: Option<Host>,
@@ -138,6 +140,7 @@ impl World {
             let member = Member {
                 dir: path,
                 disk: SimDisk::new(Chance::of(seed, 100 + number)),
+                tables: Arc::default(),
                 skew_ms: Arc::default(),
                 host: None,
                 node: Arc::default(),
@@ -163,6 +166,12 @@ impl World {
             dir,
             _simulating: simulating,
         }
+    }
+
+    /// Sets the length of a step, which is also the minimum delay of a message.
+    pub fn set_step(&mut self, step_ms: u64) {
+        self.step_ms = step_ms;
+        self.shared.net.set_latency_min(step_ms);
     }
 
     /// All nodes, running or not.
@@ -194,6 +203,7 @@ impl World {
             id,
             dir: member.dir.clone(),
             disk: member.disk.clone(),
+            tables: Arc::clone(&member.tables),
             clock: Arc::new(move || {
                 EPOCH_MS + shared.now_ms() as i64 + skew_ms.load(Ordering::Relaxed)
             }),

@@ -26,7 +26,7 @@ impl Inner {
 
     /// Sends a message, which arrives unless its connection breaks before.
     pub(super) fn send(&mut self, from: NodeId, to: NodeId, what: What) {
-        let delay = self.delay_ms();
+        let delay = self.delay_ms() + self.added_round_trip_ms(from, to) / 2;
         self.send_after(from, to, what, delay);
     }
 

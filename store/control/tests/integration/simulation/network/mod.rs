@@ -5,6 +5,7 @@
 //! Every delivered message goes into a trace, by which two runs are compared.
 
 mod carry;
+mod latency;
 mod links;
 mod relays;
 mod streams;
@@ -60,6 +61,8 @@ struct Inner {
     now_ms: u64,
     /// Minimum delay of a message.
     latency_min_ms: u64,
+    /// Added round-trip time of each pair.
+    latencies_ms: BTreeMap<(NodeId, NodeId), u64>,
     chance: Chance,
     nodes: BTreeMap<NodeId, Present>,
     /// Link changes, as each node sees them.
@@ -133,6 +136,7 @@ impl SimNet {
             inner: Arc::new(Mutex::new(Inner {
                 now_ms: 0,
                 latency_min_ms,
+                latencies_ms: BTreeMap::new(),
                 chance,
                 nodes: BTreeMap::new(),
                 events: BTreeMap::new(),

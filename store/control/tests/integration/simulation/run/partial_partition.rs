@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use mailrook_cluster::RaftRole;
 use mailrook_mailbox::MailboxRef;
 use mailrook_meta::MetaCommand;
 use mailrook_store_api::{AppendRequest, Mailstore, PreparedMessage};
@@ -133,20 +132,6 @@ impl Run {
         self.copies = usize::from(copies);
         self.until(RECOVERED_MAX_MS, |run| run.is_whole());
         self.wait_until_spread()
-    }
-
-    /// Leader of each group in its latest term, beginning with the meta group.
-    fn leaders(&self) -> Vec<Option<NodeId>> {
-        let leader = |shard| {
-            let replicas = self.world.ids().into_iter().filter_map(|id| {
-                let status = self.world.node(id)?.group(shard)?.status();
-                Some((status.term, status.role == RaftRole::Leader, id))
-            });
-            replicas
-                .max()
-                .and_then(|(_, leads, id)| leads.then_some(id))
-        };
-        (0..=self.world.shards).map(ShardId).map(leader).collect()
     }
 
     /// Groups and their voters, according to any replica.
