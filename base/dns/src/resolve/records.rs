@@ -30,11 +30,21 @@ pub(super) fn to_hickory_name(name: &DnsName) -> Option<Name> {
     Some(name)
 }
 
+/// Converts from the raw labels, because hickory's text form escapes characters such as the slash
+/// of a classless delegation (RFC 2317 §4).
 pub(super) fn to_dns_name(name: &Name) -> Option<DnsName> {
-    match name.is_root() {
-        true => Some(DnsName::root()),
-        false => DnsName::parse(&name.to_ascii()).ok(),
+    if name.is_root() {
+        return Some(DnsName::root());
     }
+    let labels: Vec<&[u8]> = name.iter().collect();
+    // As text, such a label would be split or IDNA-mapped into a different name.
+    if labels
+        .iter()
+        .any(|label| label.contains(&b'.') || !label.is_ascii())
+    {
+        return None;
+    }
+    DnsName::parse(std::str::from_utf8(&labels.join(&b'.')).ok()?).ok()
 }
 
 pub(super) fn to_record_data(data: &RData) -> Option<RecordData> {
@@ -63,5 +73,21 @@ fn tlsa_record(tlsa: &tlsa::TLSA) -> TlsaRecord {
         selector: TlsaSelector::from(u8::from(tlsa.selector)),
         matching_type: TlsaMatchingType::from(u8::from(tlsa.matching)),
         data: tlsa.cert_data.clone().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn raw_labels_convert_unchanged_or_not_at_all() {
+        for character in (0..=255).map(char::from) {
+            let label = format!("{character}0{character}25");
+            let name = Name::from_labels([label.as_bytes(), "test".as_bytes()]).unwrap();
+            let is_valid = character.is_ascii_alphanumeric() || "-_/".contains(character);
+            let converted = to_dns_name(&name).as_ref().and_then(to_hickory_name);
+            assert_eq!(converted, is_valid.then_some(name), "{label:?}");
+        }
     }
 }

@@ -131,6 +131,18 @@ async fn validation_that_has_worked_is_insisted_on() {
     assert_eq!(lookup("plain.test").await, Ok(DnssecStatus::Insecure));
 }
 
+/// RFC 2317 §4
+#[tokio::test]
+async fn classless_delegation_resolves() {
+    let dns = server().await;
+    dns.add_records(
+        "11.reverse.test CNAME 11.0/25.reverse.test
+         11.0/25.reverse.test PTR mx.example.test",
+    );
+    let answer = ask(&dns.resolver(), "11.reverse.test", QueryType::Ptr).await;
+    assert_eq!(answer, "1 Secure");
+}
+
 /// RFC 6672 §5.3.1: aliases derived from a DNAME are unsigned.
 #[tokio::test]
 async fn names_below_a_dname() {
