@@ -447,5 +447,6 @@ impl fmt::Debug for TlsChannelBindings {
 }
 
 mod acknowledged_close;
+mod linger;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,9 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
-use mailrook_net::{ClientConnection, ConnectionRefusal, SessionRegistry, Stream};
+use mailrook_net::{
+    ClientConnection, ConnectionRefusal, SessionEndSignal, SessionRegistry, Stream,
+};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
 use crate::{
@@ -94,7 +96,7 @@ async fn drive_connection(
         Some(Ok(())) => {
             let http1::Parts { io, read_buf, .. } = serving.into_parts();
             let Some(upgrade) = connection.take_upgrade() else {
-                return close(io.into_inner()).await;
+                return close_lingering(io.into_inner(), end).await;
             };
             let upgraded = upgrade(UpgradedConnection {
                 stream: io.into_inner(),
@@ -108,15 +110,29 @@ async fn drive_connection(
         }
         // The connection was idle.
         Some(Err(error)) if error.is_timeout() => {
-            close(serving.into_parts().io.into_inner()).await;
+            close(&mut serving.into_parts().io.into_inner()).await;
+        }
+        // hyper has responded with status 400, 414 or 431.
+        Some(Err(error)) if error.is_parse() => {
+            tracing::debug!(%error, "invalid HTTP request");
+            close_lingering(serving.into_parts().io.into_inner(), end).await;
         }
         Some(Err(error)) => tracing::debug!(%error, "an HTTP connection ended early"),
         None => {}
     }
 }
 
-/// Closes a connection after its last response.
-async fn close(mut stream: Stream) {
+/// Closes a connection whose client may still be writing a request that was refused.
+async fn close_lingering(mut stream: Stream, mut end: SessionEndSignal) {
+    close(&mut stream).await;
+    tokio::select! {
+        () = stream.linger() => {}
+        _ = end.wait_for_request() => {}
+    }
+}
+
+/// Shuts down the write side after the last response.
+async fn close(stream: &mut Stream) {
     // The client may be gone already.
     let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
 }
