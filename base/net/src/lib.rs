@@ -20,6 +20,7 @@
 mod blocking;
 mod certificate;
 mod clock;
+pub mod handshake_signature;
 mod http;
 mod http_server;
 mod http_url;

@@ -9,7 +9,10 @@ use mailrook_dns::{
     DnsName,
     tlsa::{TlsaRecord, TlsaSelector, TlsaUsage},
 };
-use mailrook_net::TlsClock;
+use mailrook_net::{
+    TlsClock,
+    handshake_signature::{verify_tls12_signature, verify_tls13_signature},
+};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore,
     SignatureScheme,
@@ -17,7 +20,7 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime},
 };
 use thiserror::Error as ThisError;
