@@ -20,6 +20,7 @@ mod declaration;
 mod dns;
 mod filter;
 mod former_keys;
+mod hidden_extensions;
 mod hooks;
 mod key_locations;
 mod ldap;
@@ -62,6 +63,7 @@ pub use filter::{
     GreylistScopeConfig, SpamFilterConfig, SpamScoreConfig,
 };
 pub use former_keys::FORMER_KEYS;
+pub use hidden_extensions::HiddenExtension;
 pub use hooks::{
     HookAddressConfig, HookConfig, HookFailureConfig, HookMailSource, HookProtocolConfig,
 };

@@ -3,8 +3,9 @@
 use serde::Serialize;
 
 use super::{
+    HiddenExtension,
     declaration::{defaults, settings},
-    value::{ByteSize, TimeSpan, single_line, size, span},
+    value::{ByteSize, TimeSpan, single_line, size, span, string_list},
 };
 
 settings! {
@@ -27,6 +28,10 @@ settings! {
         #[serde(skip_serializing_if = "Option::is_none")]
         comment: Option<String>, single_line, agree(Proxy),
             example("Questions? Room 5, or phone 123");
+        /// Capabilities to [hide](client-workarounds.md) from all clients, or with `for` from the
+        /// client that gives this name in its ID command.
+        hidden_capabilities: Vec<HiddenExtension<String>>, string_list(HiddenExtension::parse_imap),
+            reloadable, agree(Proxy), example(["NOTIFY", "QRESYNC for Example Mail"]);
     }
 }
 

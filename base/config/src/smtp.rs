@@ -1,11 +1,12 @@
 //! Table `[smtp]`: limits of SMTP and LMTP.
 
+use mailrook_net::IpNetwork;
 use serde::Serialize;
 
 use super::{
-    ConnectionsConfig,
+    ConnectionsConfig, HiddenExtension,
     declaration::{defaults, settings},
-    value::{ByteSize, choice, number, size},
+    value::{ByteSize, choice, number, size, string_list},
 };
 
 settings! {
@@ -23,6 +24,10 @@ settings! {
         /// `"normalise"` converts it to CRLF. Mail from users and devices is always normalised.
         bare_newlines: BareNewlineConfig = "refuse", choice(BARE_NEWLINES),
             reloadable, agree(Front);
+        /// EHLO keywords to [hide](client-workarounds.md) from all SMTP clients, or with `for` from
+        /// an address or network.
+        hidden_extensions: Vec<HiddenExtension<IpNetwork>>, string_list(HiddenExtension::parse_smtp),
+            reloadable, agree(Front), example(["LIMITS", "CHUNKING for 192.0.2.0/24"]);
         /// Memory for messages being received, shared by all sessions; when it is used up, further
         /// messages wait. Must be at least `message_size_max` plus 1.1 MB.
         memory_max: ByteSize = "1GB", size("64MB", "1TB");

@@ -163,7 +163,8 @@ mod tests {
     fn only_what_is_live_comes_into_force() {
         let old = config("");
         let mut new = config(
-            "[listen]\npop3 = []\n[smtp]\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
+            "[imap]\nhidden_capabilities = ['IDLE']\n\
+             [listen]\npop3 = []\n[smtp]\nhidden_extensions = ['DSN']\nmessage_size_max = \"1MB\"\nrecipients_max = 500\n\
              messages_per_connection_max = 5\nbare_newlines = \"normalise\"\nmemory_max = \"64MB\"\n[submission]\nauthors = \"any\"\n\
              messages_per_hour = 5\nrecipients_per_hour = 5\n[[rewrite]]\nfrom = \"@a.test\"\nto = \"@b.test\"\n\
              [[relay]]\nnetworks = [\"192.0.2.1\"]\nsenders = [\"@a.test\"]\n\
