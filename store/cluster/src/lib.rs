@@ -12,6 +12,7 @@ mod data_dir;
 mod disk_reserve;
 mod duty_cycle;
 mod group;
+mod health;
 mod log;
 mod node;
 pub mod simulation;
@@ -25,6 +26,7 @@ pub use group::{
     COMMAND_BYTES_MAX, ConsensusGroup, GroupChange, GroupError, GroupStatus, GroupWatch, RaftRole,
     ReplicationProgress,
 };
+pub use health::{Degradation, Latencies, NodeHealth, SlowOperation};
 pub use log::{EncodedRaftEntry, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite};
 pub use node::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP_BELIEVED_AFTER};
 pub use node::{

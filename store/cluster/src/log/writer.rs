@@ -11,18 +11,17 @@ use std::{
 };
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use futures::FutureExt;
 use mailrook_types::ShardId;
 use parking_lot::{Mutex, RwLock};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::Instant,
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::{RaftLogError, RaftLogStore, RaftLogWrite, WRITE_BYTES_MAX};
 use crate::{
     FaultInjection,
     data_dir::{DirLock, HardStateGuard, SavedVote},
     disk_reserve::{self, DiskReserve, DiskSpaceWait},
+    health::ProgressTimer,
     simulation,
 };
 
@@ -33,6 +32,9 @@ const WAITING_WRITES_MAX: usize = 4096;
 /// Delay between acknowledging and writing under fault injection, long enough to kill the process
 /// in between.
 const INJECTED_FAULT_DELAY: Duration = Duration::from_millis(50);
+
+/// Group of the writes that probe the disk. No shard has this id.
+const PROBE_GROUP: u64 = u64::MAX;
 
 /// Callback that is called once, with the result of the write.
 pub(crate) type WriteCallback = Box<dyn FnOnce(Result<(), RaftLogError>) + Send>;
@@ -116,46 +118,9 @@ pub(crate) struct SharedLog {
     reserve: Arc<DiskReserve>,
     writer: Mutex<Option<JoinHandle<()>>>,
     lock: Mutex<Option<DirLock>>,
-    write_latency: Arc<Mutex<WriteLatency>>,
+    fsync_timer: ProgressTimer,
     appends: AtomicU64,
     is_abandoned: Arc<AtomicBool>,
-}
-
-/// Time for which the disk is considered slow after a slow write, because the next write may be
-/// slow too.
-const SLOW_WRITE_MEMORY: Duration = Duration::from_secs(10);
-
-/// Latency of the log's writes.
-#[derive(Default)]
-struct WriteLatency {
-    /// Start time of the write in progress.
-    started_at: Option<Instant>,
-    /// End time and duration of the slowest recent write.
-    slowest: Option<(Instant, Duration)>,
-}
-
-impl WriteLatency {
-    fn record_end(&mut self) {
-        let duration = self.current();
-        self.started_at = None;
-        if duration >= self.slowest() {
-            self.slowest = Some((Instant::now(), duration));
-        }
-    }
-
-    fn current(&self) -> Duration {
-        self.started_at
-            .map_or(Duration::ZERO, |started_at| started_at.elapsed())
-    }
-
-    /// Returns the duration of the slowest current or recent write.
-    fn slowest(&self) -> Duration {
-        let current = self.current();
-        let ended = self
-            .slowest
-            .filter(|(at, _)| at.elapsed() < SLOW_WRITE_MEMORY);
-        ended.map_or(current, |(_, duration)| duration.max(current))
-    }
 }
 
 impl SharedLog {
@@ -167,13 +132,13 @@ impl SharedLog {
         options: WriterOptions,
         lock: DirLock,
     ) -> std::io::Result<SharedLog> {
-        let (write_latency, is_abandoned) = (Arc::default(), Arc::default());
+        let (fsync_timer, is_abandoned) = (ProgressTimer::default(), Arc::default());
         let writer = LogWriter {
             store: Arc::clone(&store),
             hard_state,
             reserve: Arc::clone(&reserve),
             options,
-            write_latency: Arc::clone(&write_latency),
+            fsync_timer: fsync_timer.clone(),
             is_abandoned: Arc::clone(&is_abandoned),
         };
         // Not supervised: a panic may leave a batch half written, so no write may follow it.
@@ -195,7 +160,7 @@ impl SharedLog {
             reserve,
             writer: Mutex::new(thread),
             lock: Mutex::new(Some(lock)),
-            write_latency,
+            fsync_timer,
             appends: AtomicU64::new(0),
             is_abandoned,
         })
@@ -212,14 +177,22 @@ impl SharedLog {
         self.appends.load(Ordering::Relaxed)
     }
 
-    /// Elapsed time of the write in progress.
-    pub(crate) fn stalled_for(&self) -> Duration {
-        self.write_latency.lock().current()
+    /// Timer of the synced writes. It excludes waiting for disk space.
+    pub(crate) fn fsync_timer(&self) -> &ProgressTimer {
+        &self.fsync_timer
     }
 
-    /// Returns the duration of the slowest current or recent write.
-    pub(crate) fn slowest_write(&self) -> Duration {
-        self.write_latency.lock().slowest()
+    /// Enqueues a write without effect if there was none for `time`, so that a hung disk is noticed
+    /// before mail depends on it.
+    pub(crate) fn probe_if_idle_for(&self, time: Duration) {
+        if self.fsync_timer.is_idle_for(time) {
+            let write = RaftLogWrite::Compact {
+                group: PROBE_GROUP,
+                first_kept: 0,
+            };
+            // A full queue needs no probe.
+            self.write(write, None, Box::new(drop)).now_or_never();
+        }
     }
 
     /// Waits for a queue slot and enqueues a write. Each caller's writes stay in order. After
@@ -323,12 +296,23 @@ enum WriteOutcome {
     Failed(RaftLogError),
 }
 
+impl WriteOutcome {
+    /// Converts the outcome of the last attempt.
+    fn into_result(self) -> Result<(), RaftLogError> {
+        match self {
+            WriteOutcome::Written => Ok(()),
+            WriteOutcome::Failed(error) => Err(error),
+            WriteOutcome::DiskFull(_) => Err(RaftLogError::closed()),
+        }
+    }
+}
+
 struct LogWriter {
     store: Arc<dyn RaftLogStore>,
     hard_state: Arc<HardStateGuard>,
     reserve: Arc<DiskReserve>,
     options: WriterOptions,
-    write_latency: Arc<Mutex<WriteLatency>>,
+    fsync_timer: ProgressTimer,
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -364,15 +348,16 @@ impl LogWriter {
                 done.drain(..).for_each(|done| done(Ok(())));
                 tokio::time::sleep(INJECTED_FAULT_DELAY).await;
             }
-            self.write_latency.lock().started_at = Some(Instant::now());
+            let delayed = self.fsync_timer.start();
             tokio::time::sleep(self.store.write_delay(&writes)).await;
+            drop(delayed);
             let mut batch = LogWriteBatch::new(writes, votes);
             let written = loop {
                 match self.try_write(&mut batch) {
                     WriteOutcome::DiskFull(delay) if !self.reserve.is_stopped() => {
                         tokio::time::sleep(delay).await;
                     }
-                    outcome => break self.finish_write(outcome),
+                    outcome => break outcome.into_result(),
                 }
             };
             match written {
@@ -390,27 +375,13 @@ impl LogWriter {
         loop {
             match self.try_write(&mut batch) {
                 WriteOutcome::DiskFull(delay) if self.reserve.sleep_until_retry(delay) => {}
-                outcome => return self.finish_write(outcome),
+                outcome => return outcome.into_result(),
             }
         }
     }
 
-    /// Marks the current write as finished, and converts its outcome to a result.
-    fn finish_write(&self, outcome: WriteOutcome) -> Result<(), RaftLogError> {
-        self.write_latency.lock().record_end();
-        match outcome {
-            WriteOutcome::Written => Ok(()),
-            WriteOutcome::Failed(error) => Err(error),
-            WriteOutcome::DiskFull(_) => Err(RaftLogError::closed()),
-        }
-    }
-
     fn try_write(&self, batch: &mut LogWriteBatch) -> WriteOutcome {
-        // In a simulation the write has already begun.
-        self.write_latency
-            .lock()
-            .started_at
-            .get_or_insert_with(Instant::now);
+        let _in_flight = self.fsync_timer.start();
         match self.write_now(batch) {
             Ok(()) => WriteOutcome::Written,
             Err(error) if error.is_disk_full() => {
@@ -504,22 +475,6 @@ mod tests {
         data_dir::DataDir,
         log::{EncodedRaftEntry, RaftLogRecordKey},
     };
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_write_is_remembered_for_a_while() {
-        let mut write_latency = WriteLatency::default();
-        for (duration, slowest) in [(2, 2), (1, 2), (3, 3)] {
-            write_latency.started_at = Some(Instant::now());
-            tokio::time::advance(Duration::from_secs(duration)).await;
-            write_latency.record_end();
-            assert_eq!(write_latency.slowest(), Duration::from_secs(slowest));
-        }
-        tokio::time::advance(SLOW_WRITE_MEMORY).await;
-        assert_eq!(write_latency.slowest(), Duration::ZERO);
-        write_latency.started_at = Some(Instant::now());
-        tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(write_latency.slowest(), Duration::from_secs(1), "under way");
-    }
 
     /// Disk that answers only when told to.
     #[derive(Default)]

@@ -161,9 +161,10 @@ async fn monitor_links(weak: &Weak<NodeInner>, links: &mut Receiver<(NodeId, Lin
                 // A transfer may outlast the interval, so do not start a second one.
                 if (inner.is_witness || last_hand_over.elapsed() >= HAND_OVER_INTERVAL)
                     && hand_over.as_ref().is_none_or(JoinHandle::is_finished)
+                    && let Some(task) = inner.hand_over_if_unfit(weak)
                 {
                     last_hand_over = Instant::now();
-                    hand_over = inner.hand_over_if_unfit(weak);
+                    hand_over = Some(task);
                 }
             }
         }
@@ -249,14 +250,21 @@ impl NodeInner {
     }
 
     /// Starts another election in groups whose last election failed, for example by a split vote.
+    ///
+    /// A slow node does not campaign in a fast failover, but only its log may be long enough to
+    /// win. So it campaigns here, after every other voter has had its turn.
     fn retry_stalled_elections(self: &Arc<Self>, stalled: &mut StalledElections) {
         let own = self.network.node_id();
         // Vary the timeout by node, so that elections do not collide again.
         let timeout = ELECTION_TIMEOUT + Duration::from_millis(own.0 % ELECTION_TIMEOUT_SPREAD_MS);
+        let is_suspect = self.is_suspect();
+        let timeout = timeout + ELECTION_TIMEOUT * u32::from(is_suspect);
+        let is_lost = |leader| leader != own && self.network.link_state(leader) != LinkState::Up;
+        let is_leaderless =
+            |vote: Vote| !vote.committed || is_suspect && is_lost(NodeId(vote.leader_id.node_id));
         let groups = self.groups();
         let is_stalled = |group: &&Arc<RaftGroup>| {
-            let vote = group.last_vote();
-            vote.is_some_and(|vote| !vote.committed) && group.voters().contains(&own)
+            group.last_vote().is_some_and(is_leaderless) && group.voters().contains(&own)
         };
         let stalled_groups: Vec<_> = groups.iter().filter(is_stalled).collect();
         stalled
@@ -308,7 +316,7 @@ impl NodeInner {
 
     fn report_groups(self: &Arc<Self>, gone: NodeId, groups: Vec<Arc<RaftGroup>>) {
         let own = self.network.node_id();
-        let can_lead = self.can_lead();
+        let can_lead = self.can_lead() && !self.is_suspect();
         let mut groups_by_peer: BTreeMap<NodeId, Vec<LeaderlessGroup>> = BTreeMap::new();
         for group in groups {
             let Some(vote) = group

@@ -10,17 +10,16 @@ use mailrook_transport::TrafficClass;
 use mailrook_types::{Call, NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
-use super::NodeInner;
+use super::{NodeInner, report_lost_leadership};
 use crate::{
-    ConsensusGroup,
+    ConsensusGroup, GroupError,
     group::raft::{RaftGroup, peer_calls, wire},
 };
 
-/// Write latency at which the disk is considered too slow for a leader. A typical busy disk takes 3
-/// ms.
-const SLOW_WRITE_MIN: Duration = Duration::from_millis(1500);
+/// Time that a degraded leader allows for an orderly transfer, which takes two round trips.
+const RESIGN_AFTER: Duration = Duration::from_millis(1500);
 
-/// Timeout for asking a node whether it would accept leadership.
+/// Timeout for asking a node whether it would accept leadership, on top of the link's latency.
 const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of uncommitted entries that a voter may lack and still take over leadership from
@@ -28,7 +27,7 @@ const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 const SUCCESSOR_LAG_MAX: u64 = 1000;
 
 impl NodeInner {
-    /// Transfers all of this node's leaderships if its disk is full or too slow, or if it is a
+    /// Transfers all of this node's leaderships if its disk is full, or if it is degraded or a
     /// witness. Otherwise transfers only those of damaged replicas.
     pub(super) fn hand_over_if_unfit(
         self: &Arc<Self>,
@@ -36,9 +35,9 @@ impl NodeInner {
     ) -> Option<JoinHandle<()>> {
         let is_damaged: fn(&RaftGroup) -> bool = |group| group.state().damage.needs_repair();
         let all: fn(&RaftGroup) -> bool = |_| true;
-        let (cause, is_affected) = match (self.reserve.is_full(), self.is_slow()) {
+        let (cause, is_affected) = match (self.reserve.is_full(), self.is_degraded()) {
             (true, _) => ("the disk is nearly full", all),
-            (false, true) => ("the disk is unresponsive", all),
+            (false, true) => ("this node is degraded", all),
             (false, false) if self.is_witness => ("this node is a witness", all),
             (false, false) if self.groups().iter().any(|group| is_damaged(group)) => {
                 ("the replica is damaged", is_damaged)
@@ -58,7 +57,10 @@ impl NodeInner {
     /// leader, waits for a voter that has caught up and is equally well connected.
     pub(super) fn successors(&self, group: &RaftGroup) -> Vec<NodeId> {
         let mut candidates = group.leadership_candidates();
-        if (self.is_witness || group.state().damage.needs_repair()) && self.can_lead() {
+        if (self.is_witness || group.state().damage.needs_repair())
+            && self.can_lead()
+            && !self.is_degraded()
+        {
             let status = group.status();
             let needed = status.last_index.saturating_sub(SUCCESSOR_LAG_MAX);
             let needed = needed.max(status.committed_index).max(1);
@@ -78,7 +80,9 @@ impl NodeInner {
         candidates: Vec<NodeId>,
     ) -> Vec<NodeId> {
         let Call { request, decoder } = peer_calls::can_lead(shard);
-        let deadline = Instant::now() + CAN_LEAD_TIMEOUT;
+        let round_trip_ms = self.health.lock().sample.round_trip_ms.unwrap_or(0);
+        let round_trip = Duration::from_millis(round_trip_ms.into());
+        let deadline = Instant::now() + CAN_LEAD_TIMEOUT + 2 * round_trip;
         let calls = candidates.iter().map(|node| {
             let call = self
                 .network
@@ -94,24 +98,36 @@ impl NodeInner {
     /// True if this node would accept a leadership transfer for the group.
     pub(super) fn can_take_over(&self, group: &RaftGroup) -> bool {
         self.can_lead()
-            && !self.is_slow()
+            && !self.is_suspect()
             && !self.is_witness
             && !group.state().damage.needs_repair()
     }
 
-    /// True if this node is fit to be leader.
+    /// True if this node can be leader, if only as a last resort.
     pub(super) fn can_lead(&self) -> bool {
-        !self.is_leaving.load(Ordering::Acquire) && !self.reserve.is_full() && !self.is_stalled()
+        !self.is_leaving.load(Ordering::Acquire) && !self.reserve.is_full()
     }
 
-    /// True if the current log write is taking too long.
-    fn is_stalled(&self) -> bool {
-        self.log.stalled_for() >= SLOW_WRITE_MIN
+    /// True if this node is slower than its peers, even briefly, and should gain no leadership.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.health.lock().is_suspect
     }
 
-    /// True if the current or a recent log write took too long. Another node is then a better
-    /// leader, unless it is also slow.
-    fn is_slow(&self) -> bool {
-        self.log.slowest_write() >= SLOW_WRITE_MIN
+    fn is_degraded(&self) -> bool {
+        self.health.lock().report.degraded.is_some()
+    }
+
+    /// Transfers leadership to a willing voter. A transfer needs the group's Raft task and its log,
+    /// which may be hung on a degraded node. That node then reports itself as failed, and the other
+    /// voters elect a leader without it.
+    pub(super) async fn hand_over(&self, group: &RaftGroup, to: NodeId) -> Result<(), GroupError> {
+        let mut transfer = std::pin::pin!(group.transfer_leader(to));
+        loop {
+            match tokio::time::timeout(RESIGN_AFTER, &mut transfer).await {
+                Ok(result) => return result,
+                Err(_) if self.is_degraded() => report_lost_leadership(group, &self.network),
+                Err(_) => {}
+            }
+        }
     }
 }

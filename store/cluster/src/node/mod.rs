@@ -5,6 +5,8 @@ mod damaged_node;
 mod error;
 mod export;
 mod garbage;
+mod health_monitor;
+mod health_probe;
 mod import;
 mod leader_failover;
 mod leader_reach;
@@ -97,6 +99,7 @@ struct NodeInner {
     /// Held while a replica is added or dropped.
     replica_changes: tokio::sync::Mutex<()>,
     leader_reports: leader_reports::LeaderReports,
+    health: Mutex<health_monitor::PublishedHealth>,
     /// True while the node is transferring its leaderships and accepts no new ones.
     is_leaving: AtomicBool,
     /// See [`NodeOptions::is_witness`].
@@ -133,6 +136,7 @@ pub struct Node {
     maintenance_threads: Mutex<Vec<maintenance::MaintenanceThread>>,
     /// Task of [`leader_failover`], aborted with the node.
     leader_failover: Task<()>,
+    health_monitor: Task<()>,
     replica_restarts: Task<()>,
     /// The node's own runtime, unless the options provide one. It must be the last field, because
     /// the other fields run on it.
@@ -333,6 +337,7 @@ impl Node {
 
     async fn close(&self, purges_log: bool) {
         self.leader_failover.abort();
+        self.health_monitor.abort();
         self.replica_restarts.abort();
         let upkeep = self.stop_maintenance();
         self.inner.reserve.stop_waiting();
@@ -405,6 +410,7 @@ impl Drop for Node {
         self.inner.log.abandon();
         drop(self.stop_maintenance());
         self.leader_failover.abort();
+        self.health_monitor.abort();
         self.replica_restarts.abort();
         opening::shut_down_runtime(self.runtime.lock().take());
     }

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::{
     Node, NodeEnvironment, NodeInner, NodeOpenError, NodeOptions, StateMachineFactory,
     garbage::GarbageCollection,
-    leader_failover, leader_reports,
+    health_monitor, leader_failover, leader_reports,
     machine_clock::MachineClock,
     maintenance,
     opened_data_dir::{OpenedDataDir, open_data_dir},
@@ -81,6 +81,7 @@ pub(super) async fn open(
             })?;
             Ok(Node {
                 leader_failover: leader_failover::start(&inner),
+                health_monitor: health_monitor::start(&inner),
                 replica_restarts: replica_restart::start(&inner),
                 maintenance_threads: Mutex::new(maintenance_threads),
                 inner,
@@ -151,6 +152,7 @@ async fn start_groups(
         damaged: Mutex::new(opened.damaged),
         replica_changes: tokio::sync::Mutex::default(),
         leader_reports: leader_reports::LeaderReports::default(),
+        health: Mutex::default(),
         is_leaving: AtomicBool::new(false),
         is_witness: options.is_witness,
         peer_contact: PeerContactGate::new(!known_nodes.is_empty()),

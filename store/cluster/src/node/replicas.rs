@@ -394,7 +394,7 @@ impl NodeInner {
             let candidates = self.successors(group);
             let to = *self.willing_leaders(group.shard(), candidates).await.first()?;
             tracing::info!(shard = %group.shard(), to = %NodeName(to), why, "transferring leadership");
-            let result = tokio::time::timeout(HAND_OVER_TIMEOUT, group.transfer_leader(to)).await;
+            let result = tokio::time::timeout(HAND_OVER_TIMEOUT, self.hand_over(group, to)).await;
             match result {
                 Ok(Ok(())) => Some(()),
                 Ok(Err(error)) => {

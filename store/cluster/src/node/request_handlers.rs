@@ -9,6 +9,7 @@ use mailrook_types::NodeId;
 
 use super::{
     Node, NodeInner,
+    health_probe::PROBE_SHARD,
     leader_reports::{self, LeaderReport},
 };
 use crate::group::raft::{catch_up, wire};
@@ -47,6 +48,9 @@ impl NodeRequestHandler for ConsensusRequestHandler {
                 return Ok(Bytes::new());
             }
             let (shard, body) = wire::split_shard(request)?;
+            if shard == PROBE_SHARD {
+                return Ok(inner.answer_health_probe(from));
+            }
             match inner.group(shard) {
                 Some(group)
                     if matches!(

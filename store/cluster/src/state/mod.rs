@@ -56,6 +56,7 @@ pub(crate) use table_compaction::{CompactionError, check_room};
 use crate::{
     NodeOpenError,
     data_dir::{damage_error, io_error, read_error, replace_file, sync_dir},
+    health::ReplicaTimers,
 };
 
 const CURRENT: &str = "current";
@@ -85,6 +86,7 @@ pub(crate) struct GroupStateStore {
     unflushed_bytes: AtomicU64,
     entry_waiters: read_at_entry::EntryWaiters,
     pub(crate) damage: DamageTracker,
+    pub(crate) timers: ReplicaTimers,
     /// Stores that a snapshot has replaced, kept until they have no readers.
     replaced: Mutex<Vec<snapshot_install::ReplacedStore>>,
 }
@@ -151,6 +153,7 @@ impl GroupStateStore {
             unflushed_bytes: AtomicU64::new(0),
             entry_waiters: read_at_entry::EntryWaiters::default(),
             damage: DamageTracker::new(mode),
+            timers: ReplicaTimers::default(),
             replaced: Mutex::default(),
         })
     }

@@ -38,8 +38,8 @@ impl RaftGroup {
         }
     }
 
-    /// Releases this replica's lease if it has also lost its leader. Called only when another voter
-    /// requests a pre-vote, because openraft does not renew the lease within the term.
+    /// Releases this replica's lease if it has also lost its leader. Called only for a pre-vote,
+    /// because openraft does not renew the lease within the term.
     pub(super) async fn release_lost_leader(&self) {
         let own = self.network.node_id();
         let is_lost = |vote: &Vote| {

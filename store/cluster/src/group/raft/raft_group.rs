@@ -287,6 +287,7 @@ impl RaftGroup {
         let barrier = ReadBarrier::new(
             raft.clone(),
             Arc::clone(&replica_state),
+            state.timers.read_barrier.clone(),
             runtime.clone(),
             options.fault_injection,
         );
@@ -483,6 +484,13 @@ impl RaftGroup {
     /// Turns the periodic heartbeats of a leader on or off.
     pub(crate) fn set_heartbeats(&self, enabled: bool) {
         self.raft.runtime_config().heartbeat(enabled);
+    }
+
+    /// Stops openraft from starting elections by itself.
+    #[cfg(test)]
+    pub(crate) fn disable_election_timeout(&self) {
+        self.may_lead.store(true, Ordering::Release);
+        self.raft.runtime_config().elect(false);
     }
 
     /// True if the group has no other replica.

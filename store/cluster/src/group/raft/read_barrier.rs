@@ -2,6 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use openraft::{
     ReadPolicy,
     error::{LinearizableReadError, RaftError},
@@ -10,14 +11,15 @@ use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{replica_state::ReplicaState, types::Raft};
-use crate::{FaultInjection, GroupError};
+use crate::{FaultInjection, GroupError, health::ProgressTimer};
 
 /// Timeout for a caller, short enough for a front end to reply "try again later" before its client
 /// gives up.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for one round. openraft may drop a response, so a round that times out is retried.
-const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time after which another ReadIndex request is sent, because a heartbeat may have been lost. The
+/// earlier requests stay valid: on a slow link, theirs is the first response.
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Retry delay while there is no leader or no quorum.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -95,6 +97,7 @@ pub(super) struct ReadBarrier {
     raft: Raft,
     replica_state: Arc<ReplicaState>,
     shared_rounds: SharedRounds,
+    timer: ProgressTimer,
     runtime: tokio::runtime::Handle,
     fault_injection: Option<FaultInjection>,
 }
@@ -103,6 +106,7 @@ impl ReadBarrier {
     pub(super) fn new(
         raft: Raft,
         replica_state: Arc<ReplicaState>,
+        timer: ProgressTimer,
         runtime: tokio::runtime::Handle,
         fault_injection: Option<FaultInjection>,
     ) -> ReadBarrier {
@@ -110,6 +114,7 @@ impl ReadBarrier {
             raft,
             replica_state,
             shared_rounds: SharedRounds::default(),
+            timer,
             runtime,
             fault_injection,
         }
@@ -143,13 +148,15 @@ impl ReadBarrier {
 
     async fn confirm_leadership(&self) -> Result<(), GroupError> {
         let end = Instant::now() + BARRIER_TIMEOUT;
+        let _in_flight = self.timer.start();
+        let mut requests = FuturesUnordered::new();
         while Instant::now() < end {
             self.replica_state.check_running()?;
             self.replica_state.check_no_newer_leader()?;
-            let round = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            requests.push(self.raft.ensure_linearizable(ReadPolicy::ReadIndex));
             let ended = tokio::select! {
                 biased;
-                ended = tokio::time::timeout(ROUND_TIMEOUT, round) => ended,
+                ended = tokio::time::timeout(RESEND_INTERVAL, requests.select_next_some()) => ended,
                 () = self.replica_state.wait_newer_leader() => continue,
             };
             match ended {

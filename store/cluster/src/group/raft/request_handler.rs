@@ -234,6 +234,7 @@ impl RaftGroup {
         if !self.may_lead() {
             return;
         }
+        self.release_lost_leader().await;
         if let Err(fatal) = self.raft.trigger().elect(true).await {
             tracing::warn!(shard = %self.shard(), %fatal, "cannot start an election");
         }

@@ -269,7 +269,6 @@ async fn node_with_a_hanging_disk_hands_over() {
     cluster.put(ONE, 1, b"before").await;
     let old = cluster.leader(ONE).await;
     cluster.disks[&old].stall(true);
-    // A write must be waiting: otherwise the stall goes unnoticed.
     let group = cluster.group(old, ONE);
     let waiting = tokio::spawn(async move { group.propose(command(2, b"waits")).await });
     wait_for_new_leader(&cluster, old).await;

@@ -9,6 +9,7 @@ mod crash;
 mod damage;
 mod damaged_tables;
 mod data_dirs;
+mod degraded;
 mod export;
 mod fence;
 mod full_disk;

@@ -1,0 +1,158 @@
+//! Measures the latency of operations, including those that never finish.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::millis;
+
+/// Number of samples that include a finished operation: 1.5 s. On a slow disk, that bridges the
+/// time until the next operation is overdue.
+pub(super) const RECENT_SAMPLES: usize = 6;
+
+/// Timer for one kind of operation. Clones share the measurements.
+#[derive(Clone, Default)]
+pub(crate) struct ProgressTimer(Arc<Mutex<Operations>>);
+
+#[derive(Default)]
+struct Operations {
+    /// At most one per thread or task that does such work.
+    unfinished: Vec<Operation>,
+    /// Longest duration in each recent sample interval, newest first.
+    recent: [Duration; RECENT_SAMPLES],
+    last_finished: Option<Instant>,
+}
+
+struct Operation {
+    /// Time of the start, or of the last sample that saw progress.
+    since: Instant,
+    has_progressed: Arc<AtomicBool>,
+    /// Age at the last sample.
+    age: Duration,
+}
+
+/// An unfinished operation, which ends when this is dropped.
+#[must_use = "the operation ends when this is dropped"]
+pub(crate) struct InFlight {
+    timer: ProgressTimer,
+    has_progressed: Arc<AtomicBool>,
+}
+
+impl ProgressTimer {
+    /// Starts timing an operation.
+    pub(crate) fn start(&self) -> InFlight {
+        let has_progressed = Arc::default();
+        let operation = Operation {
+            since: Instant::now(),
+            has_progressed: Arc::clone(&has_progressed),
+            age: Duration::ZERO,
+        };
+        self.0.lock().unfinished.push(operation);
+        InFlight {
+            timer: self.clone(),
+            has_progressed,
+        }
+    }
+
+    /// Returns the current latency, and begins the next sample interval.
+    pub(crate) fn sample_ms(&self, now: Instant) -> u32 {
+        let Operations {
+            unfinished, recent, ..
+        } = &mut *self.0.lock();
+        for operation in unfinished.iter_mut() {
+            if operation.has_progressed.swap(false, Ordering::Relaxed) {
+                recent[0] = recent[0].max(operation.age);
+                operation.since = now;
+            }
+            operation.age = now - operation.since;
+        }
+        let ages = unfinished.iter().map(|operation| operation.age);
+        let latency = ages.chain(*recent).max().unwrap_or_default();
+        recent.rotate_right(1);
+        recent[0] = Duration::ZERO;
+        millis(latency)
+    }
+
+    /// Resets the age of the unfinished operations, because the delay so far is not this node's.
+    pub(crate) fn restart(&self, now: Instant) {
+        for operation in &mut self.0.lock().unfinished {
+            operation.since = now;
+        }
+    }
+
+    /// True if no operation has been in flight for `time`.
+    pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
+        let operations = self.0.lock();
+        operations.unfinished.is_empty()
+            && (operations.last_finished).is_none_or(|at| at.elapsed() >= time)
+    }
+}
+
+impl InFlight {
+    /// Marks the end of a step in a long operation, whose latency is then that of its steps.
+    pub(crate) fn progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let mut operations = self.timer.0.lock();
+        let is_own = |other: &Operation| Arc::ptr_eq(&other.has_progressed, &self.has_progressed);
+        if let Some(index) = operations.unfinished.iter().position(is_own) {
+            let duration = now - operations.unfinished.swap_remove(index).since;
+            operations.recent[0] = operations.recent[0].max(duration);
+            operations.last_finished = Some(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::SAMPLE_INTERVAL;
+
+    async fn next_sample(timer: &ProgressTimer) -> u32 {
+        tokio::time::advance(SAMPLE_INTERVAL).await;
+        timer.sample_ms(Instant::now())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_operation_counts_beside_fast_ones_and_briefly_after_its_end() {
+        let timer = ProgressTimer::default();
+        let hung = timer.start();
+        for sample in 1..=8 {
+            drop(timer.start());
+            assert_eq!(next_sample(&timer).await, sample * 250);
+        }
+        assert!(!timer.is_idle_for(Duration::ZERO));
+        drop(hung);
+        for _ in 0..RECENT_SAMPLES {
+            assert_eq!(next_sample(&timer).await, 2000);
+        }
+        assert_eq!(next_sample(&timer).await, 0);
+        assert!(timer.is_idle_for(Duration::from_secs(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_operation_has_the_latency_of_its_slowest_step() {
+        let timer = ProgressTimer::default();
+        let scan = timer.start();
+        for _ in 0..20 {
+            scan.progress();
+            assert_eq!(next_sample(&timer).await, 0);
+        }
+        assert_eq!(next_sample(&timer).await, 250);
+        assert_eq!(next_sample(&timer).await, 500);
+        scan.progress();
+        assert_eq!(next_sample(&timer).await, 500);
+    }
+}
