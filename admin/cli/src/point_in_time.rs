@@ -1,5 +1,7 @@
 //! Parsing of human-readable times: `2026-12-22 14:00`, `yesterday 14:00`, `2 hours ago`.
 
+use std::io::{self, Write};
+
 use chrono::{
     DateTime, Datelike, Days, FixedOffset, Local, LocalResult, Months, NaiveDate, NaiveDateTime,
     NaiveTime, SecondsFormat, TimeDelta, TimeZone, Weekday,
@@ -54,11 +56,9 @@ pub fn parse_time<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<Timestam
         None => {
             let local = parse_local(&words, &now.naive_local());
             let local = local.ok_or_else(|| format!("{text:?} is not a valid time: {FORMS}"))?;
-            match now.timezone().from_local_datetime(&local) {
-                LocalResult::Single(found) | LocalResult::Ambiguous(found, _) => {
-                    found.timestamp_millis()
-                }
-                LocalResult::None => {
+            match resolve_local(&now.timezone(), &local) {
+                Some(found) => found.timestamp_millis(),
+                None => {
                     return Err(format!(
                         "the local time {local} does not exist: it was skipped by a clock change, \
                          such as daylight saving time"
@@ -71,6 +71,29 @@ pub fn parse_time<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<Timestam
         return Err(format!("{text:?} is in the future"));
     }
     Ok(Timestamp(time))
+}
+
+/// Converts a local time to an instant; `None` if a clock change skips it. A time that occurs twice
+/// means its first occurrence, and a note on standard error says so.
+pub(crate) fn resolve_local<Z: TimeZone>(zone: &Z, local: &NaiveDateTime) -> Option<DateTime<Z>> {
+    // chrono's `Local` orders the two by offset, so its `earliest` is the later one.
+    let (first, second) = match zone.from_local_datetime(local) {
+        LocalResult::Ambiguous(one, other) if one < other => (one, other),
+        LocalResult::Ambiguous(one, other) => (other, one),
+        unambiguous => return unambiguous.single(),
+    };
+    // It also reports the end of the repeated hour, which occurs only once.
+    if first == second || first.with_timezone(zone).naive_local() != *local {
+        return Some(second);
+    }
+    // A closed standard error must not fail the command.
+    let _ = writeln!(
+        io::stderr(),
+        "note: {local} occurs twice; using {}. For the later one, write {}",
+        first.to_rfc3339(),
+        second.to_rfc3339()
+    );
+    Some(first)
 }
 
 /// Parses an RFC 3339 time, which includes its zone.

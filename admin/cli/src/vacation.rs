@@ -11,7 +11,7 @@ use mailrook_admin_api::{AdminRequest, VacationInfo};
 use mailrook_types::{Address, Timestamp};
 use serde_json::json;
 
-use super::{CliError, Context};
+use super::{CliError, Context, point_in_time::resolve_local};
 
 /// Subcommands of `mailrook account vacation`.
 #[derive(Debug, Subcommand)]
@@ -198,7 +198,7 @@ pub(crate) fn parse_time<Z: TimeZone>(
         Some(day.and_time(parse("%H:%M").or_else(|| parse("%H:%M:%S"))?))
     };
     // A time that daylight saving skips is taken an hour later.
-    let resolve = |local: NaiveDateTime| zone.from_local_datetime(&local).earliest();
+    let resolve = |local: NaiveDateTime| resolve_local(&zone, &local);
     let time = parse_local()
         .and_then(|local| resolve(local).or_else(|| resolve(local + TimeDelta::hours(1))));
     time.ok_or_else(|| {
