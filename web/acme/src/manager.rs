@@ -463,6 +463,7 @@ impl CertificateManager {
             external_account: settings.external_account.as_ref(),
             profile: settings.acme.profile.as_deref(),
             reuse_key: settings.acme.reuse_key && !needs_new_key,
+            renewal_request: record.request_at(directory).map(|request| request.id),
             is_same_ca: (record.issued.as_ref())
                 .is_some_and(|issued| issued.directory == *directory),
         };

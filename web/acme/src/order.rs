@@ -26,8 +26,6 @@ use crate::{
 
 /// Timeout for the CA to validate all names, and again for it to issue the certificate.
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Lifetime of challenge responses; far longer than multi-perspective validation takes.
-const ANSWER_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Period in which an order can be resumed. Shorter than the time to the next renewal, which needs
 /// a new order.
 const ORDER_LIFETIME: Duration = Duration::from_secs(86_400);
@@ -122,6 +120,8 @@ pub(crate) struct OrderRequest<'a> {
     pub reuse_key: bool,
     /// True if the current certificate is from the same CA.
     pub is_same_ca: bool,
+    /// ID of the administrator's pending renewal request.
+    pub renewal_request: Option<u32>,
 }
 
 /// ACME client for one order.
@@ -282,12 +282,16 @@ impl OrderClient<'_> {
                 && (reuse_key || old_key != Some(&order.key))
         };
         if let Some(begun) = begun.filter(is_same) {
+            let request = self.request.renewal_request;
+            let is_superseded = request.is_some() && request != begun.renewal_request;
             match account.order(begun.url).await {
-                Ok(mut order) => {
-                    if order.state().status != OrderStatus::Invalid {
-                        return Ok((order, begun.key));
+                Ok(mut order) => match order.state().status {
+                    OrderStatus::Invalid => {}
+                    OrderStatus::Pending | OrderStatus::Processing if is_superseded => {
+                        abandon(&mut order).await;
                     }
-                }
+                    _ => return Ok((order, begun.key)),
+                },
                 // The CA no longer knows the order.
                 Err(Error::Api(_)) => {}
                 Err(_) if self.http.is_resource_gone() => {}
@@ -311,6 +315,7 @@ impl OrderClient<'_> {
             url: order.url().to_owned(),
             names,
             key,
+            renewal_request: self.request.renewal_request,
         };
         record::write(state, order_key, &begun, Some(ORDER_LIFETIME)).await?;
         Ok((order, begun.key))
@@ -374,7 +379,10 @@ impl OrderClient<'_> {
                 let text = format!("the CA offers no {kind} challenge for {name}");
                 return Err(OrderError::new(text));
             };
-            if challenge.status != ChallengeStatus::Pending {
+            if !matches!(
+                challenge.status,
+                ChallengeStatus::Pending | ChallengeStatus::Processing
+            ) {
                 continue;
             }
             let answer = challenge.key_authorization();
@@ -388,7 +396,11 @@ impl OrderClient<'_> {
                     answer.digest().as_ref().to_vec(),
                 ),
             };
-            state.put(&key, Some(value), Some(ANSWER_LIFETIME)).await?;
+            // RFC 8555 §8.2: the CA may retry a failed validation for as long as it is processing.
+            state.put(&key, Some(value), Some(ORDER_LIFETIME)).await?;
+            if challenge.status == ChallengeStatus::Processing {
+                continue;
+            }
             if let Err(error) = challenge.set_ready().await {
                 // A fast CA may already report the failed validation in this response.
                 let mut error = self.explain(error).await;
@@ -448,7 +460,7 @@ impl OrderClient<'_> {
                     problem_text(&problem)
                 ),
                 Error::Api(problem) => problem_text(&problem),
-                Error::Timeout(_) => "timed out waiting for the CA".to_owned(),
+                Error::Timeout(_) => "timed out waiting for the CA; `mailrook certificate renew` starts a new order".to_owned(),
                 error => error.to_string(),
             },
             pause: pause.map(|pause| pause.min(PAUSE_MAX)),
@@ -484,6 +496,19 @@ fn signing_request(names: &[Domain], key: &str) -> Result<Vec<u8>, rcgen::Error>
     parameters.distinguished_name = DistinguishedName::new();
     let request = parameters.serialize_request(&KeyPair::from_pem(key)?)?;
     Ok(request.der().to_vec())
+}
+
+/// Deactivates an order's pending authorizations (RFC 8555 §7.5.2), which the CA could otherwise
+/// reuse for the next order.
+async fn abandon(order: &mut Order) {
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(mut authorization)) = authorizations.next().await {
+        if authorization.status == AuthorizationStatus::Pending
+            && let Err(error) = authorization.deactivate().await
+        {
+            tracing::info!(%error, "cannot deactivate an authorization; ordering anyway");
+        }
+    }
 }
 
 /// Error of the first name that the CA could not validate.

@@ -111,6 +111,9 @@ pub(crate) struct OrderRecord {
     pub names: Vec<String>,
     /// Private key of the certificate, as PEM.
     pub key: String,
+    /// ID of the [`RenewalRequest`] that was pending when the order was placed.
+    #[serde(default)]
+    pub renewal_request: Option<u32>,
 }
 
 impl IssuedRecord {
@@ -214,6 +217,15 @@ pub(crate) async fn write<T: Serialize>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_order_records_stay_readable() {
+        for (field, request) in [("", None), (r#","renewal_request":7"#, Some(7))] {
+            let json = format!(r#"{{"directory":"d","url":"u","names":[],"key":"k"{field}}}"#);
+            let order: OrderRecord = decode(ORDER, json.as_bytes()).unwrap();
+            assert_eq!(order.renewal_request, request);
+        }
+    }
 
     #[test]
     fn stored_certificate_records_stay_readable() {

@@ -96,6 +96,29 @@ impl MockCa {
     pub fn refuse_orders(&self, head: &str, kind: &str) -> Value {
         let kind = format!("urn:ietf:params:acme:error:{kind}");
         self.respond("/order", head, json!({"type": kind, "detail": "refused"}));
+        self.intercept_orders()
+    }
+
+    /// Answers new orders with one whose challenge stays `processing`.
+    pub fn stall_validation(&self, name: &str, token: &str) {
+        let url = |path: &str| self.directory.replace("/dir", path);
+        let order = json!({"status": "pending", "authorizations": [url("/authz")], "finalize": url("/csr")});
+        let created = format!("201 Created\r\nLocation: {}", url("/stuck"));
+        self.respond("/order", &created, order.clone());
+        self.respond("/stuck", "200 OK\r\nRetry-After: 86400", order);
+        let authorization = json!({
+            "status": "pending",
+            "identifier": {"type": "dns", "value": name},
+            "challenges": [
+                {"type": "http-01", "status": "processing", "token": token, "url": url("/challenge")},
+            ],
+        });
+        self.respond("/authz", "200 OK", authorization);
+        self.intercept_orders();
+    }
+
+    /// Directs new orders to `/order`, and returns the previous directory.
+    fn intercept_orders(&self) -> Value {
         let original = self.responses.lock()["/dir"].1.clone();
         let mut directory = original.clone();
         directory["newOrder"] = self.directory.replace("/dir", "/order").into();

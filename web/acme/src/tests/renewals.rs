@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{mock_ca::MockCa, *};
 use crate::{
-    AcmeSettings, ExternalAccount,
+    AcmeSettings, ExternalAccount, SharedState,
     record::{self, IssuedRecord},
     renewal_info,
 };
@@ -269,6 +269,7 @@ async fn an_order_that_the_ca_has_forgotten_is_replaced_in_the_same_attempt() {
         url: mock.directory.replace("/dir", "/lost"),
         names: vec![HOST.to_owned()],
         key: KeyPair::generate().unwrap().serialize_pem(),
+        renewal_request: None,
     };
     let key = format!("{}{HOST}", record::ORDER);
     record::write(&entries, &key, &begun, None).await.unwrap();
@@ -300,4 +301,29 @@ async fn bad_nonces_and_a_lost_account_are_retried_at_once_but_not_forever() {
         assert_eq!(orders.count(), requests, "{kind}");
         assert_eq!(failure(&node, HOST).unwrap().attempts, 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs --system"]
+async fn stuck_validation_keeps_its_answer_and_renew_starts_a_new_order() {
+    let ca = TestAuthority::start(HOUR);
+    let mock = MockCa::start(&ca).await;
+    mock.stall_validation(HOST, "token");
+    let entries = SharedEntries::default();
+    let node = node(&ca, &entries, &[HOST], |it| {
+        it.acme.directory = mock.directory.clone()
+    });
+    let requests = |path: &str| mock.requests.lock().iter().filter(|it| *it == path).count();
+    for orders in 1..=3 {
+        pass(&node).await;
+        assert_eq!(requests("/order"), orders, "{:?}", failure(&node, HOST));
+        // The answer expires, and a reload resumes the order.
+        entries.put("http-01/token", None, None).await.unwrap();
+        node.manager.retry_now().await.unwrap();
+        pass(&node).await;
+        assert_eq!(requests("/order"), orders);
+        assert!(node.manager.http_answer("token").await.unwrap().is_some());
+        node.manager.renew(None, false).await.unwrap();
+    }
+    assert_eq!(requests("/challenge"), 0);
 }
