@@ -9,7 +9,8 @@ use rcgen::{
 };
 use rustls::{
     ServerConfig,
-    pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
+    pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -87,12 +88,12 @@ async fn shake(
     let mut chain = vec![host.end.clone()];
     chain.extend(with_ca.then(|| host.ca.clone()));
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(host.end_key.clone()));
+    let key = CertifiedKey::new(chain, ring::sign::any_supported_type(&key).unwrap());
     let server = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(chain, key)
-        .unwrap();
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     let (theirs, ours) = tokio::io::duplex(64 << 10);
     let acceptor = TlsAcceptor::from(Arc::new(server));
     let config = client_config(requirement, &Arc::new(roots))
@@ -252,4 +253,39 @@ async fn whoever_it_is_is_good_enough_where_nothing_is_known() {
     }
     let none = client_config(&TlsRequirement::Never, &Arc::new(RootCertStore::empty()));
     assert!(none.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn version_1_certificate_suffices_unless_a_ca_is_required() {
+    let pem = include_bytes!("../../../../../base/net/testdata/version1.pem");
+    let key = KeyPair::try_from(&PrivateKeyDer::from_pem_slice(pem).unwrap()).unwrap();
+    let mut host = Host {
+        end: CertificateDer::from_pem_slice(pem).unwrap(),
+        end_key: key.serialize_der(),
+        end_public_key: key.subject_public_key_info(),
+        ..good("mx.test")
+    };
+    let tlsa = record(
+        TlsaUsage::DaneEe,
+        TlsaSelector::PublicKey,
+        TlsaMatchingType::Sha256,
+        &host.end_public_key,
+    );
+    let names = vec![DnsName::parse("old.test").unwrap()];
+    for (requirement, expected) in [
+        (TlsRequirement::Opportunistic, Ok(())),
+        (TlsRequirement::Encrypted, Ok(())),
+        (need_dane(std::slice::from_ref(&tlsa)), Ok(())),
+        (
+            TlsRequirement::Pkix { names },
+            Err(HostCertificateError::NotTrusted),
+        ),
+    ] {
+        assert_eq!(
+            shake(&host, false, &requirement, RootCertStore::empty()).await,
+            expected
+        );
+    }
+    host.end_key = KeyPair::generate().unwrap().serialize_der();
+    assert!(shake_dane(&host, false, tlsa).await.is_err());
 }
