@@ -706,6 +706,22 @@ impl Client {
     }
 }
 
+#[tokio::test]
+async fn refused_upload_is_discarded_so_that_the_client_reads_the_status() {
+    let site = Site::new().await;
+    let body = "x".repeat(5_000_000);
+    for (field, status) in [("Host: a.test", "401"), ("not a field", "400")] {
+        let mut client = Client::connect(&site, ShutdownSignal::never());
+        let request = format!(
+            "POST /jmap/upload/{} HTTP/1.1\r\n{field}\r\nContent-Length: {}\r\n\r\n{body}",
+            site.account,
+            body.len()
+        );
+        client.stream.write_all(request.as_bytes()).await.unwrap();
+        client.read_until(&format!("HTTP/1.1 {status}")).await;
+    }
+}
+
 /// Request that creates a note.
 fn create_note(site: &Site) -> String {
     let create = json!({"accountId": site.account.to_string(), "create": {"k": {}}});
