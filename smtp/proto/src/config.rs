@@ -55,6 +55,8 @@ pub struct SmtpSessionConfig {
     pub bare_newlines: BareNewlinePolicy,
     /// Accepts MAIL without HELO, and MAIL parameters without EHLO, for the site's own devices.
     pub hello_optional: bool,
+    /// Keywords to omit from the EHLO reply. Hidden CHUNKING, DSN and SMTPUTF8 are also refused.
+    pub hidden_extensions: Vec<&'static str>,
 }
 
 impl SmtpSessionConfig {
@@ -74,7 +76,16 @@ impl SmtpSessionConfig {
             require_tls: false,
             bare_newlines: BareNewlinePolicy::default(),
             hello_optional: false,
+            hidden_extensions: Vec::new(),
         }
+    }
+
+    pub(crate) fn hides(&self, keyword: &str) -> bool {
+        self.hidden_extensions.contains(&keyword)
+    }
+
+    pub(crate) fn offers_dsn(&self) -> bool {
+        self.dsn && !self.hides("DSN")
     }
 
     /// SASL mechanisms for a connection with or without TLS.

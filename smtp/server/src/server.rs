@@ -244,6 +244,12 @@ impl SmtpServer {
             self.0.rate.notify_activity();
         }
         let mut config = self.session_config(&endpoint);
+        // LMTP requires some of the extensions (RFC 2033 §5), and local programs rely on others.
+        if endpoint.service != SmtpServiceKind::Lmtp
+            && let Some(client) = connection.peer.ip()
+        {
+            config.hidden_extensions = self.0.settings.smtp.hidden_from(client);
+        }
         if permission.is_some() {
             config.auth_required = false;
             config.hello_optional = true;

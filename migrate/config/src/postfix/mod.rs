@@ -52,6 +52,10 @@ const ADVICE: &[(&str, &str)] = &[
         "proxy_interfaces",
         "list the host names of these addresses in outgoing.own_names",
     ),
+    (
+        "smtpd_discard_ehlo_keywords smtpd_discard_ehlo_keyword_address_maps",
+        "see smtp.hidden_extensions",
+    ),
     ("smtpd_forbid_bare_newline", "see smtp.bare_newlines"),
     (
         "smtpd_client_event_limit_exceptions",

@@ -227,7 +227,8 @@ impl SmtpSession {
         // The AUTH= parameter is ignored, even if AUTH is not advertised: RFC 4954 §5 allows a
         // server to distrust it.
         if (uses_extension && !self.extended && !config.hello_optional)
-            || (uses_dsn && !config.dsn)
+            || (uses_dsn && !config.offers_dsn())
+            || (mail.smtputf8 && config.hides("SMTPUTF8"))
             || (mail.require_tls && !self.offers_require_tls())
         {
             return Err(extension_not_offered_reply());
@@ -261,7 +262,7 @@ impl SmtpSession {
         let State::ExpectRcpt(transaction) = &self.state else {
             return Err(bad_sequence_reply("need MAIL command"));
         };
-        if (rcpt.notify.is_some() || rcpt.original.is_some()) && !self.config.dsn {
+        if (rcpt.notify.is_some() || rcpt.original.is_some()) && !self.config.offers_dsn() {
             return Err(extension_not_offered_reply());
         }
         if rcpt.non_ascii && !transaction.smtputf8 {
@@ -319,6 +320,11 @@ impl SmtpSession {
 
     fn bdat(&mut self, chunk: BdatChunk) -> Option<SmtpSessionEvent> {
         let (allowed, first) = match &self.state {
+            _ if self.config.hides("CHUNKING") => {
+                let text = "BDAT is not available; use DATA";
+                let reply = SmtpReply::new(R::NotImplemented502, E::INVALID_COMMAND, text);
+                (Err(reply), true)
+            }
             State::ExpectRcpt(transaction) => (
                 check_recipients(transaction).and_then(|()| self.chunk_allowed(transaction, chunk)),
                 true,

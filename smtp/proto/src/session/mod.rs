@@ -447,13 +447,23 @@ impl SmtpSession {
         if self.extended {
             // BINARYMIME is accepted but not advertised: IMAP and POP3 clients and most remote
             // hosts cannot handle such mail.
-            text.push_str("\nPIPELINING\n8BITMIME\nSMTPUTF8\nCHUNKING\nENHANCEDSTATUSCODES\nHELP");
-            text.push_str(&format!("\nSIZE {}", config.size_max));
-            text.push_str(&format!(
-                "\nLIMITS MAILMAX={} RCPTMAX={}",
-                config.mail_max, config.rcpt_max
-            ));
-            if config.dsn {
+            let size = format!(" {}", config.size_max);
+            let limits = format!(" MAILMAX={} RCPTMAX={}", config.mail_max, config.rcpt_max);
+            for (keyword, parameters) in [
+                ("PIPELINING", ""),
+                ("8BITMIME", ""),
+                ("SMTPUTF8", ""),
+                ("CHUNKING", ""),
+                ("ENHANCEDSTATUSCODES", ""),
+                ("HELP", ""),
+                ("SIZE", size.as_str()),
+                ("LIMITS", limits.as_str()),
+            ] {
+                if !config.hides(keyword) {
+                    text.extend(["\n", keyword, parameters]);
+                }
+            }
+            if config.offers_dsn() {
                 text.push_str("\nDSN");
             }
             if self.offers_require_tls() {

@@ -325,3 +325,41 @@ fn submission_offers_mechanisms_without_tls_only_if_told() {
         ),
     );
 }
+
+#[test]
+fn hidden_extensions_are_refused_and_limits_still_apply() {
+    let config = SmtpSessionConfig {
+        dsn: true,
+        size_max: 10,
+        hidden_extensions: vec!["CHUNKING", "DSN", "LIMITS", "SIZE", "SMTPUTF8"],
+        ..config(SmtpServiceKind::Mx)
+    };
+    // The refused chunk must not be read as a command.
+    converse(
+        &config,
+        "
+        S: 220 *
+        C: EHLO c.test
+        S: 250-mx*
+        S: 250-PIPELINING
+        S: 250-8BITMIME
+        S: 250-ENHANCEDSTATUSCODES
+        S: 250 HELP
+        C: MAIL FROM:<a@c.test> SMTPUTF8
+        S: 555 *
+        C: MAIL FROM:<a@c.test> SIZE=11
+        S: 552 *
+        C: MAIL FROM:<a@c.test>
+        S: 250 *
+        C: RCPT TO:<u@example.test> NOTIFY=NEVER
+        S: 555 *
+        C: RCPT TO:<u@example.test>
+        S: 250 *
+        C: BDAT 6 LAST
+        C: QUIT
+        S: 502 *
+        C: NOOP
+        S: 250 *
+    ",
+    );
+}
