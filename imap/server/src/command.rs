@@ -51,6 +51,12 @@ pub(crate) async fn run(
         return Err(uid_required().into());
     }
     match command {
+        ImapCommand::CompressDeflate if session.profile.hides("COMPRESS=DEFLATE") => {
+            Err(hidden_extension().into())
+        }
+        ImapCommand::Notify(Some(_)) if session.profile.hides("NOTIFY") => {
+            Err(hidden_extension().into())
+        }
         ImapCommand::Capability => capability::run(session),
         ImapCommand::Noop | ImapCommand::Check => noop::run(session).await,
         ImapCommand::Logout => {
@@ -132,4 +138,11 @@ pub(crate) async fn run(
 fn uid_required() -> TaggedResponse {
     TaggedResponse::bad("sequence numbers cannot be used after ENABLE UIDONLY")
         .with_code(ImapResponseCode::UidRequired)
+}
+
+/// Response to a command that would turn on a hidden extension. Commands without a lasting effect
+/// keep working, because the client may have read the capabilities before it sent its name.
+fn hidden_extension() -> TaggedResponse {
+    TaggedResponse::no("the administrator has disabled this extension")
+        .with_code(ImapResponseCode::Cannot)
 }

@@ -2,7 +2,7 @@
 //! starts with.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     fmt,
     net::IpAddr,
     sync::{Arc, OnceLock},
@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     BackendProxy, ForwardingServices,
+    bad_responses::BadResponses,
     body_cache::BodyCache,
     command::{
         search::{ReceivedDateCache, SEARCH_MEMORY_KIB},
@@ -115,6 +116,9 @@ pub struct MailAccessContext {
     /// search results.
     pub(crate) blocking_pool: BlockingPool,
     pub(crate) settings: MailAccessSettings,
+    /// Table `[imap]` as of the last reload.
+    pub(crate) reloaded: Mutex<ImapConfig>,
+    pub(crate) bad_responses: BadResponses,
     /// Remaining memory budget for incoming messages in KiB, out of
     /// [`ImapConfig::memory_max`].
     pub(crate) append_memory: Arc<Semaphore>,
@@ -151,6 +155,8 @@ impl MailAccessContext {
             directory,
             logins,
             blocking_pool: working,
+            reloaded: Mutex::new(settings.imap.clone()),
+            bad_responses: BadResponses::new(),
             settings,
             append_memory,
             search_memory: SearchMemory::new(SEARCH_MEMORY_KIB),
@@ -165,6 +171,16 @@ impl MailAccessContext {
             proxy: OnceLock::new(),
             shared_tables: OnceLock::new(),
         })
+    }
+
+    /// Applies the reloadable settings of `[imap]` to new sessions.
+    pub fn reload(&self, imap: &ImapConfig) {
+        self.reloaded.lock().clone_from(imap);
+    }
+
+    /// Numbers of BAD responses by client name. The number of names is bounded.
+    pub fn bad_response_counts(&self) -> BTreeMap<String, u64> {
+        self.bad_responses.counts()
     }
 
     /// Counters and size of the body cache.

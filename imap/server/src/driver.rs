@@ -184,7 +184,8 @@ impl ImapSession {
         let name = ImapCommand::Idle.name();
         self.client_info.registration.begin_command(name);
         let outcome = Box::pin(command::idle::run(self)).await;
-        Box::pin(self.finish_command(tag, outcome, Some(ExpungeReporting::Immediate))).await?;
+        Box::pin(self.finish_command(tag, "IDLE", outcome, Some(ExpungeReporting::Immediate)))
+            .await?;
         self.client_info.registration.end_command();
         Ok(())
     }
@@ -200,6 +201,7 @@ impl ImapSession {
             selected.saved_search = UidSet::new();
         }
         self.writer().parse_error(tag, error);
+        self.report_if_bad(None, status, &error.to_string());
         match status {
             ResponseStatus::Bad => self.count_bad(true),
             _ => Ok(()),
@@ -258,7 +260,7 @@ impl ImapSession {
             return Ok(());
         };
         let outcome = command::append::end(self, *append).await;
-        self.finish_command(tag, outcome, Some(ExpungeReporting::Immediate))
+        self.finish_command(tag, "APPEND", outcome, Some(ExpungeReporting::Immediate))
             .await?;
         self.client_info.registration.end_command();
         Ok(())
@@ -269,6 +271,7 @@ impl ImapSession {
         if let Some(append) = append.take() {
             self.framer.refuse_append();
             self.send_tagged(append.tag(), reply);
+            self.report_if_bad(Some("APPEND"), reply.status, &reply.text);
             self.client_info.registration.end_command();
         }
     }
@@ -281,13 +284,14 @@ impl ImapSession {
     ) -> Result<bool, CommandError> {
         let expunges = expunge_reporting(&command);
         let is_logout = matches!(command, ImapCommand::Logout);
-        tracing::trace!(command = command.name(), "command");
-        self.client_info.registration.begin_command(command.name());
+        let name = command.name();
+        tracing::trace!(command = name, "command");
+        self.client_info.registration.begin_command(name);
         let outcome = match self.refresh_rights_for(&command).await {
             Ok(()) => command::run(self, &tag, command).await,
             Err(failure) => Err(failure),
         };
-        self.finish_command(&tag, outcome, expunges).await?;
+        self.finish_command(&tag, name, outcome, expunges).await?;
         self.client_info.registration.end_command();
         Ok(is_logout)
     }
@@ -296,6 +300,7 @@ impl ImapSession {
     async fn finish_command(
         &mut self,
         tag: &Tag,
+        command: &'static str,
         outcome: CommandResult,
         expunges: Option<ExpungeReporting>,
     ) -> Result<(), CommandError> {
@@ -347,6 +352,7 @@ impl ImapSession {
             }
         }
         self.send_tagged(tag, &reply);
+        self.report_if_bad(Some(command), reply.status, &reply.text);
         self.count_bad(reply.status == ResponseStatus::Bad)?;
         self.stream.flush_if_large().await?;
         Ok(())
@@ -360,6 +366,15 @@ impl ImapSession {
             | ImapCommand::Select(_)
             | ImapCommand::Capability => Ok(()),
             _ => self.refresh_rights().await,
+        }
+    }
+
+    fn report_if_bad(&self, command: Option<&'static str>, status: ResponseStatus, reason: &str) {
+        if status == ResponseStatus::Bad {
+            let (client, is_logged_in) = (self.profile.name(), self.account.is_some());
+            self.context
+                .bad_responses
+                .record(client, is_logged_in, command, reason);
         }
     }
 

@@ -17,10 +17,12 @@
 
 mod account;
 mod backend_proxy;
+mod bad_responses;
 mod body_cache;
 mod buffered_stream;
 mod changed_pages;
 mod client_info;
+mod client_profile;
 mod command;
 mod command_result;
 mod context;

@@ -14,20 +14,23 @@ use mailrook_imap_proto::{
 };
 use tokio::time::timeout;
 
-use crate::{MailAccessContext, buffered_stream::BufferedStream, command_result::CommandError};
+use crate::{buffered_stream::BufferedStream, command_result::CommandError, session::ImapSession};
 
 /// Progress of a command.
 #[derive(Debug)]
 pub(crate) struct Progress {
     interval: Duration,
+    /// True if the responses omit the INPROGRESS code.
+    is_hidden: bool,
     done: AtomicU32,
     total: AtomicU32,
 }
 
 impl Progress {
-    pub(crate) fn new(context: &MailAccessContext) -> Progress {
+    pub(crate) fn new(session: &ImapSession) -> Progress {
         Progress {
-            interval: context.settings.progress_interval,
+            interval: session.context.settings.progress_interval,
+            is_hidden: session.profile.hides("INPROGRESS"),
             done: AtomicU32::new(0),
             total: AtomicU32::new(0),
         }
@@ -63,7 +66,7 @@ impl Progress {
             };
             ImapResponseWriter::new(stream.output(), false).untagged(
                 ResponseStatus::Ok,
-                Some(&code),
+                (!self.is_hidden).then_some(&code),
                 "still in progress",
             );
             stream.flush().await?;

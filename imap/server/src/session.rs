@@ -22,6 +22,7 @@ use crate::{
     account::LoggedInAccount,
     buffered_stream::BufferedStream,
     client_info::ClientInfo,
+    client_profile::ClientProfile,
     command_result::{CommandError, TaggedResponse},
     notify::all_system_flags,
     sequence_map::SequenceMap,
@@ -41,6 +42,8 @@ pub(crate) struct ImapSession {
     pub(crate) selected: Option<Box<SelectedMailbox>>,
     pub(crate) enabled: EnabledExtensions,
     pub(crate) client_info: ClientInfo,
+    /// Boxed to keep an idle session's future small.
+    pub(crate) profile: Box<ClientProfile>,
     /// Number of consecutive commands that were answered with BAD.
     pub(crate) bad_commands: u32,
     /// Number of proxy hops that the session has left, including this proxy.
@@ -251,6 +254,7 @@ impl ImapSession {
             selected: None,
             enabled: EnabledExtensions::default(),
             client_info: client,
+            profile: Box::new(ClientProfile::new(None, &context)),
             bad_commands: 0,
             proxy_ttl: PROXY_TTL,
             context,

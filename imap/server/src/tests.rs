@@ -37,3 +37,4 @@ mod transport;
 mod uid_only;
 mod unauthenticate;
 mod utf8;
+mod workarounds;

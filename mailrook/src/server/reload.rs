@@ -61,6 +61,7 @@ impl RunningServer {
         if live.iter().any(|name| is_of_smtp(&name)) {
             self.acceptors.change_smtp(&merged);
         }
+        self.acceptors.mail_access.reload(&merged.imap);
         self.throttle
             .set_trusted_networks(networks(&merged.login.trusted));
         if live.iter().any(|name| name.starts_with("backup.")) {

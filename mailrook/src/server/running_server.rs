@@ -182,6 +182,13 @@ impl RunningServer {
             "Mail client sessions started.",
             begun,
         );
+        let bad_responses = self.acceptors.mail_access.bad_response_counts().into_iter();
+        page.add(
+            MetricKind::Counter,
+            "imap_bad_responses_total",
+            "IMAP commands answered with BAD, by the name in the client's ID command.",
+            bad_responses.map(|(client, count)| (vec![("client", client)], count)),
+        );
         for (name, total) in self.acceptors.front().metrics().snapshot() {
             // Prometheus expects times in seconds.
             let (name, total) = match name.strip_suffix("_microseconds") {

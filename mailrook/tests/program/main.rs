@@ -54,3 +54,4 @@ mod systemd;
 mod tokens;
 mod trace;
 mod waiting;
+mod workarounds;

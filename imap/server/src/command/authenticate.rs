@@ -189,7 +189,11 @@ fn enter(session: &mut ImapSession, account: &LoginAccount, address: &str) {
     session.account = Some(LoggedInAccount::new(&account.record));
     session.framer.set_authenticated(true);
     session.client_info.connection_permit.mark_logged_in();
-    tracing::info!(user = address, "logged in");
+    tracing::info!(
+        user = address,
+        client_name = session.profile.name(),
+        "logged in"
+    );
 }
 
 async fn count_failure(session: &mut ImapSession) -> Result<(), CommandError> {

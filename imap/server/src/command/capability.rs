@@ -33,8 +33,16 @@ pub(crate) fn greet(session: &mut ImapSession) {
     session.send_untagged(ResponseStatus::Ok, Some(code), "Mailrook ready");
 }
 
-/// Capabilities in the session's current state.
+/// Capabilities to advertise in the session's current state.
 pub(crate) fn capabilities(session: &ImapSession) -> String {
+    let supported = supported(session);
+    let visible = supported
+        .split(' ')
+        .filter(|name| !session.profile.hides(name));
+    visible.collect::<Vec<_>>().join(" ")
+}
+
+fn supported(session: &ImapSession) -> String {
     let mut capabilities = BASE_CAPABILITIES.to_owned();
     let limit = session.context.settings.append_limit();
     if session.account.is_some() {

@@ -90,7 +90,7 @@ async fn copy_across_accounts(
     is_move: bool,
 ) -> Result<CopyResult, CommandError> {
     let context = Arc::clone(&session.context);
-    let progress = Progress::new(&context);
+    let progress = Progress::new(session);
     let (Some(account), Some(selected)) = (&mut session.account, session.selected.as_deref_mut())
     else {
         return Err(TaggedResponse::bad("select a mailbox first").into());
@@ -137,12 +137,13 @@ async fn copy_within_account(
         false => account_operation::copy_with_trash_room(mailbox, uids, to),
     };
     let store = Arc::clone(&session.context.store);
+    let progress = Progress::new(session);
     let Some(own) = &mut session.account else {
         return Err(TaggedResponse::bad("log in first").into());
     };
     // The store applies the operation atomically.
     let change = own.call(&*store, account, copy);
-    Progress::new(&session.context)
+    progress
         .report_while(&mut session.stream, tag, change)
         .await?
 }

@@ -8,7 +8,7 @@ use crate::{
 pub(crate) fn run(session: &mut ImapSession, names: &[String]) -> CommandResult {
     session.account()?;
     let mut enabled = Vec::new();
-    for name in names {
+    for name in names.iter().filter(|name| !session.profile.hides(name)) {
         let name = match name.as_str() {
             "IMAP4REV2" => {
                 session.enabled.imap4rev2 = true;

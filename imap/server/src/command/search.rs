@@ -92,7 +92,7 @@ impl PreparedSearch {
             has_applied_flags: false,
             wants_mod_seq,
             wanted,
-            progress: Progress::new(&session.context),
+            progress: Progress::new(session),
         };
         Ok(PreparedSearch { scan, bounds })
     }

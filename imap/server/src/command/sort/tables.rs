@@ -81,7 +81,7 @@ pub(super) async fn sort_messages(
         .saturating_add(known.memory_bytes());
     let _memory = context.search_memory.acquire(len).await;
     let existing = selected.possible_uids();
-    let progress = Progress::new(&context);
+    let progress = Progress::new(session);
     let reader = SortTableReader {
         pages: MessageSummaryPages::new(name.0, name.1, &missing, required_fields(criteria)),
         table: SortKeyTable::new(criteria, text_len_max),

@@ -153,7 +153,7 @@ pub(super) async fn read_threadable_messages(
     if missing.is_empty() {
         return Ok(cached);
     }
-    let progress = Progress::new(&context);
+    let progress = Progress::new(session);
     let count = usize::try_from(wanted.len()).unwrap_or(usize::MAX);
     let reader = ThreadableMessageReader {
         store: &*context.store,
