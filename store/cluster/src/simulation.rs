@@ -8,6 +8,11 @@
 use std::{cell::Cell, convert::Infallible, io, marker::PhantomData};
 
 use rand_core::TryRng;
+use tokio::sync::Semaphore;
+
+/// Threads of [`run_blocking`]: half of tokio's blocking pool, so that a hung disk leaves threads
+/// for password hashing and the like.
+static BLOCKING_THREADS: Semaphore = Semaphore::const_new(256);
 
 thread_local! {
     static RANDOM_STATE: Cell<Option<u64>> = const { Cell::new(None) };
@@ -62,7 +67,7 @@ pub fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs blocking code without blocking other tasks.
+/// Runs disk I/O or other blocking code on one of a bounded number of threads.
 ///
 /// # Errors
 /// Fails if the closure panics or the runtime shuts down.
@@ -72,7 +77,12 @@ pub async fn run_blocking<T: Send + 'static>(
     if is_active() {
         return Ok(run());
     }
-    Ok(tokio::task::spawn_blocking(run).await?)
+    let permit = BLOCKING_THREADS.acquire().await.map_err(io::Error::other)?;
+    let running = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        run()
+    });
+    Ok(running.await?)
 }
 
 /// Random number generator for openraft. Uses the simulation's generator if one is active, and

@@ -43,6 +43,16 @@ pub trait ConsensusGroup: Send + Sync + 'static {
     /// [`read_with_time`](#method.read_with_time) to return a value.
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError>;
 
+    /// Like [`ConsensusGroup::visit_state`], but never waits for the disk, so a runtime worker may
+    /// call it. Returns false after a cache miss, in which case the visit's results are invalid.
+    /// The default implementation is for a state in memory.
+    fn try_visit_state(
+        &self,
+        visit: &mut dyn FnMut(&dyn ReadView, i64),
+    ) -> Result<bool, GroupError> {
+        self.visit_state(visit).map(|()| true)
+    }
+
     /// Waits up to a few seconds for entry `index` to be applied, then calls `visit` once with a
     /// snapshot and its applied index.
     ///
@@ -74,6 +84,18 @@ impl dyn ConsensusGroup {
     /// Runs `read` on a snapshot and returns its result. See [`ConsensusGroup::visit_state`].
     pub fn read<T>(&self, read: impl FnOnce(&dyn ReadView) -> T) -> Result<T, GroupError> {
         self.read_with_time(|state, _time_ms| read(state))
+    }
+
+    /// Like [`read_with_time`](#method.read_with_time), but returns `None` instead of waiting for
+    /// the disk.
+    pub fn try_read<T>(
+        &self,
+        read: impl Fn(&dyn ReadView, i64) -> T,
+    ) -> Result<Option<T>, GroupError> {
+        let mut result = None;
+        let is_complete =
+            self.try_visit_state(&mut |state, time_ms| result = Some(read(state, time_ms)))?;
+        Ok(result.filter(|_| is_complete))
     }
 
     /// Runs `read` on a snapshot and the current log time, and returns its result.

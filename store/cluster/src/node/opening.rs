@@ -26,7 +26,7 @@ use crate::{
     simulation::run_blocking,
 };
 
-/// Minimum number of worker threads, so that one thread that is blocked on the disk does not stall
+/// Minimum number of worker threads, so that applying a large batch does not stall
 /// all groups.
 const WORKERS_MIN: usize = 2;
 

@@ -21,10 +21,13 @@ mod blob_garbage;
 mod damage;
 mod disk_check;
 mod empty_ranges;
+mod nonblocking;
+mod progress_view;
 mod read_at_entry;
 mod record_cache;
 mod rocksdb_engine;
 mod rocksdb_store;
+mod rocksdb_view;
 mod skip_scan;
 mod snapshot_install;
 mod staging;
@@ -42,12 +45,13 @@ use std::{
 
 use mailrook_kv::{KvError, KvWriteBatch, ReadView};
 use mailrook_types::ShardId;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::Instant;
 
 pub(crate) use applied_state::AppliedState;
 pub(crate) use damage::{Damage, DamageTracker, DamagedChunk};
 pub(crate) use disk_check::{ChunkRewrite, DAMAGED_CHUNKS_MAX, ScrubPosition, ScrubSlice};
+pub(crate) use progress_view::ProgressView;
 pub(crate) use rocksdb_engine::RocksDbEngine;
 pub(crate) use staging::{StagingBase, StateSize, folder_bytes, read_uncached, state_size};
 pub use state_store::{SnapshotVisitor, StateStore, StateStoreEngine};
@@ -223,15 +227,19 @@ impl GroupStateStore {
     /// log entries are.
     pub(crate) fn commit(&self, batch: KvWriteBatch, applied: AppliedState) -> Result<(), KvError> {
         let bytes = batch.value_bytes() as u64;
-        let index = applied.index();
         let writing = self.writing.lock();
         self.damage
             .check_write(self.store()?.commit(batch, applied.encode()))?;
+        self.finish_commit(writing, applied, bytes);
+        Ok(())
+    }
+
+    fn finish_commit(&self, writing: MutexGuard<'_, ()>, applied: AppliedState, bytes: u64) {
+        let index = applied.index();
         *self.applied.lock() = applied;
         drop(writing);
         self.unflushed_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.entry_waiters.notify_applied(index);
-        Ok(())
     }
 
     /// Flushes the applied state, and returns once it is durable.
@@ -254,14 +262,16 @@ impl GroupStateStore {
 
     /// Blocks flushes while the guard is held, to simulate a slow disk.
     #[cfg(test)]
-    pub(crate) fn hold_flushes(&self) -> parking_lot::MutexGuard<'_, ()> {
+    pub(crate) fn hold_flushes(&self) -> MutexGuard<'_, ()> {
         self.maintenance.lock()
     }
 
     /// Flushes the state, and closes it once it has no readers. Running compactions are cancelled.
     pub(crate) fn close(&self) -> Result<(), KvError> {
         let flushed = self.flush().map(drop);
-        if let Some(tables) = self.store.write().take() {
+        // Closing waits for the disk, so the lock is released first.
+        let tables = self.store.write().take();
+        if let Some(tables) = tables {
             tables.close();
         }
         self.remove_replaced();

@@ -14,8 +14,7 @@ use std::{
 use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ReadView, ScanDirection, SkipVisitor, WriteOp};
 use mailrook_metrics::CacheStats;
 use rocksdb::{
-    BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, FlushOptions, Options,
-    ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    BoundColumnFamily, DB, ErrorKind, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions,
     checkpoint::Checkpoint,
     perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats},
     properties::{BACKGROUND_ERRORS, NUM_IMMUTABLE_MEM_TABLE, NUM_RUNNING_FLUSHES},
@@ -23,10 +22,10 @@ use rocksdb::{
 
 use super::{
     SnapshotVisitor, StateStore, StateStoreEngine,
-    empty_ranges::{self, EmptyRanges, WriteCount},
-    record_cache::{RecordCache, StateVersion},
+    empty_ranges::EmptyRanges,
+    record_cache::RecordCache,
     rocksdb_engine::{METADATA_FAMILY, RocksDbEngine, column_family_name},
-    skip_scan::SkipScan,
+    rocksdb_view::{CachePolicy, RocksDbView},
 };
 
 use crate::data_dir::DirLock;
@@ -45,10 +44,10 @@ const FLUSH_START_TIMEOUT: Duration = Duration::from_secs(10);
 /// A group's RocksDB database. Each read sees the latest data.
 pub(crate) struct RocksDbStore {
     pub(super) db: DB,
-    /// Default options for lookups, which would otherwise each allocate their own.
-    read_options: ReadOptions,
-    empty_ranges: EmptyRanges,
-    records: RecordCache,
+    /// Options for the lookups of commands, which would otherwise each allocate their own.
+    pub(super) cache_only_options: ReadOptions,
+    pub(super) empty_ranges: EmptyRanges,
+    pub(super) records: RecordCache,
     /// True if opened without paranoid checks, in which case RocksDB does not report a failed flush
     /// to the waiting caller.
     hides_errors: bool,
@@ -143,39 +142,7 @@ impl StateStore for RocksDbStore {
     }
 
     fn commit(&self, batch: KvWriteBatch, record: Vec<u8>) -> Result<(), KvError> {
-        let spaces = [
-            self.space(KeySpace::Index)?,
-            self.space(KeySpace::Detail)?,
-            self.space(KeySpace::Body)?,
-        ];
-        let _writing = self.empty_ranges.begin_write(&batch);
-        // Growing the batch would copy its bodies.
-        let keys = batch
-            .iter()
-            .map(|(_, key, _)| key.len())
-            .chain([APPLIED.len()]);
-        let key_bytes: usize = keys.map(|len| len + WRITE_FRAMING_BYTES).sum();
-        let mut writes =
-            WriteBatch::with_capacity_bytes(key_bytes + batch.value_bytes() + record.len());
-        for (space, key, write) in batch.iter() {
-            let handle = match space {
-                KeySpace::Index => &spaces[0],
-                KeySpace::Detail => &spaces[1],
-                KeySpace::Body => &spaces[2],
-            };
-            match write {
-                WriteOp::Put(value) => writes.put_cf(handle, key, value),
-                WriteOp::Delete => writes.delete_cf(handle, key),
-            }
-        }
-        writes.put_cf(&self.handle(METADATA_FAMILY)?, APPLIED, record);
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.records.write(&batch, || {
-            self.db
-                .write_opt(writes, &options)
-                .map_err(|error| kv_error(&error))
-        })
+        self.write(&batch, record, false).map(drop)
     }
 
     fn flush(&self) -> Result<(), KvError> {
@@ -204,19 +171,18 @@ impl StateStore for RocksDbStore {
     }
 
     fn visit(&self, visit: &mut dyn FnMut(&dyn ReadView)) {
-        visit(&self.snapshot());
+        visit(&RocksDbView::snapshot(self, CachePolicy::Fill));
     }
 
     fn visit_with_record(&self, visit: SnapshotVisitor<'_>) -> Result<(), KvError> {
         // Callers that need the record scan the entire state, which would evict everything else
         // from the cache.
-        let view = RocksDbSnapshot {
-            fills_cache: false,
-            ..self.snapshot()
-        };
-        let record = view
-            .snapshot
-            .get_cf(&self.handle(METADATA_FAMILY)?, APPLIED);
+        let view = RocksDbView::snapshot(self, CachePolicy::Bypass);
+        let record = self.db.get_cf_opt(
+            &self.handle(METADATA_FAMILY)?,
+            APPLIED,
+            &view.read_options(),
+        );
         let record = record.map_err(|error| kv_error(&error))?;
         visit(&view, record);
         Ok(())
@@ -264,7 +230,7 @@ impl RocksDbStore {
         let db = open().map_err(|error| kv_error(&error))?;
         Ok(RocksDbStore {
             db,
-            read_options: ReadOptions::default(),
+            cache_only_options: CachePolicy::Only.read_options(),
             empty_ranges: EmptyRanges::default(),
             records: RecordCache::new(&engine.records),
             hides_errors,
@@ -321,61 +287,54 @@ impl RocksDbStore {
         self.handle(column_family_name(space))
     }
 
-    fn snapshot(&self) -> RocksDbSnapshot<'_> {
-        RocksDbSnapshot {
-            moment: self.empty_ranges.write_count(),
-            version: self.records.version(),
-            snapshot: self.db.snapshot(),
-            tables: self,
-            fills_cache: true,
-        }
-    }
-
-    /// Calls `visit` for each key-value pair in a range, in a state that was read at write count
-    /// `moment`.
-    fn scan_range<'a>(
+    /// Writes `batch` and `record` atomically. With `no_slowdown`, returns false instead of waiting
+    /// for the end of a write stall.
+    pub(super) fn write(
         &self,
-        range: (KeySpace, &[u8], &[u8]),
-        direction: ScanDirection,
-        moment: WriteCount,
-        visit: PairVisitor<'_>,
-        open_iterator: impl FnOnce(ReadOptions) -> DBRawIteratorWithThreadMode<'a, DB>,
-    ) -> Result<(), KvError> {
-        let (space, start, end) = range;
-        let from_start =
-            direction == ScanDirection::Forward && space == empty_ranges::TRACKED_SPACE;
-        let after_range =
-            from_start.then(|| self.empty_ranges.first_after_empty_range(start, moment));
-        let after_range = after_range.flatten();
-        let first = after_range.as_deref().unwrap_or(start);
-        if first >= end {
-            return Ok(());
-        }
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(first);
-        options.set_iterate_upper_bound(end);
-        let mut iterator = open_iterator(options);
-        match direction {
-            ScanDirection::Forward if from_start => {
-                let skipped = count_skipped_tombstones(|| iterator.seek_to_first());
-                if skipped >= empty_ranges::TOMBSTONES_MIN && iterator.status().is_ok() {
-                    let next = iterator.key().unwrap_or(end);
-                    self.empty_ranges.record_empty_range(start, next, moment);
-                }
-            }
-            ScanDirection::Forward => iterator.seek_to_first(),
-            ScanDirection::Backward => iterator.seek_to_last(),
-        }
-        while let Some((key, value)) = iterator.item() {
-            if visit(key, value).is_break() {
-                return Ok(());
-            }
-            match direction {
-                ScanDirection::Forward => iterator.next(),
-                ScanDirection::Backward => iterator.prev(),
+        batch: &KvWriteBatch,
+        record: Vec<u8>,
+        no_slowdown: bool,
+    ) -> Result<bool, KvError> {
+        let spaces = [
+            self.space(KeySpace::Index)?,
+            self.space(KeySpace::Detail)?,
+            self.space(KeySpace::Body)?,
+        ];
+        let _writing = self.empty_ranges.begin_write(batch);
+        // Growing the batch would copy its bodies.
+        let keys = batch
+            .iter()
+            .map(|(_, key, _)| key.len())
+            .chain([APPLIED.len()]);
+        let key_bytes: usize = keys.map(|len| len + WRITE_FRAMING_BYTES).sum();
+        let mut writes =
+            WriteBatch::with_capacity_bytes(key_bytes + batch.value_bytes() + record.len());
+        for (space, key, write) in batch.iter() {
+            let handle = match space {
+                KeySpace::Index => &spaces[0],
+                KeySpace::Detail => &spaces[1],
+                KeySpace::Body => &spaces[2],
+            };
+            match write {
+                WriteOp::Put(value) => writes.put_cf(handle, key, value),
+                WriteOp::Delete => writes.delete_cf(handle, key),
             }
         }
-        iterator.status().map_err(|error| kv_error(&error))
+        writes.put_cf(&self.handle(METADATA_FAMILY)?, APPLIED, record);
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        options.set_no_slowdown(no_slowdown);
+        let mut is_stalled = false;
+        let written = self.records.write(batch, || {
+            self.db.write_opt(writes, &options).map_err(|error| {
+                is_stalled = no_slowdown && error.kind() == ErrorKind::Incomplete;
+                kv_error(&error)
+            })
+        });
+        match is_stalled {
+            true => Ok(false),
+            false => written.map(|()| true),
+        }
     }
 
     fn handle(&self, name: &str) -> Result<Arc<BoundColumnFamily<'_>>, KvError> {
@@ -387,11 +346,7 @@ impl RocksDbStore {
 
 impl ReadView for RocksDbStore {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.records.get(space, key, self.records.version(), || {
-            self.db
-                .get_cf_opt(&self.space(space)?, key, &self.read_options)
-                .map_err(|error| kv_error(&error))
-        })
+        RocksDbView::latest(self, CachePolicy::Fill).get(space, key)
     }
 
     fn scan(
@@ -402,11 +357,7 @@ impl ReadView for RocksDbStore {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
-        let handle = self.space(space)?;
-        let (range, moment) = ((space, start, end), self.empty_ranges.write_count());
-        self.scan_range(range, direction, moment, visit, |options| {
-            self.db.raw_iterator_cf_opt(&handle, options)
-        })
+        RocksDbView::latest(self, CachePolicy::Fill).scan(space, start, end, direction, visit)
     }
 
     fn skip_scan(
@@ -417,88 +368,9 @@ impl ReadView for RocksDbStore {
         direction: ScanDirection,
         visit: SkipVisitor<'_>,
     ) -> Result<(), KvError> {
-        let handle = self.space(space)?;
-        let scan = SkipScan {
-            space,
-            start,
-            end,
-            direction,
-            empty_ranges: &self.empty_ranges,
-            moment: self.empty_ranges.write_count(),
-        };
-        scan.run(visit, |options| {
-            self.db.raw_iterator_cf_opt(&handle, options)
-        })
+        RocksDbView::latest(self, CachePolicy::Fill).skip_scan(space, start, end, direction, visit)
     }
 }
-
-/// Snapshot of the database.
-pub(crate) struct RocksDbSnapshot<'a> {
-    tables: &'a RocksDbStore,
-    moment: WriteCount,
-    version: StateVersion,
-    snapshot: SnapshotWithThreadMode<'a, DB>,
-    /// False if reads should bypass the record cache, and not populate the block cache.
-    fills_cache: bool,
-}
-
-impl ReadView for RocksDbSnapshot<'_> {
-    fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        let read = || {
-            let mut options = ReadOptions::default();
-            options.fill_cache(self.fills_cache);
-            self.snapshot
-                .get_cf_opt(&self.tables.space(space)?, key, options)
-                .map_err(|error| kv_error(&error))
-        };
-        match self.fills_cache {
-            true => self.tables.records.get(space, key, self.version, read),
-            false => read(),
-        }
-    }
-
-    fn scan(
-        &self,
-        space: KeySpace,
-        start: &[u8],
-        end: &[u8],
-        direction: ScanDirection,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), KvError> {
-        let handle = self.tables.space(space)?;
-        let (range, tables) = ((space, start, end), self.tables);
-        tables.scan_range(range, direction, self.moment, visit, |mut options| {
-            options.fill_cache(self.fills_cache);
-            self.snapshot.raw_iterator_cf_opt(&handle, options)
-        })
-    }
-
-    fn skip_scan(
-        &self,
-        space: KeySpace,
-        start: &[u8],
-        end: &[u8],
-        direction: ScanDirection,
-        visit: SkipVisitor<'_>,
-    ) -> Result<(), KvError> {
-        let handle = self.tables.space(space)?;
-        let scan = SkipScan {
-            space,
-            start,
-            end,
-            direction,
-            empty_ranges: &self.tables.empty_ranges,
-            moment: self.moment,
-        };
-        scan.run(visit, |mut options| {
-            options.fill_cache(self.fills_cache);
-            self.snapshot.raw_iterator_cf_opt(&handle, options)
-        })
-    }
-}
-
-/// Callback for each key-value pair in a scan.
-type PairVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Number of tombstones that RocksDB skips during `read`.
 pub(super) fn count_skipped_tombstones(read: impl FnOnce()) -> u64 {

@@ -3,12 +3,12 @@
 //! A new iterator has to look up the index and data blocks of every level. An open one keeps its
 //! current blocks, and a seek to a nearby key often stays within them.
 
-use mailrook_kv::{KeySpace, KvError, ScanDirection, ScanStep, SkipVisitor};
+use mailrook_kv::{KeySpace, ScanDirection, ScanStep, SkipVisitor};
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions};
 
 use super::{
     empty_ranges::{EmptyRanges, TOMBSTONES_MIN, TRACKED_SPACE, WriteCount},
-    rocksdb_store::{count_skipped_tombstones, kv_error},
+    rocksdb_store::count_skipped_tombstones,
 };
 
 type RawIterator<'a> = DBRawIteratorWithThreadMode<'a, DB>;
@@ -29,12 +29,12 @@ impl SkipScan<'_> {
     pub(super) fn run<'db>(
         &self,
         visit: SkipVisitor<'_>,
+        mut options: ReadOptions,
         open_iterator: impl FnOnce(ReadOptions) -> RawIterator<'db>,
-    ) -> Result<(), KvError> {
+    ) -> Result<(), rocksdb::Error> {
         if self.start >= self.end {
             return Ok(());
         }
-        let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(self.start);
         options.set_iterate_upper_bound(self.end);
         let mut iterator = open_iterator(options);
@@ -57,7 +57,7 @@ impl SkipScan<'_> {
                 ScanStep::Stop => return Ok(()),
             }
         }
-        iterator.status().map_err(|error| kv_error(&error))
+        iterator.status()
     }
 
     /// Seeks to the first key at or after `bound`, using and filling the cache of empty ranges.

@@ -17,12 +17,16 @@ use crate::{
     COMMAND_BYTES_MAX, ConsensusGroup, GroupError, GroupStatus, GroupWatch, RaftRole,
     ReplicationProgress,
     simulation::run_blocking,
-    state::{AppliedState, Damage},
+    state::{AppliedState, Damage, ProgressView},
 };
 
 /// Timeout for a reader that waits for a given log entry to be applied. If it expires, the replica
 /// is far behind or the group is idle.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for a former leader to apply and answer its last proposals. If its disk hangs, their
+/// proposers must retry on the new leader.
+const DEPOSED_GRACE: Duration = Duration::from_secs(1);
 
 /// Timeout for draining in-flight proposals at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,15 +51,26 @@ impl ConsensusGroup for RaftGroup {
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
         self.replica_state.check_running()?;
         let mut damage = None;
-        let visited = self.state.visit(&mut |snapshot| {
-            let recorder = DamageRecorder::new(snapshot);
-            // Read the clock after taking the snapshot. The last command's timestamp would never
-            // advance in an idle group.
-            let time_ms = self.clock.stamp().max(self.state.applied_time_ms());
-            visit(&recorder, time_ms);
-            damage = recorder.damage.into_inner();
+        let operation = &self.state.timers.read.start();
+        let visited = self.state.visit(&mut |view| {
+            damage = self.visit_snapshot(&ProgressView { view, operation }, visit);
         });
         self.check_visit(visited, damage)
+    }
+
+    fn try_visit_state(
+        &self,
+        visit: &mut dyn FnMut(&dyn ReadView, i64),
+    ) -> Result<bool, GroupError> {
+        self.replica_state.check_running()?;
+        let mut damage = None;
+        let visited = self
+            .state
+            .try_visit(&mut |view| damage = self.visit_snapshot(view, visit));
+        match visited {
+            Ok(false) => Ok(false),
+            visited => self.check_visit(visited.map(drop), damage).map(|()| true),
+        }
     }
 
     fn visit_state_at_index(
@@ -169,7 +184,7 @@ impl RaftGroup {
             biased;
             outcome = self.submit_command(command) => outcome,
             // This replica's log may contain the command. The new leader decides whether it is committed.
-            () = self.replica_state.wait_newer_leader() => Err(GroupError::OutcomeUnknown),
+            () = self.wait_deposed() => Err(GroupError::OutcomeUnknown),
         }
     }
 
@@ -209,6 +224,27 @@ impl RaftGroup {
             // The entry was appended and then overwritten by another leader, or openraft stopped.
             Ok(Err(_)) | Err(_) => Err(GroupError::OutcomeUnknown),
         }
+    }
+
+    /// Waits until the result of a proposal is no longer worth waiting for.
+    async fn wait_deposed(&self) {
+        let state = &self.replica_state;
+        state.wait_not_leading().await;
+        let _elapsed = tokio::time::timeout(DEPOSED_GRACE, state.wait_newer_leader()).await;
+    }
+
+    /// Calls `visit` with a snapshot and the log time, and returns the damage that it encountered.
+    fn visit_snapshot(
+        &self,
+        snapshot: &dyn ReadView,
+        visit: &mut dyn FnMut(&dyn ReadView, i64),
+    ) -> Option<Damage> {
+        let recorder = DamageRecorder::new(snapshot);
+        // Read the clock after taking the snapshot. The last command's timestamp would never
+        // advance in an idle group.
+        let time_ms = self.clock.stamp().max(self.state.applied_time_ms());
+        visit(&recorder, time_ms);
+        recorder.damage.into_inner()
     }
 
     /// Calls `visit` once with a snapshot and its position. The call blocks.

@@ -27,6 +27,7 @@ use crate::{
         RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite, SharedLog, decode_entry,
         decode_log_id, decode_vote, encode_entry, encode_log_id, encode_vote,
     },
+    simulation::run_blocking,
     startup_check::log_group_id,
 };
 
@@ -92,9 +93,14 @@ impl GroupLog {
             .map(|bytes| decode_log_id(&bytes))
             .transpose()?;
         let last = match store.entry_bounds(group) {
-            Some((_, last)) => read_stored_entries(&*store, group, last..last + 1)?
-                .pop()
-                .map(|entry| entry.log_id),
+            Some((_, last)) => {
+                let store = Arc::clone(&store);
+                let read =
+                    run_blocking(move || read_stored_entries(&*store, group, last..last + 1));
+                let failed =
+                    |error: io::Error| RaftLogError::other("reading entries", error.to_string());
+                read.await.map_err(failed)??.pop().map(|entry| entry.log_id)
+            }
             None => None,
         };
         if let Some(vote) = &vote {
@@ -196,6 +202,32 @@ impl GroupLog {
         self.shared.write(write, None, Box::new(|_| {})).await;
     }
 
+    /// Like [`GroupLog::read_entries`], but reads from the disk on another thread.
+    async fn fetch_entries(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        if let Ok(entries) = self.read_cached(range.clone(), bytes_max) {
+            return Ok(entries);
+        }
+        let log = self.clone();
+        Ok(run_blocking(move || log.read_entries(range, bytes_max)).await??)
+    }
+
+    /// Reads entries from the cache, or returns the range that must be read from the disk first.
+    fn read_cached(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<Entry>, Range<u64>> {
+        let inner = self.inner.lock();
+        let end = range.end.min(inner.last.map_or(0, |last| last.index + 1));
+        let start = range
+            .start
+            .max(inner.last_purged.map_or(0, |purged| purged.index + 1));
+        if start >= end {
+            return Ok(Vec::new());
+        }
+        match inner.cache.first_index() {
+            Some(first) if first <= start => Ok(inner.cache.read(start..end, bytes_max)),
+            Some(first) => Err(start..first.min(end)),
+            None => Err(start..end),
+        }
+    }
+
     /// Reads entries from the start of `range`: at least one, and up to `bytes_max`. Entries
     /// missing from the log are skipped.
     fn read_entries(
@@ -203,22 +235,9 @@ impl GroupLog {
         range: Range<u64>,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, RaftLogError> {
-        let missing = {
-            let inner = self.inner.lock();
-            let end = range.end.min(inner.last.map_or(0, |last| last.index + 1));
-            let start = range
-                .start
-                .max(inner.last_purged.map_or(0, |purged| purged.index + 1));
-            if start >= end {
-                return Ok(Vec::new());
-            }
-            match inner.cache.first_index() {
-                Some(first) if first <= start => {
-                    return Ok(inner.cache.read(start..end, bytes_max));
-                }
-                Some(first) => start..first.min(end),
-                None => start..end,
-            }
+        let missing = match self.read_cached(range, bytes_max) {
+            Ok(entries) => return Ok(entries),
+            Err(missing) => missing,
         };
         let group = log_group_id(self.shard);
         let encoded =
@@ -335,7 +354,7 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         let mut range = to_range(&range);
         let mut entries: Vec<Entry> = Vec::new();
         loop {
-            let batch = self.read_entries(range.clone(), APPLY_BATCH_BYTES)?;
+            let batch = self.fetch_entries(range.clone(), APPLY_BATCH_BYTES).await?;
             let Some(last) = batch.last() else {
                 return Ok(entries);
             };
@@ -349,14 +368,16 @@ impl RaftLogReader<RaftTypes> for GroupLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        let read = self.read_entries(start..end, REPLICATION_BATCH_BYTES);
+        let read = self
+            .fetch_entries(start..end, REPLICATION_BATCH_BYTES)
+            .await;
         // openraft may still request purged entries for an unreachable replica to which it is
         // already sending a snapshot. Return nothing, or it would send the remaining entries as if
         // there were no gap before them.
         if self.is_purged(start) {
             return Ok(Vec::new());
         }
-        Ok(read?)
+        read
     }
 
     /// Streams the entries in batches, because the entire log is replayed after a crash.
@@ -400,8 +421,9 @@ fn stream_entries<E: From<io::Error> + Send + 'static>(
         if batch.len() == 0 {
             check(&log)?;
             let read = log
-                .read_entries(range.clone(), APPLY_BATCH_BYTES)
-                .map_err(|error| E::from(io::Error::from(error)))?;
+                .fetch_entries(range.clone(), APPLY_BATCH_BYTES)
+                .await
+                .map_err(E::from)?;
             check(&log)?;
             range.start = read.last().map_or(range.end, |last| last.log_id.index + 1);
             batch = read.into_iter();

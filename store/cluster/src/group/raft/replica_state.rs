@@ -223,6 +223,15 @@ impl ReplicaState {
         self.wait_for(|state| state.newer_leader().map(drop)).await;
     }
 
+    /// Waits until this replica is not the leader, or has seen a newer one.
+    pub(super) async fn wait_not_leading(&self) {
+        self.wait_for(|state| {
+            let inner = state.inner.lock();
+            (inner.leader_since.is_none() || inner.observed_vote.is_some()).then_some(())
+        })
+        .await;
+    }
+
     /// Records the last membership in the log; `None` if it is unknown.
     pub(super) fn record_membership(&self, membership: Option<&StoredMembership>) {
         self.update(|inner| {

@@ -108,10 +108,15 @@ impl RaftGroup {
         let offer: SnapshotOffer = decode(offer).map_err(io::Error::other)?;
         self.check_offer(from, &offer).await?;
         check_names(&offer.files)?;
-        let current = self.state.current_folder()?;
+        let state = Arc::clone(&self.state);
+        let (replaced_bytes, current) = run_blocking(move || {
+            let current = state.current_folder()?;
+            Ok::<_, io::Error>((folder_bytes(&current)?, current))
+        })
+        .await??;
         let mut space = SnapshotSpace {
             reserve: Arc::clone(&self.reserve),
-            replaced_bytes: folder_bytes(&current)?,
+            replaced_bytes,
             snapshot_bytes: offer.files.iter().map(|info| info.len).sum(),
             remaining_bytes: 0,
         };

@@ -1,7 +1,6 @@
 //! Adapts a group's state machine to openraft's storage interface.
 
 use std::{
-    any::Any,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
@@ -27,7 +26,7 @@ use crate::{
     FaultInjection, GroupChange,
     disk_reserve::{DiskReserve, DiskSpaceWait},
     simulation::run_blocking,
-    state::{AppliedState, GroupStateStore},
+    state::{AppliedState, GroupStateStore, ProgressView},
 };
 
 /// Maximum number of commands per state store write: enough to amortize the fixed cost of a write,
@@ -43,6 +42,7 @@ const REPLICA_BEING_ADDED: &str =
 type Responder = EntryResponder<RaftTypes>;
 
 /// A group's state machine and its state store.
+#[derive(Clone)]
 pub(crate) struct GroupStateMachine {
     pub(super) state_machine: Arc<dyn StateMachine>,
     pub(super) state: Arc<GroupStateStore>,
@@ -70,13 +70,15 @@ enum ApplyFailure {
     Failed(String),
 }
 
-impl ApplyFailure {
-    fn panicked(panic: &(dyn Any + Send)) -> ApplyFailure {
-        ApplyFailure::Failed(format!(
-            "the state machine panicked: {}",
-            crate::panic_message(panic)
-        ))
-    }
+/// Turns a panic, which is a bug in the state machine, into a failure of this replica alone. The
+/// overlay with the partial changes is dropped.
+fn catch_panic<T>(execute: impl FnOnce() -> Result<T, ApplyFailure>) -> Result<T, ApplyFailure> {
+    catch_unwind(AssertUnwindSafe(execute)).unwrap_or_else(|panic| {
+        let message = crate::panic_message(&*panic);
+        Err(ApplyFailure::Failed(format!(
+            "the state machine panicked: {message}"
+        )))
+    })
 }
 
 impl From<KvError> for ApplyFailure {
@@ -113,12 +115,9 @@ impl GroupStateMachine {
 
     /// Applies a batch, first waiting for disk space if the disk is full.
     async fn apply_when_space(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
-        // A panic is a bug in the state machine. Only this replica stops, and the overlay with the partial
-        // changes is dropped.
         let mut space_wait = None;
         loop {
-            let outcome = catch_unwind(AssertUnwindSafe(|| self.apply_commands(batch)));
-            match outcome.unwrap_or_else(|panic| Err(ApplyFailure::panicked(&*panic))) {
+            match self.apply_commands(batch).await {
                 Err(ApplyFailure::DiskFull(cause)) if !self.reserve.is_stopped() => {
                     self.wait_for_space(&mut space_wait, &cause).await;
                 }
@@ -242,13 +241,56 @@ impl GroupStateMachine {
         self.log.shard()
     }
 
-    fn apply_commands(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
+    /// Applies a batch on this thread or, if that would wait for the disk, again on another.
+    async fn apply_commands(&self, batch: &[Responder]) -> Result<BatchResult, ApplyFailure> {
+        if let Some(outcome) = self.try_apply(batch)? {
+            return Ok(outcome);
+        }
+        let machine = self.clone();
+        let entries: Vec<Entry> = batch.iter().map(|(entry, _)| entry.clone()).collect();
+        let applied = run_blocking(move || machine.apply_blocking(&entries)).await;
+        applied.map_err(|error| ApplyFailure::Failed(error.to_string()))?
+    }
+
+    /// Returns `None`, and changes nothing, after a cache miss or during a write stall.
+    fn try_apply(&self, batch: &[Responder]) -> Result<Option<BatchResult>, ApplyFailure> {
+        let operation = self.state.timers.apply.start();
+        let entries = batch
+            .iter()
+            .map(|(entry, _)| entry)
+            .inspect(|_| operation.progress());
+        let executed = self
+            .state
+            .try_read_latest(|view| catch_panic(|| self.execute(view, entries)))?;
+        let Some((writes, applied, outcome)) = executed.transpose()? else {
+            return Ok(None);
+        };
+        Ok(self.state.try_commit(writes, applied)?.then_some(outcome))
+    }
+
+    fn apply_blocking(&self, entries: &[Entry]) -> Result<BatchResult, ApplyFailure> {
+        let operation = &self.state.timers.apply.start();
         let tables = self.state.store()?;
+        let view = ProgressView {
+            view: &*tables,
+            operation,
+        };
+        let (writes, applied, outcome) = catch_panic(|| self.execute(&view, entries.iter()))?;
+        self.state.commit(writes, applied)?;
+        Ok(outcome)
+    }
+
+    /// Computes the writes and results of entries, without side effects.
+    fn execute<'a>(
+        &self,
+        tables: &dyn ReadView,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<(KvWriteBatch, AppliedState, BatchResult), ApplyFailure> {
         // Nothing else writes to the store while the overlay reads it.
-        let mut view = WriteOverlay::new(&*tables as &dyn ReadView);
+        let mut view = WriteOverlay::new(tables);
         let mut applied = self.state.applied();
         let mut outcome = BatchResult::default();
-        for (position, (entry, _)) in batch.iter().enumerate() {
+        for (position, entry) in entries.enumerate() {
             let reply = self.apply_entry(&mut view, &mut applied, entry, &mut outcome.changed_keys);
             let reply = reply.map_err(|error| match error {
                 ApplyError::Kv(KvError::Damaged(cause)) => {
@@ -259,8 +301,7 @@ impl GroupStateMachine {
             outcome.replies.push(reply);
             applied.log_id = Some(entry.log_id);
         }
-        self.state.commit(view.into_batch(), applied)?;
-        Ok(outcome)
+        Ok((view.into_batch(), applied, outcome))
     }
 
     fn apply_entry(

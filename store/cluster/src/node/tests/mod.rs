@@ -2,6 +2,7 @@
 
 mod admission;
 mod basics;
+mod blocked_apply;
 mod catch_up;
 mod closing;
 mod cluster;
