@@ -236,6 +236,7 @@ impl ReadAheadState {
             pieces: Vec::new(),
             _memory: Some(memory),
         };
+        self.prefetcher.skip_to(next.end);
         next.ranges
     }
 }

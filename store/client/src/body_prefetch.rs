@@ -21,7 +21,7 @@ impl StoreClient {
         let shard = self.last_known_shard(account)?;
         let replica = self.inner.groups.local_replica(shard)?;
         let read = move |state: &dyn ReadView, time_ms| read_ranges(state, time_ms, ranges);
-        let reading = self.inner.groups.slow_reads.try_start(replica, read)?;
+        let reading = self.inner.groups.reads.try_start(replica, read)?;
         let client = self.clone();
         let read = reading.map(move |read| {
             let (bodies, bytes) = read.unwrap_or_default();

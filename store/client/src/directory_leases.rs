@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::{
     StoreClient,
     cached_directory::HeldLease,
-    group_client::read_replica,
+    read_offload::ReadPool,
     wire::{self, StoreRequestKind},
 };
 
@@ -124,7 +124,12 @@ impl DirectoryLeases {
         decode(&wire::decode_reply(reply).ok()?).ok()
     }
 
-    async fn grant(&self, group: &Arc<dyn ConsensusGroup>, holder: NodeId) -> Served {
+    async fn grant(
+        &self,
+        reads: &ReadPool,
+        group: &Arc<dyn ConsensusGroup>,
+        holder: NodeId,
+    ) -> Served {
         let status = group.status();
         let leads = status.role == RaftRole::Leader;
         let last = self.granted.lock().confirmed;
@@ -152,26 +157,27 @@ impl DirectoryLeases {
         if replicas.len() > 1 {
             replicas.retain(|node| *node != own);
         }
-        group.read(|state| {
+        let granted = reads.query(group, &replicas, false, move |state, _, replicas| {
             let call = meta_query::node_by_id(holder);
             let record = call.decoder.decode(answer_query(state, 0, &call.request)?);
             let grant = LeaseGrant {
                 revision: directory_revision(state)?,
                 valid_ms: LEASE.saturating_sub(confirmed.elapsed()).as_millis() as u64,
-                replicas,
+                replicas: replicas.clone(),
             };
             let is_known = matches!(record, Ok(Some(_)));
             Ok(LeaseAnswer::Granted(is_known.then_some(grant)))
-        })
+        });
+        granted.await
     }
 
-    async fn publish(&self, group: &Arc<dyn ConsensusGroup>) -> Served {
+    async fn publish(&self, reads: &ReadPool, group: &Arc<dyn ConsensusGroup>) -> Served {
         group.read_barrier().await?;
         let own = self.network.node_id();
-        let read = group.read(|state| -> Result<(u64, bool), KvError> {
+        let read = reads.read(group, move |state, _| -> Result<(u64, bool), KvError> {
             Ok((directory_revision(state)?, has_other_nodes(state, own)?))
-        })?;
-        let (revision, has_other_nodes) = match read {
+        });
+        let (revision, has_other_nodes) = match read.await? {
             Ok(read) => read,
             Err(error) => return Ok(Err(error)),
         };
@@ -215,7 +221,7 @@ impl StoreClient {
         group: Option<Arc<dyn ConsensusGroup>>,
         request: &LeaseRequest,
     ) -> Served {
-        let leases = &self.inner.leases;
+        let (leases, reads) = (&self.inner.leases, &self.inner.groups.reads);
         let group = group.ok_or_else(|| GroupError::NotLeader {
             leader: (self.inner.groups.remote_leader(ShardId::META)).map(|node| node.0),
         });
@@ -224,8 +230,8 @@ impl StoreClient {
                 leases.held.lock().advance(*revision);
                 return Ok(Ok(LeaseAnswer::Done));
             }
-            LeaseRequest::Renew { holder } => return leases.grant(&group?, *holder).await,
-            LeaseRequest::Publish => return leases.publish(&group?).await,
+            LeaseRequest::Renew { holder } => return leases.grant(reads, &group?, *holder).await,
+            LeaseRequest::Publish => return leases.publish(reads, &group?).await,
             LeaseRequest::ReadReplica(query) => (group?, query),
             LeaseRequest::ReadLeader(query) => {
                 let group = group?;
@@ -233,8 +239,9 @@ impl StoreClient {
                 (group, query)
             }
         };
-        let pool = &self.inner.groups.slow_reads;
-        read_replica(pool, &group, query, false, answer_with_revision).await
+        reads
+            .query(&group, query, false, answer_with_revision)
+            .await
     }
 
     /// Sends a request to the meta group's leader, until it is answered or the deadline has passed.

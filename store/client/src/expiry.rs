@@ -77,8 +77,8 @@ impl StoreClient {
             return Ok(0);
         };
         if trusts_followers || copy.status().role == RaftRole::Leader {
-            let slow_reads = &self.inner.groups.slow_reads;
-            let found = slow_reads.read(&copy, has_bodies_to_free).await;
+            let reads = &self.inner.groups.reads;
+            let found = reads.read_from_disk(&copy, has_bodies_to_free).await;
             let found = found.map_err(|error| internal(&error))?;
             if !found.map_err(|error| internal(&error))? {
                 return Ok(0);
@@ -107,9 +107,13 @@ impl StoreClient {
                 return Ok(ticks);
             };
             // The replica may lag a little: then one command too many is sent.
-            let overdue = group
-                .read_with_time(has_overdue_cleanup)
-                .map_err(|error| internal(&error))?;
+            let overdue = self
+                .inner
+                .groups
+                .reads
+                .read(&group, has_overdue_cleanup)
+                .await;
+            let overdue = overdue.map_err(|error| internal(&error))?;
             if !overdue.map_err(|error| internal(&error))? {
                 return Ok(ticks);
             }

@@ -1,21 +1,17 @@
 //! Reads of details and search signatures from a local follower.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use mailrook_cluster::ConsensusGroup;
 use mailrook_mailbox::{LEVEL_SHORT_READS, ShardAnswer, ShardQuery, execute_query};
 use mailrook_store_api::StoreError;
 use mailrook_types::{ShardId, SystemFlags, Uid, UidSet};
-use tokio::time::timeout;
 
-use crate::{StoreClient, group_client::read_replica, read_offload::is_long_query};
+use crate::{StoreClient, read_offload::is_long_query};
 
 /// Minimum number of messages for which a follower reads its own details. The leader's answer for
 /// fewer is as cheap as a second query.
 const MESSAGES_MIN: u64 = 16;
-
-/// Timeout of a follower's own read, after which the leader answers.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl StoreClient {
     /// Answers a query about an account.
@@ -57,11 +53,8 @@ impl StoreClient {
     ) -> Result<Option<ShardAnswer>, StoreError> {
         let groups = &self.inner.groups;
         let is_long = is_long_query(query);
-        let local = read_replica(&groups.slow_reads, replica, query, is_long, execute_query);
-        let local = async {
-            let read = timeout(LOCAL_TIMEOUT, local).await;
-            Ok(read.ok().and_then(|read| read.ok()?.ok()))
-        };
+        let local = groups.reads.query(replica, query, is_long, execute_query);
+        let local = async { Ok(local.await.ok().and_then(Result::ok)) };
         let existing = groups.shard_query(shard, &existence);
         Ok(match futures::future::try_join(existing, local).await? {
             (ShardAnswer::Uids(uids), Some(ShardAnswer::Details(details))) => {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole};
-use mailrook_kv::{KvError, ReadView, decode, encode};
+use mailrook_kv::{KvError, decode, encode};
 use mailrook_mailbox::{
     ShardAnswer, ShardCommand, ShardCommandCall, ShardQuery, ShardQueryCall, ShardReply,
 };
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::{
     change_stream::ChangeStreamRequest,
     group_routes::{CallTarget, GroupRoutes, StoreClientDependencies},
-    read_offload::{SlowReadPool, is_long_query, read_within_cost},
+    read_offload::{ReadPool, is_long_query},
     stalled_calls::StallTracker,
     wire::{self, GroupFailure, StoreRequestKind},
 };
@@ -30,7 +30,7 @@ use crate::{
 pub(crate) struct GroupClient {
     routes: GroupRoutes,
     deadline: Duration,
-    pub(crate) slow_reads: SlowReadPool,
+    pub(crate) reads: ReadPool,
 }
 
 /// Backoff before a retry. An election takes tens of milliseconds, and the maximum bounds the delay
@@ -68,7 +68,7 @@ impl GroupClient {
         GroupClient {
             routes: GroupRoutes::new(connectivity),
             deadline,
-            slow_reads: SlowReadPool::default(),
+            reads: ReadPool::default(),
         }
     }
 
@@ -177,7 +177,7 @@ impl GroupClient {
     pub(crate) async fn log_time(&self, shard: ShardId) -> Result<Timestamp, StoreError> {
         let here = |group: Arc<dyn ConsensusGroup>| async move {
             group.read_barrier().await?;
-            group.read_with_time(|_state, time_ms| Ok(time_ms))
+            self.reads.read(&group, |_, time_ms| Ok(time_ms)).await
         };
         let there = || wire::encode_request(shard, StoreRequestKind::Time, &[]);
         let time_ms = self.query_leader(shard, here, there, decode::<i64>).await?;
@@ -453,14 +453,12 @@ pub(crate) async fn answer_shard_query(
     {
         return Ok(Ok(answer));
     }
-    read_group(
-        &calls.slow_reads,
-        group,
-        query,
-        is_long_query(query),
-        mailrook_mailbox::execute_query,
-    )
-    .await
+    group.read_barrier().await?;
+    let execute = mailrook_mailbox::execute_query;
+    calls
+        .reads
+        .query(group, query, is_long_query(query), execute)
+        .await
 }
 
 /// Answers a query to the meta group from this process's replica, which must be the leader.
@@ -469,19 +467,14 @@ pub(crate) async fn answer_meta_query(
     group: &Arc<dyn ConsensusGroup>,
     query: &MetaQuery,
 ) -> Result<Result<MetaAnswer, KvError>, GroupError> {
-    read_group(
-        &calls.slow_reads,
-        group,
-        query,
-        false,
-        mailrook_meta::answer_query,
-    )
-    .await
+    group.read_barrier().await?;
+    let answer = mailrook_meta::answer_query;
+    calls.reads.query(group, query, false, answer).await
 }
 
 /// Answers a chunk query from the local replica without a read barrier: a hash identifies the same
-/// bytes on every replica at all times. Returns `None` for other queries, and if the replica lacks
-/// the body, which may still exist on the leader.
+/// bytes on every replica at all times. Returns `None` for other queries, and if the replica is slow or
+/// lacks the body, which may still exist on the leader.
 async fn read_local_chunks(
     calls: &GroupClient,
     shard: ShardId,
@@ -492,54 +485,10 @@ async fn read_local_chunks(
     }
     let replica = calls.local_replica(shard)?;
     let execute = mailrook_mailbox::execute_query;
-    match read_replica(&calls.slow_reads, &replica, query, false, execute).await {
+    match calls.reads.query(&replica, query, false, execute).await {
         Ok(Ok(answer @ ShardAnswer::Chunks(_))) => Some(answer),
         _ => None,
     }
-}
-
-/// Answers a query from the group's state after a read barrier.
-async fn read_group<Q, A>(
-    beside: &SlowReadPool,
-    group: &Arc<dyn ConsensusGroup>,
-    query: &Q,
-    is_long: bool,
-    answer: impl Fn(&dyn ReadView, i64, &Q) -> Result<A, KvError> + Copy + Send + 'static,
-) -> Result<Result<A, KvError>, GroupError>
-where
-    Q: Clone + Send + 'static,
-    A: Send + 'static,
-{
-    group.read_barrier().await?;
-    read_replica(beside, group, query, is_long, answer).await
-}
-
-/// Runs a query on a replica's current state: on this thread if the query is cheap, and otherwise
-/// in the [`SlowReadPool`].
-pub(crate) async fn read_replica<Q, A>(
-    beside: &SlowReadPool,
-    group: &Arc<dyn ConsensusGroup>,
-    query: &Q,
-    is_long: bool,
-    answer: impl Fn(&dyn ReadView, i64, &Q) -> Result<A, KvError> + Copy + Send + 'static,
-) -> Result<Result<A, KvError>, GroupError>
-where
-    Q: Clone + Send + 'static,
-    A: Send + 'static,
-{
-    if !is_long
-        && let Some(answer) = group.read_with_time(|state, time_ms| {
-            read_within_cost(state, |state| answer(state, time_ms, query))
-        })?
-    {
-        return Ok(answer);
-    }
-    let query = query.clone();
-    beside
-        .read(group, move |state: &dyn ReadView, time_ms| {
-            answer(state, time_ms, &query)
-        })
-        .await
 }
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> StoreError {

@@ -5,7 +5,7 @@
 //! and the message goes to the new shard as a new operation. An unanswered operation is retried on
 //! the same shard.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, future};
 use mailrook_cluster::{ConsensusGroup, simulation};
@@ -25,6 +25,7 @@ use mailrook_types::{BlobHash, Call, ShardId, Timestamp};
 use crate::{
     StoreClient,
     group_client::{internal, one_result_each},
+    read_offload::ReadPool,
 };
 
 /// Maximum attempts per command. Before each retry, the client fixes the cause of the refusal.
@@ -282,13 +283,15 @@ impl StoreClient {
 }
 
 /// Runs a queue query on a replica that may be stale.
-fn read_from_replica<T>(
-    replica: &dyn ConsensusGroup,
+async fn read_from_replica<T>(
+    reads: &ReadPool,
+    replica: &Arc<dyn ConsensusGroup>,
     call: QueueQueryCall<T>,
 ) -> Result<T, StoreError> {
     let Call { request, decoder } = shard_query::queue(call.request);
-    let answer = replica
-        .read_with_time(|state, time_ms| mailrook_mailbox::execute_query(state, time_ms, &request))
+    let answer = reads
+        .query(replica, &request, false, mailrook_mailbox::execute_query)
+        .await
         .map_err(|error| StoreError::Unavailable(error.to_string()))?;
     let answer = decoder.decode(answer.map_err(internal)?)?;
     Ok(call.decoder.decode(answer)?)
@@ -397,7 +400,9 @@ impl MailQueue for StoreClient {
             if let Some(replica) = self.inner.groups.local_replica(shard) {
                 self.require_query_level(&call.request).await?;
                 // A damaged replica keeps running until its repair: the leader answers instead.
-                if let Ok(next) = read_from_replica(&*replica, call.clone()) {
+                if let Ok(next) =
+                    read_from_replica(&self.inner.groups.reads, &replica, call.clone()).await
+                {
                     return Ok(next);
                 }
             }

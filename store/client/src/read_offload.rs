@@ -1,21 +1,21 @@
-//! Offloading of long reads from the threads that serve sockets. Short reads run on the calling
-//! thread.
+//! Offloading of reads from the runtime's workers, which sessions and Raft share.
 //!
-//! Most reads concern one message or mailbox and take microseconds, less than a thread switch.
-//! Others scan a whole index, and would block the thread's other tasks for milliseconds. The cost
-//! often becomes apparent only during the read, as with changes since a MODSEQ. A read therefore
-//! starts inline, and restarts on another thread once it exceeds [`COST_MAX`]. The abandoned
-//! attempt has no effect, as each attempt works on one snapshot.
+//! Most reads concern one message or mailbox, hit the caches, and take less time than a thread
+//! switch. Others scan a whole index or need the disk, which often becomes apparent only during the
+//! read. A read therefore starts inline, and restarts on another thread once it exceeds
+//! [`COST_MAX`] or misses the caches. The abandoned attempt has no effect, as each attempt works on
+//! one snapshot.
 
-use std::{cell::Cell, ops::ControlFlow, sync::Arc};
+use std::{cell::Cell, ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use mailrook_cluster::{ConsensusGroup, GroupError, simulation};
+use mailrook_cluster::{ConsensusGroup, GroupError, RaftRole, simulation};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, ScanStep, SkipVisitor};
 use mailrook_mailbox::ShardQuery;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task,
+    time::timeout,
 };
 
 /// Maximum cost of a read on a thread that serves sockets, in scanned records. `examples/reads.rs`
@@ -35,55 +35,149 @@ const DETAIL_COST: u64 = 8;
 /// Cost per email of a read by ID: the email's record, and the records of one of its copies.
 const EMAIL_COST: u64 = 16;
 
-/// Minimum number of concurrent long reads, as some wait for the disk while others compute.
+/// Minimum number of concurrent long reads, so that a few searches do not delay all others.
 const CONCURRENT_READS_MIN: usize = 4;
 
-/// Bounded pool of threads for long reads. Additional reads wait for a free thread.
-#[derive(Clone)]
-pub(crate) struct SlowReadPool(Arc<Semaphore>);
+/// Maximum number of reads that wait for the disk: twice the queue depth of a SATA disk, and an
+/// eighth of tokio's blocking pool.
+const DISK_READS_MAX: usize = 64;
 
-impl Default for SlowReadPool {
-    fn default() -> SlowReadPool {
+/// Time after which a replica that is not the leader gives up a read.
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Bounded sets of threads for reads. A read keeps its thread even if its future is dropped.
+pub(crate) struct ReadPool {
+    /// Threads for long reads from the caches. A hung disk cannot block them.
+    cpu: Arc<Semaphore>,
+    disk: Arc<Semaphore>,
+    prefetch: Arc<Semaphore>,
+}
+
+impl Default for ReadPool {
+    fn default() -> ReadPool {
         let cores = std::thread::available_parallelism().map_or(CONCURRENT_READS_MIN, usize::from);
-        SlowReadPool(Arc::new(Semaphore::new(cores.max(CONCURRENT_READS_MIN))))
+        let threads = cores.clamp(CONCURRENT_READS_MIN, DISK_READS_MAX);
+        ReadPool {
+            cpu: Arc::new(Semaphore::new(threads)),
+            disk: Arc::new(Semaphore::new(DISK_READS_MAX)),
+            prefetch: Arc::new(Semaphore::new(threads)),
+        }
     }
 }
 
-impl SlowReadPool {
-    /// Runs `read` on the group's state. The read runs to completion even if the caller's future is
-    /// dropped.
+impl ReadPool {
+    /// Runs `answer` on a replica's current state and log time, up to three times. With `is_long`,
+    /// it skips the inline attempt. Fails with [`GroupError::NotLeader`] if a follower is too slow.
+    pub(crate) async fn query<Q, A>(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        query: &Q,
+        is_long: bool,
+        answer: impl Fn(&dyn ReadView, i64, &Q) -> A + Copy + Send + Sync + 'static,
+    ) -> Result<A, GroupError>
+    where
+        Q: Clone + Send + Sync + 'static,
+        A: Send + 'static,
+    {
+        let mut has_missed = false;
+        if !is_long {
+            let read = group.try_read(|state, time_ms| {
+                read_within_cost(state, |state| answer(state, time_ms, query))
+            });
+            match read? {
+                Some(Some(answer)) => return Ok(answer),
+                abandoned => has_missed = abandoned.is_none(),
+            }
+        }
+        let query = Arc::new(query.clone());
+        let read = move |state: &dyn ReadView, time_ms: i64| answer(state, time_ms, &query);
+        let offloaded = async move {
+            if !has_missed {
+                let (group, read) = (Arc::clone(group), read.clone());
+                if let Some(answer) = run(&self.cpu, move || group.try_read(read)).await? {
+                    return Ok(answer);
+                }
+            }
+            self.read_from_disk(group, read).await
+        };
+        // Boxed, so that a cache hit does not carry this state.
+        with_follower_timeout(Arc::clone(group), offloaded)
+            .boxed()
+            .await
+    }
+
+    /// Like [`ReadPool::query`], for a short read without a query.
     pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        group: &Arc<dyn ConsensusGroup>,
+        read: impl Fn(&dyn ReadView, i64) -> T + Copy + Send + Sync + 'static,
+    ) -> Result<T, GroupError> {
+        self.query(group, &(), false, move |state, time_ms, ()| {
+            read(state, time_ms)
+        })
+        .await
+    }
+
+    /// Runs `read` once, on a thread that may wait for the disk, without a timeout.
+    pub(crate) async fn read_from_disk<T: Send + 'static>(
         &self,
         group: &Arc<dyn ConsensusGroup>,
         read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
     ) -> Result<T, GroupError> {
-        let Ok(permit) = Arc::clone(&self.0).acquire_owned().await else {
-            // Cannot occur, as the semaphore is never closed.
-            return Err(GroupError::Timeout);
-        };
-        start_read(permit, Arc::clone(group), read).await
+        let group = Arc::clone(group);
+        run(&self.disk, move || group.read_with_time(read)).await
     }
 
     /// Starts `read` at once, without waiting for the future to be polled; `None` if all threads
-    /// are busy.
+    /// for prefetching are busy.
     pub(crate) fn try_start<T: Send + 'static>(
         &self,
         group: Arc<dyn ConsensusGroup>,
         read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
     ) -> Option<BoxFuture<'static, Result<T, GroupError>>> {
-        let permit = Arc::clone(&self.0).try_acquire_owned().ok()?;
-        Some(start_read(permit, group, read))
+        let permit = Arc::clone(&self.prefetch).try_acquire_owned().ok()?;
+        let replica = Arc::clone(&group);
+        let reading = start(permit, move || replica.read_with_time(read));
+        Some(with_follower_timeout(group, reading).boxed())
     }
 }
 
-fn start_read<T: Send + 'static>(
-    permit: OwnedSemaphorePermit,
+/// Waits for a read, but not for long once another node could serve it. A leader keeps waiting,
+/// because a retry would only add to the load on its disk.
+async fn with_follower_timeout<T>(
     group: Arc<dyn ConsensusGroup>,
-    read: impl FnOnce(&dyn ReadView, i64) -> T + Send + 'static,
+    reading: impl Future<Output = Result<T, GroupError>>,
+) -> Result<T, GroupError> {
+    tokio::pin!(reading);
+    loop {
+        if let Ok(result) = timeout(FOLLOWER_TIMEOUT, &mut reading).await {
+            return result;
+        }
+        let status = group.status();
+        if status.role != RaftRole::Leader {
+            return Err(GroupError::NotLeader {
+                leader: status.leader,
+            });
+        }
+    }
+}
+
+async fn run<T: Send + 'static>(
+    threads: &Arc<Semaphore>,
+    read: impl FnOnce() -> Result<T, GroupError> + Send + 'static,
+) -> Result<T, GroupError> {
+    // The semaphore is never closed.
+    let permit = Arc::clone(threads).acquire_owned().await;
+    start(permit.map_err(|_| GroupError::Timeout)?, read).await
+}
+
+fn start<T: Send + 'static>(
+    permit: OwnedSemaphorePermit,
+    read: impl FnOnce() -> Result<T, GroupError> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, GroupError>> {
     let reading = move || {
         let _permit = permit;
-        group.read_with_time(read)
+        read()
     };
     if simulation::is_active() {
         return std::future::ready(reading()).boxed();
@@ -113,10 +207,7 @@ pub(crate) fn is_long_query(query: &ShardQuery) -> bool {
 }
 
 /// Runs `read` on `state`; `None` if that costs more than [`COST_MAX`].
-pub(crate) fn read_within_cost<T>(
-    state: &dyn ReadView,
-    read: impl FnOnce(&dyn ReadView) -> T,
-) -> Option<T> {
+fn read_within_cost<T>(state: &dyn ReadView, read: impl FnOnce(&dyn ReadView) -> T) -> Option<T> {
     let counting = CostLimitedRead {
         state,
         left: Cell::new(Some(COST_MAX)),

@@ -41,7 +41,12 @@ impl StoreClient {
             StoreRequestKind::Propose => Ok(group.propose(body).await?),
             StoreRequestKind::Time => {
                 group.read_barrier().await?;
-                let time_ms = group.read_with_time(|_state, time_ms| time_ms)?;
+                let time_ms = self
+                    .inner
+                    .groups
+                    .reads
+                    .read(&group, |_, time_ms| time_ms)
+                    .await?;
                 Ok(encode(&time_ms).into())
             }
             StoreRequestKind::Query if shard == ShardId::META => {

@@ -51,6 +51,11 @@ impl Prefetcher {
         self.sequential_kib = 0;
     }
 
+    /// Leaves the ranges before `end` to a window that is already reading them.
+    pub(super) fn skip_to(&mut self, end: PlanPosition) {
+        self.requested_to = self.requested_to.max(end);
+    }
+
     /// Removes the batch that has a range of the current planned range, and all earlier ones.
     pub(super) fn take(
         &mut self,
