@@ -1,9 +1,10 @@
 //! `mailrook serve`: runs a server in the foreground until a signal or an administrator stops it.
 
-use std::{io, path::Path};
+use std::{io, path::Path, time::Duration};
 
 use mailrook_config::Config;
 use mailrook_control::FEATURE_LEVELS;
+use rustix::process::{getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
@@ -58,10 +59,14 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
 
 /// Time to wait for blocked threads at exit, after the store is closed. A hung backup repository
 /// can block a thread for minutes.
-const BLOCKED_THREADS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const BLOCKED_THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Minimum number of worker threads. A Raft group that waits for the disk while applying entries
-/// blocks one thread, and the other groups must keep running.
+/// Time for a shutdown beyond the draining of connections. It exceeds the sum of the timeouts of
+/// its steps, and by default ends before systemd's `TimeoutStopSec`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Minimum number of worker threads. A Raft group that applies a large batch occupies one thread,
+/// and the other groups must keep running.
 const WORKERS_MIN: usize = 4;
 
 /// Creates a runtime with one thread per core, shared by sessions and Raft groups.
@@ -116,6 +121,7 @@ impl SignalHandlers {
             }
         }
         info!("stopping");
+        kill_after(server.drain_time() + STOP_TIMEOUT);
         // A second signal exits immediately; acknowledged mail is already on disk.
         tokio::spawn(async move {
             tokio::select! { _ = self.terminate.recv() => {}, _ = self.interrupt.recv() => {} }
@@ -123,6 +129,19 @@ impl SignalHandlers {
             std::process::exit(1);
         });
     }
+}
+
+/// Kills this process if it still runs after `timeout`. With a hung disk even `exit` would block,
+/// because RocksDB joins its threads then. Acknowledged mail is already in the Raft log.
+fn kill_after(timeout: Duration) {
+    std::thread::spawn(move || {
+        std::thread::sleep(timeout);
+        error!("the shutdown timed out, and the process is being killed; check the disk");
+        logging::flush();
+        let _ = kill_process(getpid(), rustix::process::Signal::KILL);
+        // The first process of a container cannot send itself SIGKILL.
+        std::process::abort();
+    });
 }
 
 fn reload(server: &Server) {

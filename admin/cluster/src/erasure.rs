@@ -134,7 +134,9 @@ impl ErasureService {
                 serde_json::to_value(run_blocking(read).await.map_err(text)??)
             }
             ErasureRequest::Poll { id, indexes } => {
-                let has_quarantined_files = node.has_quarantined_files().map_err(text)?;
+                let listed = Arc::clone(&node);
+                let listed = run_blocking(move || listed.has_quarantined_files()).await;
+                let has_quarantined_files = listed.flatten().map_err(text)?;
                 let failures = node.poll_erasure(id, &indexes.into_iter().collect());
                 serde_json::to_value(failures.map(|failures| NodeErasure {
                     failures: failures.into_iter().collect(),

@@ -7,6 +7,8 @@ use mailrook_admin_server::{
     NODE_ADDRESSES_TICK, QUOTA_SWEEP_TICK, QuotaSweeper, REPORT_COLLECTION_TICK, RequestHandler,
 };
 use mailrook_cluster::RaftRole;
+use mailrook_cluster::simulation::run_blocking;
+use mailrook_health::forgotten_quarantine;
 use mailrook_jmap_submission::complete_interrupted_undos;
 use mailrook_sender::{UNDELIVERABLE_EXPIRY_TICK, UndeliverableExpiry};
 use mailrook_store_api::{StoreError, meta::LEVEL_READ_LEASES};
@@ -52,6 +54,12 @@ pub(super) fn start(
         Schedule::every(EVERY),
         (Arc::clone(running), client.clone()),
         |(running, client)| Box::pin(remove_expired(running, client)),
+    );
+    jobs.spawn_periodic(
+        "quarantine-check",
+        Schedule::every(EVERY),
+        Arc::clone(running),
+        |running| Box::pin(check_quarantine(running)),
     );
     jobs.spawn_periodic(
         "undo-send",
@@ -111,6 +119,15 @@ pub(super) fn start(
             },
         );
     }
+}
+
+async fn check_quarantine(running: &RunningServer) -> std::io::Result<()> {
+    let host = running.config.read().hostname.clone();
+    let store_dir = running.config.read().store_dir();
+    let found =
+        run_blocking(move || forgotten_quarantine(&host, &store_dir, Timestamp::now())).await?;
+    *running.quarantine_reminder.write() = found;
+    Ok(())
 }
 
 fn leads_meta_group(running: &RunningServer) -> bool {

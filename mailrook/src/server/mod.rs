@@ -170,6 +170,12 @@ impl Server {
         self.stop_requested.clone().wait_for_request().await;
     }
 
+    /// Configured time for which [`Server::stop`] may wait for clients.
+    pub fn drain_time(&self) -> std::time::Duration {
+        let config = self.running.config.read();
+        config.cluster.stop_pause.0 + config.connections.drain_timeout.0
+    }
+
     /// Stops the server: refuses new connections, ends the sessions, and closes the store.
     pub async fn stop(self) {
         let Server {

@@ -14,7 +14,8 @@ use futures::future::{BoxFuture, FutureExt};
 use mailrook_account_sync::service::SyncService;
 use mailrook_acme::CertificateManager;
 use mailrook_admin_api::{
-    ErasureReport, HistoryRange, MetricHistory, Overview, ReloadResult, ServerHealth, ServerStatus,
+    ErasureReport, Finding, HistoryRange, MetricHistory, Overview, ReloadResult, ServerHealth,
+    ServerStatus,
 };
 use mailrook_admin_cluster::{
     ClusterAdministration, ClusterSessions, LocalNode, ScrubService, erase_deleted,
@@ -107,6 +108,8 @@ pub struct RunningServer {
     pub(super) queue: QueueMetrics,
     /// State of the `sendmail` spool, as last read.
     pub(super) spool_health: Arc<RwLock<SpoolHealth>>,
+    /// Result of the last check of the quarantine, so that `status` never waits for the disk.
+    pub(super) quarantine_reminder: RwLock<Option<Finding>>,
     /// Metrics of the problems that `status` lists.
     pub(super) health_metrics: HealthMetrics,
     /// Cached status overview for the admin console.

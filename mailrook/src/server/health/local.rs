@@ -4,16 +4,15 @@ use std::{path::Path, time::Duration};
 
 use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
-    LoginSettings, catch_ups, certificate_infos, failed_orders, failing_catch_up,
-    forgotten_quarantine, garbage_problems, job_problem, link_problems, logged_error_problem,
-    missing_ldap_users, refused_ldap_users,
+    LoginSettings, catch_ups, certificate_infos, failed_orders, failing_catch_up, garbage_problems,
+    job_problem, link_problems, logged_error_problem, missing_ldap_users, refused_ldap_users,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
 use mailrook_sendmail::SpoolHealth;
 use mailrook_sieve_delivery::SharedScriptFailure;
 use mailrook_supervisor::job_statuses;
-use mailrook_types::{Domain, Timestamp};
+use mailrook_types::Domain;
 
 use crate::{
     logging,
@@ -84,8 +83,7 @@ impl RunningServer {
         problems.extend(denials.map(|denial| relay_denied(host, &denial)));
         let spool = self.config.read().local.spool.clone();
         problems.extend(spool_problems(host, &spool, &self.spool_health.read()));
-        let store_dir = self.config.read().store_dir();
-        problems.extend(forgotten_quarantine(host, &store_dir, Timestamp::now()));
+        problems.extend(self.quarantine_reminder.read().clone());
         problems.extend(self.local_node().iter().flat_map(link_problems));
         problems.extend(status.catch_ups.iter().filter_map(failing_catch_up));
         problems.extend(mailrook_health::unwritten_audit_entries(
