@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mailrook_tests::client::Imap;
+use mailrook_tests::cluster::Control;
 use mailrook_tests::harness::{Account, Node, NodeOptions, Ports, ProcessTree};
 use mailrook_tests::peer::{Peer, PeerOptions};
 
@@ -204,6 +205,24 @@ impl System {
             Server::Mailrook(node) => {
                 node.stop()?;
                 node.restart()
+            }
+        }
+    }
+
+    /// Restarts the server so that `control` injects faults into the processes that serve IMAP.
+    pub(super) fn restart_with_shim(&mut self, control: &Control) -> io::Result<()> {
+        let [library, file] = control
+            .environment()
+            .map(|(name, value)| format!("{name}={value}"));
+        let wrapper = ["/usr/bin/env".to_owned(), library, file];
+        match &mut self.server {
+            Server::Peer(peer) => peer.add_settings(&format!(
+                "service imap {{\n executable = {} /usr/lib/dovecot/imap\n}}\n",
+                wrapper.join(" ")
+            )),
+            Server::Mailrook(node) => {
+                node.stop()?;
+                node.restart_under(&wrapper.map(Into::into))
             }
         }
     }

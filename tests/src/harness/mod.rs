@@ -71,7 +71,7 @@ fn hold(port: u16) -> io::Result<Socket> {
 }
 
 /// Returns the whole response of a health check at a local port.
-pub(crate) fn http_get(port: u16, path: &str) -> io::Result<String> {
+pub fn http_get(port: u16, path: &str) -> io::Result<String> {
     let mut stream =
         TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), HEALTH_TIMEOUT)?;
     stream.set_read_timeout(Some(HEALTH_TIMEOUT))?;

@@ -5,6 +5,7 @@ mod backup;
 mod bad_input;
 mod checker;
 mod client_reconnect;
+mod hung_reads;
 mod import_export;
 mod jmap;
 mod kill9;

@@ -12,6 +12,7 @@ mod pop3;
 mod rare_word;
 mod search;
 mod sieve;
+mod single_reads;
 
 use std::io;
 use std::path::Path;
@@ -179,6 +180,24 @@ pub const ALL: &[Load] = &[
         fresh: Fresh::Once,
         prepare: bodies::prepare,
         run: bodies::run,
+    },
+    Load {
+        name: "single-reads",
+        what: "FETCH of one message at a time, from the server's caches and from the page cache",
+        peers: &[Kind::Mdbox],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: single_reads::prepare,
+        run: single_reads::cached,
+    },
+    Load {
+        name: "slow-disk",
+        what: "32 clients fetch bodies from a disk that takes 50 ms per read, while another sends NOOP",
+        peers: &[Kind::Mdbox],
+        own: Kind::Mailrook,
+        fresh: Fresh::Once,
+        prepare: single_reads::prepare,
+        run: single_reads::slow_disk,
     },
     Load {
         name: "search",
