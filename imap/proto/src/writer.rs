@@ -19,14 +19,14 @@ pub use self::fetch::FetchResponseWriter;
 pub(crate) use self::fetch::{push_part, push_section};
 use self::primitive::{push_flags, push_set, push_string};
 pub(crate) use self::primitive::{push_number, push_text};
-pub use self::structure::EnvelopeFields;
+pub use self::structure::{EnvelopeFields, ImapRevision};
 use crate::{command::Tag, response::EsearchResponse};
 
 /// Serializes IMAP responses into a buffer.
 #[derive(Debug)]
 pub struct ImapResponseWriter<'b> {
     out: &'b mut Vec<u8>,
-    /// True if the session enabled IMAP4rev2, so that strings and names are sent as UTF-8.
+    /// True if the session enabled IMAP4rev2 or UTF8=ACCEPT, so that strings are sent as UTF-8.
     utf8: bool,
 }
 

@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU32;
 
-use mailrook_imap_proto::writer::ImapResponseWriter;
+use mailrook_imap_proto::writer::{ImapResponseWriter, ImapRevision};
 use mailrook_mime::{
     SearchScope, TransferDecoder, body_range, collect_searchable_text, decode_header,
     decode_transfer, decoded_size, encode_extended_parameter, find_part, header_range, limits,
@@ -158,14 +158,18 @@ fn check_detail(detail: &ParsedMessageDetail) {
         size <= limits::STRUCTURE_BYTES_MAX,
         "{size} bytes are stored"
     );
-    for utf8 in [false, true] {
+    for (revision, utf8) in [
+        (ImapRevision::Rev1, false),
+        (ImapRevision::Rev1, true),
+        (ImapRevision::Rev2, true),
+    ] {
         let mut out = Vec::new();
         let mut writer = ImapResponseWriter::new(&mut out, utf8);
         let mut fetch = writer.fetch(1);
         fetch.uid(Uid::MIN);
         fetch.envelope(&detail.envelope);
-        fetch.body(&detail.structure);
-        fetch.body_structure(&detail.structure);
+        fetch.body(&detail.structure, revision);
+        fetch.body_structure(&detail.structure, revision);
         fetch.finish();
         assert_eq!(
             response_len(&out),

@@ -67,8 +67,8 @@ proptest! {
         let data = read_data(|writer| {
             let mut fetch = writer.fetch(7);
             fetch.envelope(&envelope);
-            fetch.body_structure(&root);
-            fetch.body(&root);
+            fetch.body_structure(&root, super::ImapRevision::Rev1);
+            fetch.body(&root, super::ImapRevision::Rev1);
             fetch.finish();
         });
         let Data::Fetch { seq, items } = data else { panic!("{data:?}") };

@@ -8,7 +8,7 @@ use mailrook_types::{
 
 use super::{
     primitive::{push_astring, push_flags, push_literal_head, push_nstring, push_number},
-    structure::{EnvelopeFields, push_body, push_envelope, push_envelope_fields},
+    structure::{EnvelopeFields, ImapRevision, push_body, push_envelope, push_envelope_fields},
 };
 use crate::{
     command::{BodySection, Date, SectionText},
@@ -143,15 +143,15 @@ impl<'b> FetchResponseWriter<'b> {
     }
 
     /// `BODY (…)`: the structure without extension data.
-    pub fn body(&mut self, root: &BodyPart) {
+    pub fn body(&mut self, root: &BodyPart, revision: ImapRevision) {
         self.name(b"BODY ");
-        push_body(self.out, root, self.utf8, false);
+        push_body(self.out, root, revision, self.utf8, false);
     }
 
     /// `BODYSTRUCTURE (…)`
-    pub fn body_structure(&mut self, root: &BodyPart) {
+    pub fn body_structure(&mut self, root: &BodyPart, revision: ImapRevision) {
         self.name(b"BODYSTRUCTURE ");
-        push_body(self.out, root, self.utf8, true);
+        push_body(self.out, root, revision, self.utf8, true);
     }
 
     /// `EMAILID (…)`

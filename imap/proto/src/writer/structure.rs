@@ -9,6 +9,16 @@ use super::primitive::{push_nstring, push_number, push_string};
 /// This bounds the recursion independently of the message parser's limit.
 const DEPTH_MAX: usize = 128;
 
+/// Protocol revision of a session, which selects the syntax of body structures. `UTF8=ACCEPT`
+/// changes only how strings are quoted (RFC 6855 §3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImapRevision {
+    /// IMAP4rev1 (RFC 3501).
+    Rev1,
+    /// IMAP4rev2 (RFC 9051).
+    Rev2,
+}
+
 /// Borrowed fields of an [`Envelope`]. `A` yields the name, mailbox and host of each address.
 #[derive(Debug)]
 pub struct EnvelopeFields<'a, A> {
@@ -66,9 +76,16 @@ pub(crate) fn push_envelope_fields<'a>(
 }
 
 /// Appends a body structure; `extended` adds the fields that only BODYSTRUCTURE has.
-pub(crate) fn push_body(out: &mut Vec<u8>, root: &BodyPart, utf8: bool, extended: bool) {
+pub(crate) fn push_body(
+    out: &mut Vec<u8>,
+    root: &BodyPart,
+    revision: ImapRevision,
+    utf8: bool,
+    extended: bool,
+) {
     StructurePrinter {
         out,
+        revision,
         utf8,
         extended,
     }
@@ -108,6 +125,7 @@ fn push_addresses<'a>(
 
 struct StructurePrinter<'b> {
     out: &'b mut Vec<u8>,
+    revision: ImapRevision,
     utf8: bool,
     extended: bool,
 }
@@ -141,6 +159,11 @@ impl StructurePrinter<'_> {
                 self.single(part);
                 match content {
                     PartContent::Text(text) => self.number(u64::from(text.lines)),
+                    // In RFC 3501 §9, `media-message` is only message/rfc822, so message/global is a
+                    // basic part.
+                    PartContent::Message { .. }
+                        if self.revision == ImapRevision::Rev1
+                            && !part.fields.media_subtype.eq_ignore_ascii_case("rfc822") => {}
                     PartContent::Message {
                         envelope,
                         body,
@@ -214,7 +237,7 @@ impl StructurePrinter<'_> {
             self.out.push(separator);
             self.string(name.as_bytes());
             self.out.push(b' ');
-            match name.ends_with('*') && !self.utf8 {
+            match name.ends_with('*') && self.revision == ImapRevision::Rev1 {
                 // RFC 9051 §7.5.2 requires decoded values; clients of RFC 3501 expect the syntax of
                 // RFC 2231 §4.
                 true => self.string(&encode_extended_parameter(value)),
@@ -281,7 +304,7 @@ mod tests {
 
     fn printed(part: &BodyPart, extended: bool) -> String {
         let mut out = Vec::new();
-        push_body(&mut out, part, false, extended);
+        push_body(&mut out, part, ImapRevision::Rev1, false, extended);
         String::from_utf8(out).unwrap()
     }
 
@@ -339,15 +362,15 @@ mod tests {
         let name = |name: &str| vec![(name.into(), bytes("naïve 1.pdf"))];
         pdf.fields.parameters = name("name*");
         pdf.fields.disposition = Some(("attachment".into(), name("filename*")));
-        let printed = |utf8| {
+        let printed = |revision| {
             let mut out = Vec::new();
-            push_body(&mut out, &pdf, utf8, true);
+            push_body(&mut out, &pdf, revision, true, true);
             String::from_utf8(out).unwrap()
         };
-        let rev1 = printed(false);
+        let rev1 = printed(ImapRevision::Rev1);
         assert!(rev1.contains(r#"("name*" "utf-8''na%C3%AFve%201.pdf")"#));
         assert!(rev1.contains(r#"("attachment" ("filename*" "utf-8''na%C3%AFve%201.pdf"))"#));
-        assert!(printed(true).contains(r#"("filename*" "naïve 1.pdf")"#));
+        assert!(printed(ImapRevision::Rev2).contains(r#"("filename*" "naïve 1.pdf")"#));
     }
 
     #[test]

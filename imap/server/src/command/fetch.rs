@@ -14,7 +14,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use mailrook_imap_proto::{
     command::{FetchCommand, FetchItem, SectionText},
     response::ImapResponseCode,
-    writer::{FetchResponseWriter, ImapResponseWriter},
+    writer::{FetchResponseWriter, ImapResponseWriter, ImapRevision},
 };
 use mailrook_store_api::{
     BodyReadAhead, Mailstore, StoreError,
@@ -88,6 +88,10 @@ pub(crate) async fn run(session: &mut ImapSession, fetch: &FetchCommand) -> Comm
         selected,
         out: std::mem::take(session.stream.output()),
         stream: &mut session.stream,
+        revision: match session.enabled.imap4rev2 {
+            true => ImapRevision::Rev2,
+            false => ImapRevision::Rev1,
+        },
         utf8: session.enabled.uses_utf8(),
         condstore: session.enabled.condstore,
         plan: FetchPlan::new(fetch, session.enabled.uid_only),
@@ -235,6 +239,7 @@ struct Fetcher<'s> {
     stream: &'s mut BufferedStream,
     /// Output that is not yet passed to `stream`.
     out: Vec<u8>,
+    revision: ImapRevision,
     utf8: bool,
     condstore: bool,
     plan: FetchPlan<'s>,
@@ -612,6 +617,7 @@ impl<'s> Fetcher<'s> {
         }
         let mut printer = ItemPrinter {
             fetch,
+            revision: self.revision,
             message,
             uid,
             entry,

@@ -3,7 +3,7 @@
 use mailrook_imap_proto::{
     command::{BodySection, ByteRange, FetchItem},
     response::{ImapResponseCode, ObjectId},
-    writer::{EnvelopeFields, FetchResponseWriter},
+    writer::{EnvelopeFields, FetchResponseWriter, ImapRevision},
 };
 use mailrook_store_api::{StoreError, shard::MessageIndexEntry};
 use mailrook_types::{AccountId, Flags, ThreadId, Uid};
@@ -54,6 +54,7 @@ pub(super) fn print_flags(fetch: &mut FetchResponseWriter<'_>, flags: &Flags) {
 /// Writes a message's FETCH items. Literals are streamed as they are read.
 pub(super) struct ItemPrinter<'p> {
     pub(super) fetch: FetchResponseWriter<'p>,
+    pub(super) revision: ImapRevision,
     pub(super) message: FetchedMessage<'p>,
     pub(super) uid: Uid,
     /// Index entry; `None` if no item needs it.
@@ -80,9 +81,12 @@ impl ItemPrinter<'_> {
             FetchItem::Uid => self.fetch.uid(self.uid),
             FetchItem::Size => self.fetch.size(self.message.whole().len()),
             FetchItem::Envelope => self.envelope()?,
-            FetchItem::Body => self.fetch.body(&self.message.detail()?.structure),
+            FetchItem::Body => self
+                .fetch
+                .body(&self.message.detail()?.structure, self.revision),
             FetchItem::BodyStructure => {
-                self.fetch.body_structure(&self.message.detail()?.structure);
+                self.fetch
+                    .body_structure(&self.message.detail()?.structure, self.revision);
             }
             FetchItem::Rfc822 => {
                 let span = Some(self.message.whole());
