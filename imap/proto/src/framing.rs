@@ -312,6 +312,12 @@ impl ImapFramer {
         let literal = LiteralHead::at_end_of(&text);
         match self.take_state() {
             FramerState::MessageEnd { append } => self.after_message(append, &text, literal),
+            // Some clients send an empty line after IDLE.
+            FramerState::Done if parse::without_line_end(&text).is_empty() => {
+                self.release_buffer();
+                self.expect_done();
+                FramerStep::GoOn
+            }
             FramerState::Done => {
                 let done = parse::without_line_end(&text).eq_ignore_ascii_case(b"DONE");
                 let outcome = if done {

@@ -23,6 +23,7 @@ mod progress;
 mod queries;
 mod read_ahead;
 mod replace;
+mod replayed_clients;
 mod search;
 mod search_index;
 mod several;

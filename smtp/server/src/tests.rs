@@ -16,6 +16,7 @@ mod outgoing;
 mod outgoing_content;
 mod queued;
 mod relay_permission;
+mod replayed_clients;
 mod retries;
 mod rig;
 mod rules;

@@ -77,9 +77,7 @@ pub(super) fn parse(arguments: &str) -> Result<MailCommand, SmtpReply> {
     let rest = prefix
         .map(|prefix| &arguments[prefix.len()..])
         .ok_or_else(|| syntax_error(FORM))?;
-    // RFC 5321 §3.3 forbids whitespace here, but old clients send it, and it is harmless.
-    let (inside, rest) =
-        path::split_path(rest.trim_start_matches(' ')).ok_or_else(|| syntax_error(FORM))?;
+    let (inside, rest) = path::split_path(rest).ok_or_else(|| syntax_error(FORM))?;
     let (reverse_path, local) = match inside {
         "" => (ReversePath::Null, None),
         _ => match path::parse_mailbox(inside).map_err(|error| bad_address(error.to_string()))? {

@@ -46,7 +46,7 @@ pub(super) enum Mailbox {
 /// Returns the address in a MAIL or RCPT line, even if the parameters after it are invalid.
 pub(crate) fn first_address(line: &str) -> Option<Address> {
     let (_, arguments) = line.split_once(':')?;
-    let (inside, _) = split_path(arguments.trim_start_matches(' '))?;
+    let (inside, _) = split_path(arguments)?;
     match parse_mailbox(inside).ok()? {
         Mailbox::Address(address) => Some(address),
         Mailbox::Local(_) => None,
@@ -56,6 +56,8 @@ pub(crate) fn first_address(line: &str) -> Option<Address> {
 /// Splits `<path>` from the rest of the line. The path may contain a quoted `>`. Devices and
 /// scripts omit the brackets; such a path ends at the first space.
 pub(super) fn split_path(text: &str) -> Option<(&str, &str)> {
+    // RFC 5321 §3.3 forbids whitespace before the path, but old clients send it, and it is harmless.
+    let text = text.trim_start_matches([' ', '\t']);
     let Some(inside) = text.strip_prefix('<') else {
         let (inside, _) = text.split_once(' ').unwrap_or((text, ""));
         let is_bare = inside.contains('@') && !inside.contains(['<', '>', '"']);

@@ -59,9 +59,7 @@ pub(super) fn parse(arguments: &str) -> Result<RcptCommand, SmtpReply> {
     let rest = prefix
         .map(|prefix| &arguments[prefix.len()..])
         .ok_or_else(|| syntax_error(FORM))?;
-    // As in MAIL, white space is forbidden and harmless.
-    let (inside, rest) =
-        path::split_path(rest.trim_start_matches(' ')).ok_or_else(|| syntax_error(FORM))?;
+    let (inside, rest) = path::split_path(rest).ok_or_else(|| syntax_error(FORM))?;
     if inside.is_empty() {
         return Err(bad_address(
             "the null path <> is not a valid recipient".to_owned(),
