@@ -10,9 +10,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
+mod correspondence;
 mod vocabulary;
 mod words;
 
+pub use correspondence::Correspondence;
 pub use vocabulary::Vocabulary;
 use words::{CYRILLIC, GERMAN, JAPANESE, NAMES, WORDS};
 
