@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use mailrook_tests::corpus::Corpus;
+use mailrook_tests::corpus::{Corpus, Correspondence};
 use mailrook_tests::harness::{Fixture, Shared, mail};
 use tempfile::TempDir;
 
@@ -208,6 +208,30 @@ both!(
 fn sieve_connect_client_works_over_managesieve() {
     let work = Work::new(true);
     work.run("sieve-connect", "sieve-connect.sh");
+}
+
+#[test]
+#[ignore = "needs --system"]
+fn javamail_and_libetpan_read_what_python_reads() {
+    let work = Work::new(false);
+    assert!(
+        !work.fixture.server.is_peer(),
+        "[skip: the peer has no UTF8=ACCEPT]"
+    );
+    let (mut corpus, mut correspondence) = (Corpus::new(4), Correspondence::new(4));
+    let count = match env::var_os("MAILROOK_LONG") {
+        Some(_) => 600,
+        None => 60,
+    };
+    for number in 0..count {
+        let message = match number % 6 {
+            0 => correspondence.short_text(),
+            1 | 2 => corpus.message_up_to(100_000),
+            _ => correspondence.message(),
+        };
+        fs::write(work.path(&format!("{number:03}.eml")), message.bytes).unwrap();
+    }
+    work.run_as(Path::new("/usr/bin/python3"), "javac", "parsers/compare.py");
 }
 
 fn mbsync(tls: bool) {
