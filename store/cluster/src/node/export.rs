@@ -132,7 +132,7 @@ impl Node {
                 CommittedEntries::Read(CommittedEntry::read_all(entries, applied.time_ms))
             }
             None => CommittedEntries::Purged {
-                last_index: group.log().purged_index(),
+                last_index: group.log().deleted_index(),
             },
         })
     }

@@ -42,6 +42,10 @@ type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
 
 struct LogTail {
     last_purged: Option<LogId>,
+    /// True while a [`DeferredDeletion`] exists.
+    defers_deletion: bool,
+    /// Index after which the purged entries are still stored, if their deletion was deferred.
+    retained_after: Option<u64>,
     last: Option<LogId>,
     vote: Option<Vote>,
     cache: LogTailCache,
@@ -59,6 +63,15 @@ pub(crate) struct GroupLog {
     durable_end: Arc<Mutex<DurableEnd>>,
     /// Notified when more entries are durable.
     durable_advanced: Arc<Notify>,
+}
+
+/// Guard returned by [`GroupLog::defer_deletion`].
+pub(super) struct DeferredDeletion<'a>(&'a GroupLog);
+
+impl Drop for DeferredDeletion<'_> {
+    fn drop(&mut self) {
+        self.0.inner.lock().defers_deletion = false;
+    }
 }
 
 /// Position up to which the log is durable.
@@ -109,6 +122,8 @@ impl GroupLog {
         }
         let inner = LogTail {
             last_purged: purged,
+            defers_deletion: false,
+            retained_after: None,
             last: last.max(purged),
             vote,
             cache: LogTailCache::new(cache_bytes_max),
@@ -257,7 +272,7 @@ impl GroupLog {
     }
 
     /// Reads the entries from `after` (exclusive) to `last`: at least one, and up to `bytes_max`.
-    /// Returns `None` if the first has been purged.
+    /// Returns `None` if the first has been deleted.
     pub(crate) fn read_after(
         &self,
         after: u64,
@@ -267,20 +282,58 @@ impl GroupLog {
         let read = self.read_entries(after + 1..last + 1, bytes_max);
         // Check after the read, because the log may be purged concurrently.
         if after < last && self.is_purged(after + 1) {
-            return Ok(None);
+            return self.read_retained(after, last, bytes_max);
         }
         read.map(Some)
+    }
+
+    /// Like [`GroupLog::read_after`], for purged entries whose deletion was deferred.
+    fn read_retained(
+        &self,
+        after: u64,
+        last: u64,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Entry>>, RaftLogError> {
+        if after < self.deleted_index() {
+            return Ok(None);
+        }
+        let (store, group) = (self.shared.store()?, log_group_id(self.shard));
+        let end = last.min(self.purged_index()) + 1;
+        let read = store.read_entries(group, after + 1, end, bytes_max);
+        if after < self.deleted_index() {
+            return Ok(None);
+        }
+        let entries: Result<_, _> = read?.into_iter().map(decode_entry).collect();
+        entries.map(Some)
+    }
+
+    /// While the guard exists, a purge only hides entries from Raft. Backups can read them until a
+    /// later purge or a restart deletes them. Only for a leader, whose purged entries are all in
+    /// its log.
+    pub(super) fn defer_deletion(&self) -> DeferredDeletion<'_> {
+        self.inner.lock().defers_deletion = true;
+        DeferredDeletion(self)
+    }
+
+    /// Last entry that backups can no longer read; 0 for none.
+    pub(crate) fn deleted_index(&self) -> u64 {
+        let inner = self.inner.lock();
+        let purged = inner.last_purged.map_or(0, |purged| purged.index);
+        inner.retained_after.unwrap_or(purged)
     }
 
     /// Queues the deletion of log entries whose changes the state store has flushed. While Raft
     /// runs, only openraft may call this.
     pub(crate) async fn purge_entries(&self, upto: LogId) {
-        {
+        let deleted = self.deleted_index();
+        let is_deferred = {
             let mut inner = self.inner.lock();
+            inner.retained_after = inner.defers_deletion.then_some(deleted);
             inner.last_purged = inner.last_purged.max(Some(upto));
             inner.last = inner.last.max(Some(upto));
             inner.cache.drop_before(upto.index + 1);
-        }
+            inner.defers_deletion
+        };
         let group = log_group_id(self.shard);
         // Write the purge record first: entries before it may still exist, but entries after it
         // must not be missing. A compaction beyond the last entry must also precede any entries
@@ -291,6 +344,9 @@ impl GroupLog {
             value: encode_log_id(&upto),
         })
         .await;
+        if is_deferred {
+            return;
+        }
         self.write_in_background(RaftLogWrite::Compact {
             group,
             first_kept: upto.index + 1,
@@ -299,7 +355,7 @@ impl GroupLog {
     }
 
     /// Last purged entry; 0 for none.
-    pub(crate) fn purged_index(&self) -> u64 {
+    fn purged_index(&self) -> u64 {
         let purged = self.inner.lock().last_purged;
         purged.map_or(0, |purged| purged.index)
     }

@@ -43,6 +43,8 @@ impl RaftGroup {
         }
         let mut verification = self.verify_state(verification).await?;
         let _one = self.membership_change.lock().await;
+        // The backup may not have archived the entries yet, and no other replica will have them.
+        let _retained = self.log().defer_deletion();
         // This preliminary compaction writes most of the data. No command may be skipped after the
         // final compaction.
         self.compact_applied_log().await?;

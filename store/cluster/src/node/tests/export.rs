@@ -9,6 +9,7 @@ use mailrook_types::ShardId;
 use super::{
     machine::{command, count},
     start,
+    test_cluster::Cluster,
 };
 use crate::{CommittedEntries, CommittedEntry, Node};
 
@@ -127,4 +128,27 @@ async fn the_log_waits_for_a_backup_but_not_for_ever() {
     flush();
     wait_purged(&node, last + 60).await;
     node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unarchived_entries_survive_the_second_replica() {
+    let cluster = Cluster::new(1, |_| {}).await;
+    let node = &cluster.nodes[&cluster.leader(ONE).await];
+    node.keep_log_after(ONE, Some(0));
+    propose(node, 0..20, 100).await;
+    let last = node.inner.group(ONE).unwrap().state().applied().index();
+    let commands = || {
+        let entries = (0..last).map(|after| read_log(node, after, 1).remove(0));
+        Vec::from_iter(entries.map(|entry| (entry.index, entry.command)))
+    };
+    let before = commands();
+    cluster.add_voters(ONE).await;
+    assert_eq!(commands(), before);
+
+    // The next purge deletes them.
+    let group = node.inner.group(ONE).unwrap();
+    propose(node, 20..21, 100).await;
+    group.state().flush().unwrap();
+    group.purge_log();
+    wait_purged(node, last).await;
 }
