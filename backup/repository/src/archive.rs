@@ -3,7 +3,7 @@
 //! Each file in `logs/GROUP` holds consecutive entries, and is named `FIRST-LAST-TERM-TIME`, with
 //! the term and time of its last entry. A point in time can therefore be found from the listing
 //! alone. Two nodes may archive the same entries. After a recovery that lost entries, indexes are
-//! reused with a higher term, and the higher term wins.
+//! reused on a new [timeline](crate::timeline). A file belongs to the timeline of its last entry.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::{GroupPosition, records, storage::StoredFile};
+use crate::{GroupPosition, records, storage::StoredFile, timeline::position_on};
 
 /// A committed entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,7 +180,7 @@ impl LogPart {
 }
 
 /// Archived files of a group's log. There may be 100,000: one every 15 seconds for two weeks.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct GroupLog {
     /// Files with their lengths, sorted by first index.
     files: Vec<(LogFile, u64)>,
@@ -188,6 +188,8 @@ pub(crate) struct GroupLog {
     reached: Vec<u64>,
     /// Index of the last entry that is recorded as archived, even if its log file is missing.
     pub(crate) expected_last: Option<u64>,
+    /// Last timeline that this log includes.
+    pub(crate) timeline_max: u64,
 }
 
 impl GroupLog {
@@ -196,6 +198,16 @@ impl GroupLog {
         let named = |file: &StoredFile| Some((LogFile::parse(&file.name)?, file.bytes));
         let mut files: Vec<(LogFile, u64)> = stored.iter().filter_map(named).collect();
         files.sort_unstable_by_key(|(file, _)| (file.first, file.last.index));
+        GroupLog::of_sorted(files, u64::MAX)
+    }
+
+    /// Returns the log without the files of later timelines.
+    pub(crate) fn up_to_timeline(&self, timeline: u64) -> GroupLog {
+        GroupLog::of_sorted(self.files.clone(), timeline)
+    }
+
+    fn of_sorted(mut files: Vec<(LogFile, u64)>, timeline_max: u64) -> GroupLog {
+        files.retain(|(file, _)| file.last.timeline() <= timeline_max);
         let mut highest = 0;
         let reached = files.iter().map(|(file, _)| {
             highest = file.last.index.max(highest);
@@ -205,12 +217,44 @@ impl GroupLog {
             reached: reached.collect(),
             files,
             expected_last: None,
+            timeline_max,
         }
     }
 
     /// All files with their lengths, sorted by first index.
     pub(crate) fn files(&self) -> &[(LogFile, u64)] {
         &self.files
+    }
+
+    /// Files of one timeline, sorted by first index.
+    pub(crate) fn files_of(&self, timeline: u64) -> impl Iterator<Item = LogFile> {
+        let files = self.files.iter().map(|(file, _)| *file);
+        files.filter(move |file| file.last.timeline() == timeline)
+    }
+
+    /// Position before the first file of a timeline.
+    pub(crate) fn start_of(&self, timeline: u64) -> Option<GroupPosition> {
+        let first = self.files_of(timeline).next()?.first;
+        Some(position_on(timeline, first.saturating_sub(1)))
+    }
+
+    /// Position of the last entry of the newest timeline.
+    pub(crate) fn last(&self) -> Option<GroupPosition> {
+        let ends = self.files.iter().map(|(file, _)| file.last);
+        ends.max_by_key(|end| (end.term, end.index))
+    }
+
+    /// Position that the log must reach after the newest `snapshot`, given the index that is
+    /// `recorded` as archived. Until the first snapshot after a recovery, that index may belong to
+    /// the abandoned timeline.
+    pub(crate) fn expected_end(&self, snapshot: GroupPosition, recorded: u64) -> GroupPosition {
+        let last = self.last();
+        match last.filter(|last| last.timeline() > snapshot.timeline()) {
+            Some(last) if snapshot.index >= recorded || self.reached.last() >= Some(&recorded) => {
+                last
+            }
+            last => position_on(last.unwrap_or(snapshot).timeline(), recorded),
+        }
     }
 
     /// Finds the log file part that contains the entry after `position`. Prefers the file with the
@@ -265,8 +309,24 @@ impl GroupLog {
         self.files.iter().find(later).map(|(file, _)| file.first)
     }
 
-    /// First and last entry of the first gap after `position`, up to entry `last`.
-    pub(crate) fn gap(&self, mut position: GroupPosition, last: u64) -> Option<(u64, u64)> {
+    /// First and last entry of the first gap between two positions. Each abandoned timeline between
+    /// them must be complete up to its last file.
+    pub(crate) fn gap(&self, mut from: GroupPosition, to: GroupPosition) -> Option<(u64, u64)> {
+        while from.timeline() < to.timeline() {
+            let log = self.up_to_timeline(from.timeline());
+            let ends = log.files_of(from.timeline()).map(|file| file.last.index);
+            let end = ends.fold(from.index, u64::max);
+            if let Some(gap) = log.gap_up_to(from, end) {
+                return Some(gap);
+            }
+            let next = from.timeline() + 1;
+            let start = self.start_of(next).map_or(end, |start| start.index);
+            from = position_on(next, start.min(end));
+        }
+        self.up_to_timeline(to.timeline()).gap_up_to(from, to.index)
+    }
+
+    fn gap_up_to(&self, mut position: GroupPosition, last: u64) -> Option<(u64, u64)> {
         while position.index < last {
             let Some(part) = self.next_part(position) else {
                 let resumes = self.first_after_gap(position);
@@ -347,7 +407,7 @@ mod tests {
     #[test]
     fn gaps_are_found_before_between_and_after_files() {
         let files = [file(100, 200, 5), file(231, 300, 5)];
-        let gap = |after, last| log(&files).gap(at(after, 5), last);
+        let gap = |after, last| log(&files).gap(at(after, 5), at(last, 5));
         assert_eq!(gap(50, 150), Some((51, 99)));
         assert_eq!(gap(150, 250), Some((201, 230)));
         assert_eq!(gap(250, 310), Some((301, 310)));

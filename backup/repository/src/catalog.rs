@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use mailrook_pacing::BytePacer;
 
 use crate::{
-    BackupError, BackupTarget, SnapshotSummary, Verified, VerifyDepth, rate::new_pacer,
-    repository::Repository, storage, verification_mark, verify::verify,
+    BackupError, BackupTarget, GroupPosition, SnapshotSummary, Verified, VerifyDepth,
+    rate::new_pacer, repository::Repository, storage, timeline::Timelines, verification_mark,
+    verify::verify,
 };
 
 /// Lists backups and verifies their integrity.
@@ -37,6 +38,22 @@ impl BackupCatalog {
     /// Lists snapshots, oldest first.
     pub fn snapshots(&self) -> Result<Vec<SnapshotSummary>, BackupError> {
         Ok(self.repository.snapshots(&HashMap::new())?.0)
+    }
+
+    /// Returns the last backed-up position and time of each of a group's timelines, oldest first.
+    /// `snapshots` is the result of [`BackupCatalog::snapshots`].
+    pub fn timeline_ends(
+        &self,
+        group: u32,
+        snapshots: &[SnapshotSummary],
+    ) -> Result<Vec<GroupPosition>, BackupError> {
+        let log = &self.repository.log(group)?;
+        let timelines = Timelines {
+            group,
+            log,
+            snapshots,
+        };
+        Ok(timelines.ends())
     }
 
     /// Records a successful verification in the repository, so that the server that writes the

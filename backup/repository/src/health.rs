@@ -65,7 +65,8 @@ impl BackupWriter {
             Err(error) => return Err(error),
         }
         for (group, last) in repository.last_entries(Some(newest))? {
-            let gap = repository.log(group)?.gap(position_in(newest, group), last);
+            let (log, from) = (repository.log(group)?, position_in(newest, group));
+            let gap = log.gap(from, log.expected_end(from, last));
             problems.extend(gap.map(|gap| gap_text(group, gap)));
         }
         Ok(BackupHealth {

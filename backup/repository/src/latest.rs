@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     BackupError, SnapshotId, SnapshotSummary,
     archive::{GroupLog, LOG_BEGIN_FILE, LOG_END_FILE, LogBegin, LogEnd},
+    recovery_points::position_in,
     repository::Repository,
 };
 
@@ -71,10 +72,13 @@ impl Repository {
     pub(crate) fn expected_log(
         &self,
         group: u32,
+        newest: Option<&SnapshotSummary>,
         last_entries: &BTreeMap<u32, u64>,
     ) -> Result<GroupLog, BackupError> {
         let mut log = self.log(group)?;
-        log.expected_last = last_entries.get(&group).copied();
+        if let (Some(newest), Some(last)) = (newest, last_entries.get(&group)) {
+            log.expected_last = Some(log.expected_end(position_in(newest, group), *last).index);
+        }
         Ok(log)
     }
 }

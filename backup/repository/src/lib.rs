@@ -51,6 +51,7 @@ mod storage;
 #[path = "../tests/integration/support/mod.rs"]
 mod support;
 mod target;
+mod timeline;
 mod upload;
 mod verification_mark;
 mod verify;
@@ -72,5 +73,6 @@ pub use snapshot::{
     GroupManifest, GroupPosition, GroupSummary, SnapshotFacts, SnapshotId, SnapshotSummary,
 };
 pub use target::{BackupTarget, BucketTarget};
+pub use timeline::timeline_of;
 pub use verify::{Verified, VerifyDepth};
 pub use writer::BackupWriter;

@@ -366,16 +366,18 @@ fn is_recent(log: &GroupLog, from: &SnapshotSummary) -> bool {
 }
 
 /// Returns for each archived log file whether a snapshot needs it. A snapshot needs the files after
-/// its position, up to the first one that ends outside its time range.
+/// its position, timeline by timeline, up to the first one that ends outside its time range.
 fn needed_files(
     log: &GroupLog,
     positions: &[(GroupPosition, i64, RangeInclusive<i64>)],
 ) -> Vec<bool> {
     let mut needed = vec![false; log.files().len()];
+    let mut files: Vec<_> = log.files().iter().enumerate().collect();
+    files.sort_by_key(|(_, (file, _))| file.last.timeline());
     for (position, _, times) in positions {
-        for ((file, _), needed) in log.files().iter().zip(&mut needed) {
-            if file.last.index > position.index {
-                *needed = true;
+        for (at, (file, _)) in &files {
+            if file.last.is_after(*position) {
+                needed[*at] = true;
                 if !times.contains(&file.last.time_ms) {
                     break;
                 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::{
     ArchivedEntry, BackupError, BackupTarget, GroupPosition, GroupSummary, Identity, SnapshotId,
     SnapshotSummary, age,
-    archive::{self, GroupLog, LogPart},
+    archive::{self, GroupLog, LogFile, LogPart},
     group_writer::space_number,
     index_cache::IndexCache,
     latest::unless_damaged,
@@ -24,6 +24,7 @@ use crate::{
     repository::Repository,
     secrets::{ObjectId, ObjectNames},
     storage,
+    timeline::{ForkCache, History, Timelines},
 };
 
 /// Number of record runs read in one batch.
@@ -43,6 +44,7 @@ pub struct BackupReader {
     names: Arc<[ObjectNames]>,
     /// Cache of snapshots, which are immutable.
     snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
+    forks: ForkCache,
 }
 
 impl BackupReader {
@@ -76,6 +78,7 @@ impl BackupReader {
             objects: Arc::new(ObjectReader::new(repository, identity.clone())?),
             names: names.into(),
             snapshots: Mutex::default(),
+            forks: ForkCache::default(),
         })
     }
 
@@ -162,9 +165,63 @@ impl BackupReader {
         }
     }
 
+    /// Returns the snapshot from which to replay a group up to `until_ms`. That is `snapshot`,
+    /// unless a recovery had abandoned the group's state in it by then, and an older one precedes
+    /// the fork.
+    pub fn base_snapshot(
+        &self,
+        snapshot: &SnapshotId,
+        group: u32,
+        until_ms: i64,
+    ) -> Result<SnapshotId, BackupError> {
+        let (snapshots, log) = (self.snapshots()?, self.repository().log(group)?);
+        let base = self.find_base(group, &log, &snapshots, snapshot, until_ms)?;
+        Ok(base.map_or(snapshot, |base| &base.id).clone())
+    }
+
+    fn find_base<'s>(
+        &self,
+        group: u32,
+        log: &GroupLog,
+        snapshots: &'s [SnapshotSummary],
+        newest: &SnapshotId,
+        until_ms: i64,
+    ) -> Result<Option<&'s SnapshotSummary>, BackupError> {
+        for snapshot in snapshots.iter().rev().skip_while(|of| of.id != *newest) {
+            let Some(found) = snapshot.groups.iter().find(|of| of.group == group) else {
+                break;
+            };
+            let start = found.position;
+            let history = self.history(group, log, snapshots, start, until_ms)?;
+            if history.unreachable.is_none() {
+                // The log after an older snapshot may have been pruned.
+                let reaches_fork = || history.log.end(start).timeline() > start.timeline();
+                return Ok((snapshot.id == *newest || reaches_fork()).then_some(snapshot));
+            }
+        }
+        Ok(None)
+    }
+
+    fn history(
+        &self,
+        group: u32,
+        log: &GroupLog,
+        snapshots: &[SnapshotSummary],
+        start: GroupPosition,
+        until_ms: i64,
+    ) -> Result<History, BackupError> {
+        let timelines = Timelines {
+            group,
+            log,
+            snapshots,
+        };
+        let read = |file| self.read_log_file(group, file);
+        timelines.history(start, until_ms, &self.forks, &read)
+    }
+
     /// Calls `visit` for each entry of a group's log after `position` and up to `until_ms`, in
     /// order and without gaps, until `visit` breaks. Returns the position of the last visited
-    /// entry.
+    /// entry. The entries are those of the timeline that was valid at `until_ms`.
     ///
     /// Fails at the end if entries of that period may be missing, or follow entries with wrong
     /// timestamps.
@@ -179,10 +236,14 @@ impl BackupReader {
         // refer to.
         let snapshots = self.snapshots()?;
         let last_entries = self.repository().last_entries(snapshots.last())?;
-        let log = self.repository().expected_log(group, &last_entries)?;
+        let log = self
+            .repository()
+            .expected_log(group, snapshots.last(), &last_entries)?;
+        let History { log, .. } = self.history(group, &log, &snapshots, position, until_ms)?;
         let lacks_entries = |part: &LogPart| {
             let reason = "it lacks log entries in the range given by its name";
-            self.repository().damaged(&log_file(group, part), reason)
+            self.repository()
+                .damaged(&log_file(group, part.file), reason)
         };
         let parts = log.parts(position, until_ms);
         let (mut parts, mut at_once) = (&parts[..], 1);
@@ -241,16 +302,20 @@ impl BackupReader {
         let groups = snapshots.iter().flat_map(|snapshot| &snapshot.groups);
         let groups: BTreeSet<u32> = groups.map(|group| group.group).collect();
         let last_entries = self.repository().last_entries(snapshots.last())?;
-        let logs = groups.into_iter().map(|group| {
-            let log = self.repository().expected_log(group, &last_entries)?;
-            Ok((group, log))
-        });
-        let logs: Vec<(u32, GroupLog)> = logs.collect::<Result<_, BackupError>>()?;
-        for (group, log) in &logs {
-            let parts = log.parts(recovery_points::position_in(&from, *group), until_ms);
-            let end = parts
-                .last()
-                .map_or(recovery_points::position_in(&from, *group), LogPart::end);
+        let (mut logs, mut starts) = (Vec::new(), Vec::new());
+        for group in groups {
+            let log = self
+                .repository()
+                .expected_log(group, snapshots.last(), &last_entries)?;
+            let base = self.find_base(group, &log, &snapshots, &from.id, until_ms)?;
+            let start = recovery_points::position_in(base.unwrap_or(&from), group);
+            let history = self.history(group, &log, &snapshots, start, until_ms)?;
+            logs.push((group, history.log));
+            starts.push(start);
+        }
+        for ((group, log), start) in logs.iter().zip(starts) {
+            let parts = log.parts(start, until_ms);
+            let end = parts.last().map_or(start, LogPart::end);
             if end.time_ms > until_ms {
                 recovery_points::check_none_later(*group, log, end, &snapshots, until_ms)?;
                 continue;
@@ -271,15 +336,25 @@ impl BackupReader {
         &self,
         group: u32,
         position: GroupPosition,
+        until_ms: i64,
     ) -> Result<Option<GroupPosition>, BackupError> {
-        let log = self.repository().log(group)?;
-        Ok(match log.next_part(position) {
-            Some(damaged) => Some(damaged.end()),
-            None => log.first_after_gap(position).map(|first| GroupPosition {
-                index: first - 1,
-                ..position
-            }),
-        })
+        let (snapshots, all) = (self.snapshots()?, self.repository().log(group)?);
+        let history = self.history(group, &all, &snapshots, position, until_ms)?;
+        if let Some(damaged) = history.log.next_part(position) {
+            return Ok(Some(damaged.end()));
+        }
+        if let Some(first) = history.log.first_after_gap(position) {
+            let index = first - 1;
+            return Ok(Some(GroupPosition { index, ..position }));
+        }
+        Ok(history.unreachable.and_then(|timeline| {
+            let mut start = all.start_of(timeline)?;
+            // The entries before the fork must not be applied twice.
+            if let Some(shared) = self.forks.lock().get(&(group, timeline))?.shared {
+                start.index = shared.index;
+            }
+            Some(start)
+        }))
     }
 
     /// True if entries of a group are recorded as archived, whether or not their files exist.
@@ -316,22 +391,25 @@ impl BackupReader {
         let read = Mutex::new(vec![Vec::new(); parts.len()]);
         let numbers: Vec<usize> = (0..parts.len()).collect();
         parallel::for_each(LOG_READERS, &numbers, |number| {
-            let repository = self.repository();
-            let name = log_file(group, &parts[*number]);
-            let sealed = repository.read_signed(&name)?;
-            let entries = age::decrypt(&self.objects.identity, &sealed)
-                .map_err(|error| repository.undecryptable(&name, &self.objects.identity, error))?;
-            let entries = archive::decode(&entries)
-                .ok_or_else(|| repository.damaged(&name, "its entries cannot be read"))?;
+            let entries = self.read_log_file(group, parts[*number].file)?;
             read.lock()[*number] = entries;
             Ok(())
         })?;
         Ok(read.into_inner())
     }
+
+    fn read_log_file(&self, group: u32, file: LogFile) -> Result<Vec<ArchivedEntry>, BackupError> {
+        let (repository, name) = (self.repository(), log_file(group, file));
+        let sealed = repository.read_signed(&name)?;
+        let entries = age::decrypt(&self.objects.identity, &sealed)
+            .map_err(|error| repository.undecryptable(&name, &self.objects.identity, error))?;
+        archive::decode(&entries)
+            .ok_or_else(|| repository.damaged(&name, "its entries cannot be read"))
+    }
 }
 
-fn log_file(group: u32, part: &LogPart) -> String {
-    format!("{}/{}", archive::folder(group), part.file.name())
+fn log_file(group: u32, file: LogFile) -> String {
+    format!("{}/{}", archive::folder(group), file.name())
 }
 
 /// Number of log file parts to read in the next batch: at most `files`, and at most

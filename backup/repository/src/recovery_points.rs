@@ -61,6 +61,7 @@ pub(crate) fn missing_after(
         snapshots.iter().map(position_of)
     };
     let later = positions()
+        .filter(|(of, _)| of.timeline() <= log.timeline_max)
         .filter(|(of, _)| of.index > position.index && of.term >= position.term)
         .map(|(of, _)| of.index);
     let last = later

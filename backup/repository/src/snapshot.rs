@@ -22,6 +22,18 @@ pub struct GroupPosition {
     pub time_ms: i64,
 }
 
+impl GroupPosition {
+    /// Timeline of the entry.
+    pub fn timeline(self) -> u64 {
+        crate::timeline_of(self.term)
+    }
+
+    /// True if this position is on a later timeline than `other`, or further along the same one.
+    pub(crate) fn is_after(self, other: GroupPosition) -> bool {
+        (self.timeline(), self.index) > (other.timeline(), other.index)
+    }
+}
+
 /// One Raft group's part of a snapshot, sent from the node that wrote it to the node that commits
 /// the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

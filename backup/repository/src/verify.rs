@@ -285,7 +285,7 @@ impl Verification<'_> {
             let kept: Vec<&SnapshotSummary> = kept.filter(has_group).collect();
             for pair in kept.windows(2) {
                 let (from, to) = (position_in(pair[0], group), position_in(pair[1], group));
-                let Some(gap) = log.gap(from, to.index) else {
+                let Some(gap) = log.gap(from, to) else {
                     continue;
                 };
                 let text = format!(
@@ -299,11 +299,12 @@ impl Verification<'_> {
                     false => gaps.push(text),
                 }
             }
-            let listed = log.files().last().filter(|_| lacks_positions);
+            let listed = log.last().filter(|_| lacks_positions);
             let listed = listed.filter(|_| has_group(&newest));
-            let listed = listed.map(|(file, _)| file.last.index);
+            let listed = listed.map(|last| last.index);
             let last = last_entries.get(&group).copied().max(listed);
-            if let Some(gap) = last.and_then(|last| log.gap(position_in(newest, group), last)) {
+            let from = position_in(newest, group);
+            if let Some(gap) = last.and_then(|last| log.gap(from, log.expected_end(from, last))) {
                 let text = format!(
                     "{}: the latest changes cannot be restored",
                     gap_text(group, gap)
@@ -385,7 +386,7 @@ impl Verification<'_> {
         parallel::for_each(LOG_READERS, log.files(), |(file, bytes)| {
             self.rate.admit_blocking(*bytes);
             let name = format!("{}/{}", archive::folder(group), file.name());
-            let affected_ms = match newest.is_some_and(|newest| newest.index >= file.last.index) {
+            let affected_ms = match newest.is_some_and(|newest| !file.last.is_after(newest)) {
                 true => file.last.time_ms,
                 false => PRESENT_MS,
             };

@@ -53,8 +53,6 @@ pub(crate) struct WriterState {
     refreshed: Mutex<Option<Instant>>,
     /// Cache of snapshots, which are immutable.
     snapshots: Mutex<HashMap<SnapshotId, SnapshotSummary>>,
-    /// Last known archived log file of each group.
-    archived: Mutex<HashMap<u32, LogFile>>,
 }
 
 impl BackupWriter {
@@ -131,7 +129,6 @@ impl BackupWriter {
             after_upload: OnceLock::new(),
             refreshed: Mutex::new(None),
             snapshots: Mutex::default(),
-            archived: Mutex::default(),
         });
         // Not fatal: it must be possible to open and prune a repository on a full disk.
         if let Err(error) = copy_format(&shared, text) {
@@ -204,9 +201,7 @@ impl BackupWriter {
         let name = format!("{}/{}", archive::folder(group), file.name());
         let sealed = age::encrypt(&self.shared.recipients, &archive::encode(entries));
         self.shared.rate.admit_blocking(sealed.len() as u64);
-        self.shared.write_signed(&name, sealed)?;
-        self.shared.note_archived(group, [file]);
-        Ok(())
+        self.shared.write_signed(&name, sealed)
     }
 
     /// Records that the logs of all groups are archived up to this time, in Unix milliseconds, and
@@ -226,13 +221,7 @@ impl BackupWriter {
 
     /// Position of the last archived entry of a group.
     pub fn archived_to(&self, group: u32) -> Result<Option<GroupPosition>, BackupError> {
-        // Names sort by first index, so all newer files come after the last known one.
-        let seen = self.shared.archived.lock().get(&group).map(LogFile::name);
-        let folder = archive::folder(group);
-        let storage = &self.shared.repository.storage;
-        let files = storage.list(&folder, &seen.unwrap_or_default())?;
-        let files = files.iter().filter_map(|file| LogFile::parse(&file.name));
-        Ok(self.shared.note_archived(group, files))
+        Ok(self.shared.repository.log(group)?.last())
     }
 
     /// Position from which archiving resumes for a group: its last archived entry, or the newest
@@ -247,13 +236,14 @@ impl BackupWriter {
     }
 
     /// Returns the last index up to which a Raft group's log is archived without gaps after
-    /// `index`; `index` itself if the next entry is missing.
-    pub fn archived_after(&self, group: u32, index: u64) -> Result<u64, BackupError> {
-        let position = GroupPosition {
-            index,
-            term: 0,
-            time_ms: 0,
-        };
+    /// `index` on `timeline`; `index` itself if the next entry is missing.
+    pub fn archived_after(
+        &self,
+        group: u32,
+        timeline: u64,
+        index: u64,
+    ) -> Result<u64, BackupError> {
+        let position = crate::timeline::position_on(timeline, index);
         Ok(self.shared.repository.log(group)?.end(position).index)
     }
 
@@ -376,18 +366,5 @@ impl WriterState {
             name,
             content,
         )
-    }
-
-    /// Remembers a group's archived log files. Returns the end position of the group's newest file.
-    fn note_archived(
-        &self,
-        group: u32,
-        files: impl IntoIterator<Item = LogFile>,
-    ) -> Option<GroupPosition> {
-        let mut archived = self.archived.lock();
-        let newest = archived.get(&group).copied().into_iter().chain(files);
-        let newest = newest.max_by_key(|file| (file.last.term, file.last.index))?;
-        archived.insert(group, newest);
-        Some(newest.last)
     }
 }

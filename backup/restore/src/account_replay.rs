@@ -15,6 +15,7 @@ use mailrook_types::{AccountId, ShardId, Timestamp};
 use super::{
     deletions::Deletions,
     log_replay::{LogGap, decode, is_addition, visit_additions, visit_until_gap},
+    moving_account::LastMove,
     offline_commands::{self, OfflineOperations},
     shard_view::BackupView,
     source::GroupSource,
@@ -26,6 +27,7 @@ pub(super) struct ReplayOutcome {
     /// Descriptions of how the replayed state may differ from the original.
     pub(super) problems: Vec<String>,
     pub(super) deletions: Deletions,
+    pub(super) last_move: LastMove,
 }
 
 /// Replays an account from the snapshot in `base` to the source's target time.
@@ -40,7 +42,7 @@ pub(super) fn replay_account(
     let mut selection = AccountReplay::new(account);
     let (mut concerned, mut last_index) = (false, start.index);
     let mut note = |entry: ImportedEntry| {
-        last_index = entry.index;
+        last_index = last_index.max(entry.index);
         concerned |= decode(&entry)?.is_some_and(|command| selection.note(&command));
         Ok(ControlFlow::Continue(()))
     };
@@ -74,6 +76,7 @@ pub(super) fn replay_account(
             visit_additions(source, shard, gap, &mut |entry| replay.apply(view, &entry))?;
         }
     }
+    replay.outcome.last_move = LastMove::unfence(view, account, replay.position.time_ms)?;
     Ok(replay.outcome)
 }
 

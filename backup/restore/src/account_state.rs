@@ -320,10 +320,14 @@ impl<'a> AccountState<'a> {
         let records = LoadedRecords::load(source, record.shard, &account_keys(record.id))?;
         let place = (record.shard, record.id);
         AccountState::build(source, records, place, None, |state| {
-            match state.replay.problems.first() {
-                Some(problem) => Err(CliError::Refused(format!("{}: {problem}", record.address))),
-                None => read(state),
-            }
+            state.follow_move(source, record.shard, None, |state| {
+                match state.replay.problems.first() {
+                    Some(problem) => {
+                        Err(CliError::Refused(format!("{}: {problem}", record.address)))
+                    }
+                    None => read(state),
+                }
+            })
         })
     }
 
@@ -334,6 +338,50 @@ impl<'a> AccountState<'a> {
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
         read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        AccountState::salvage_on_shard(source, (shard, account), deleted_since, |state| {
+            state.follow_move(source, shard, deleted_since, read)
+        })
+    }
+
+    /// Passes this state on `shard` to `read`. If that shard did not serve the account because of a
+    /// move, and another one has more recent data, passes the state on that one instead.
+    fn follow_move<T>(
+        self,
+        source: &dyn GroupSource,
+        shard: ShardId,
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        if self.replay.last_move.is_served() {
+            return read(&self);
+        }
+        let (mut newest, mut recency) = (shard, self.replay.last_move.recency());
+        let others = source.shards().into_iter();
+        for other in others.filter(|other| ![ShardId::META, shard].contains(other)) {
+            let place = (other, self.account);
+            let found = AccountState::salvage_on_shard(source, place, None, |state| {
+                Ok(state.replay.last_move.recency())
+            })?;
+            if found > recency {
+                (newest, recency) = (other, found);
+            }
+        }
+        if newest == shard {
+            return read(&self);
+        }
+        let place = (newest, self.account);
+        AccountState::salvage_on_shard(source, place, deleted_since, |mut state| {
+            state.replay.problems.extend(self.replay.problems);
+            read(&state)
+        })
+    }
+
+    fn salvage_on_shard<T>(
+        source: &dyn GroupSource,
+        (shard, account): (ShardId, AccountId),
+        deleted_since: Option<Timestamp>,
+        read: impl FnOnce(AccountState<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let prefix = account_keys(account);
         let (records, older) =
@@ -347,12 +395,12 @@ impl<'a> AccountState<'a> {
         records: LoadedRecords,
         (shard, account): (ShardId, AccountId),
         deleted_since: Option<Timestamp>,
-        read: impl FnOnce(&AccountState<'_>) -> Result<T, CliError>,
+        read: impl FnOnce(AccountState<'_>) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let base = BackupView::new(source, records);
         let mut view = WriteOverlay::new(&base as &dyn ReadView);
         let replay = replay_account(source, &base, &mut view, (shard, account), deleted_since)?;
-        read(&AccountState {
+        read(AccountState {
             view: &view,
             base: Some(&base),
             account,
@@ -381,8 +429,8 @@ impl<'a> AccountState<'a> {
         let answer: Result<ShardAnswer, KvError> = execute_query(self.view, 0, query);
         match answer.map_err(|error| self.explain(error))? {
             ShardAnswer::AccountNotHere => Err(CliError::Refused(
-                "the account was being moved to another shard at that time: choose a time a few \
-                 seconds earlier or later"
+                "the backup lacks part of the account's move to another shard: choose a time \
+                 before the move"
                     .to_owned(),
             )),
             answer => Ok(answer),

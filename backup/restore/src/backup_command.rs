@@ -1,17 +1,25 @@
 //! `mailrook backup …`: key generation, and the commands that read a repository without a server.
 //! The commands that need a server are in [`mailrook_admin_cli`].
 
-use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::OpenOptions,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    path::PathBuf,
+};
 
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use mailrook_admin_api::S3Access;
-use mailrook_admin_cli::{self as admin_cli, CliError, Context, human_bytes, table};
+use mailrook_admin_cli::{
+    self as admin_cli, CliError, Context, human_bytes, point_in_time, shard_name, table,
+};
 use mailrook_backup::{BackupCatalog, BackupTarget, Identity, SnapshotSummary};
 use mailrook_backup_service::{SettingsError, configured_access};
 use mailrook_config::BackupConfig;
 use mailrook_privileges::sync_directory_entry;
-use mailrook_types::Timestamp;
+use mailrook_types::{ShardId, Timestamp};
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -201,7 +209,11 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
         })
     };
     let infos: Vec<_> = snapshots.iter().map(info).collect();
-    context.output.print(&json!({ "snapshots": infos }), || {
+    let abandoned = abandoned_timelines(&repository, &snapshots)?;
+    let timeline = |(shard, end): &(ShardId, String)| json!({ "shard": shard.0, "end": end });
+    let timelines: Vec<_> = abandoned.iter().map(timeline).collect();
+    let reply = json!({ "snapshots": infos, "abandoned_timelines": timelines });
+    context.output.print(&reply, || {
         let row = |snapshot: &SnapshotSummary| {
             // Print milliseconds: the time may be passed to --at, and there may be no archived log
             // after it.
@@ -214,9 +226,41 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
             ]
         };
         let rows: Vec<_> = snapshots.iter().map(row).collect();
-        table(&["TIME", "NEW", "NAME"], &rows, "There are no backups yet.")
+        let mut text = table(&["TIME", "NEW", "NAME"], &rows, "There are no backups yet.");
+        if !abandoned.is_empty() {
+            let row = |(shard, end): &(ShardId, String)| vec![end.clone(), shard_name(*shard)];
+            let rows: Vec<_> = abandoned.iter().map(row).collect();
+            text += "\nTimelines abandoned by `cluster recover`. To restore their mail, pass END to --at:\n";
+            text += &table(&["END", "SHARD"], &rows, "");
+        }
+        text
     });
     Ok(())
+}
+
+/// Returns the shard and last recovery point of each timeline that a recovery has ended. A snapshot
+/// follows every recovery, so the logs of the other shards need not be listed.
+fn abandoned_timelines(
+    repository: &BackupCatalog,
+    snapshots: &[SnapshotSummary],
+) -> Result<Vec<(ShardId, String)>, CliError> {
+    let mut timelines: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
+    for group in snapshots.iter().flat_map(|snapshot| &snapshot.groups) {
+        let of_group = timelines.entry(group.group).or_default();
+        of_group.insert(group.position.timeline());
+    }
+    let mut abandoned = Vec::new();
+    for (group, _) in timelines.iter().filter(|(_, all)| all.len() > 1) {
+        let mut ends = repository
+            .timeline_ends(*group, snapshots)
+            .map_err(refused)?;
+        ends.pop();
+        for end in ends {
+            let end = point_in_time::argument(Timestamp(end.time_ms));
+            abandoned.push((ShardId(*group), end));
+        }
+    }
+    Ok(abandoned)
 }
 
 #[cfg(test)]

@@ -222,10 +222,10 @@ fn log_reaches(
     end: ImportPosition,
 ) -> Result<bool, CliError> {
     let start = source.position(shard)?;
-    let mut reached = start.index >= end.index;
+    let mut reached = (start.term, start.index) >= (end.term, end.index);
     if !reached {
         visit_until_gap(source, shard, start, &mut |entry| {
-            reached = entry.index >= end.index;
+            reached = (entry.term, entry.index) >= (end.term, end.index);
             Ok(match reached {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),

@@ -30,9 +30,11 @@ mod losses;
 mod lost_bodies;
 mod mail_transfer;
 mod mbox;
+mod moving_account;
 mod offline_commands;
 mod policies;
 mod progress;
+mod recovery_advice;
 mod removed_accounts;
 mod repository;
 mod routes;
@@ -62,6 +64,7 @@ use zeroize::Zeroizing;
 
 pub use self::backup_command::{BackupCommand, run_backup};
 pub use self::folder_restorer::FolderRestorer;
+pub use self::recovery_advice::RecoveryAdvice;
 use self::repository::RepositorySource;
 
 /// Maximum size of a key file; enough for several keys and comments.

@@ -201,6 +201,9 @@ impl<'a> MboxExport<'a> {
                 }
             }
         }
+        // A moved account has records on several shards, all of which lead to the same mail.
+        accounts.sort_by_key(|(_, (_, id))| *id);
+        accounts.dedup_by_key(|(_, (_, id))| *id);
         Ok(accounts)
     }
 

@@ -1,7 +1,7 @@
 //! Implementation of [`GroupSource`] for a backup repository.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
     rc::Rc,
@@ -36,7 +36,7 @@ pub(super) struct RepositorySource {
     lost_snapshot: Option<String>,
     /// Readers for the snapshot's groups; `None` for a group created after the snapshot, which is
     /// replayed entirely from the log.
-    groups: BTreeMap<ShardId, Option<GroupReader>>,
+    groups: BTreeMap<ShardId, Option<SnapshotGroup>>,
     /// Point in time to restore to; `None` means the latest recovery point.
     until: Option<Timestamp>,
     /// Snapshot to restore from; `None` if all Raft groups are replayed from the start of their
@@ -46,6 +46,13 @@ pub(super) struct RepositorySource {
     reached_ms: Cell<i64>,
     /// Time up to which the backup was complete for every group when it was opened.
     complete_until: Timestamp,
+}
+
+/// A group of the snapshot.
+struct SnapshotGroup {
+    bytes: u64,
+    /// Opened on first use, because the choice of its base snapshot lists the group's log.
+    reader: OnceCell<GroupReader>,
 }
 
 fn refused(error: impl std::fmt::Display) -> CliError {
@@ -140,7 +147,7 @@ impl RepositorySource {
             snapshot: None,
             reached_ms: Cell::new(snapshot.time_ms),
         };
-        source.start_from(&snapshot)?;
+        source.start_from(&snapshot);
         source.find_new_groups()?;
         let unarchived = source.complete_until.0.saturating_sub(999)..=until_ms;
         let is_lost = |error: &&BackupError| {
@@ -150,19 +157,24 @@ impl RepositorySource {
         Ok(source)
     }
 
-    fn start_from(&mut self, snapshot: &SnapshotSummary) -> Result<(), CliError> {
+    fn start_from(&mut self, snapshot: &SnapshotSummary) {
         for summary in &snapshot.groups {
-            let group = self.reader.group(&snapshot.id, summary.group);
-            self.groups
-                .insert(ShardId(summary.group), Some(group.map_err(read_error)?));
+            let group = SnapshotGroup {
+                bytes: summary.bytes,
+                reader: OnceCell::new(),
+            };
+            self.groups.insert(ShardId(summary.group), Some(group));
         }
         self.snapshot = Some(snapshot.id.clone());
-        Ok(())
+    }
+
+    fn until_ms(&self) -> i64 {
+        self.until.map_or(i64::MAX, |until| until.0)
     }
 
     /// Returns a source for the same groups and target time, based on another snapshot or on the
     /// logs alone.
-    fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> Result<RepositorySource, CliError> {
+    fn rebased(&self, snapshot: Option<&SnapshotSummary>) -> RepositorySource {
         let mut source = RepositorySource {
             reader: Rc::clone(&self.reader),
             damage: Rc::clone(&self.damage),
@@ -174,9 +186,9 @@ impl RepositorySource {
             complete_until: self.complete_until,
         };
         if let Some(snapshot) = snapshot {
-            source.start_from(snapshot)?;
+            source.start_from(snapshot);
         }
-        Ok(source)
+        source
     }
 
     /// Returns a source for the same target time, based on a snapshot before `since`, so that the
@@ -201,7 +213,7 @@ impl RepositorySource {
                 Timestamp(oldest.recovery_point_ms()).rfc3339()
             ));
         }
-        self.rebased(before.or(snapshots.first()))
+        Ok(self.rebased(before.or(snapshots.first())))
     }
 
     /// Finds groups created after the snapshot, relying on consecutive shard numbers.
@@ -328,7 +340,7 @@ impl RepositorySource {
 
     /// Checks that every shard can be restored to the target time.
     pub(super) fn check_recoverable(&self) -> Result<(), CliError> {
-        let until_ms = self.until.map_or(i64::MAX, |until| until.0);
+        let until_ms = self.until_ms();
         self.reader.check_recoverable(until_ms).map_err(refused)
     }
 
@@ -348,14 +360,24 @@ impl RepositorySource {
     /// Total size of records and bodies, according to the group summaries.
     pub(super) fn bytes(&self) -> u64 {
         let groups = self.groups.values().flatten();
-        groups.map(|group| group.summary().bytes).sum()
+        groups.map(|group| group.bytes).sum()
     }
 
     fn group(&self, shard: ShardId) -> Result<Option<&GroupReader>, CliError> {
-        match self.groups.get(&shard) {
-            Some(group) => Ok(group.as_ref()),
-            None => Err(refused(format!("the backup has no shard {shard}"))),
+        let missing = || refused(format!("the backup has no shard {shard}"));
+        let group = self.groups.get(&shard).ok_or_else(missing)?;
+        let (Some(group), Some(snapshot)) = (group, &self.snapshot) else {
+            return Ok(None);
+        };
+        if let Some(reader) = group.reader.get() {
+            return Ok(Some(reader));
         }
+        let base = self
+            .reader
+            .base_snapshot(snapshot, shard.0, self.until_ms());
+        let opened = base.and_then(|base| self.reader.group(&base, shard.0));
+        let opened = opened.map_err(read_error)?;
+        Ok(Some(group.reader.get_or_init(|| opened)))
     }
 }
 
@@ -399,7 +421,7 @@ impl GroupSource for RepositorySource {
         visit: EntryVisitor<'_>,
     ) -> Result<(), ReadError> {
         let from = to_group(position);
-        let until_ms = self.until.map_or(i64::MAX, |until| until.0);
+        let until_ms = self.until_ms();
         let (mut failed, mut is_stopped) = (None, false);
         let mut visit = |entry: ArchivedEntry| {
             self.reached_ms
@@ -433,7 +455,9 @@ impl GroupSource for RepositorySource {
         shard: ShardId,
         position: ImportPosition,
     ) -> Result<Option<ImportPosition>, CliError> {
-        let next = self.reader.skip_damage(shard.0, to_group(position));
+        let next = self
+            .reader
+            .skip_damage(shard.0, to_group(position), self.until_ms());
         Ok(next.map_err(|error| self.classify(error))?.map(to_import))
     }
 
@@ -446,7 +470,7 @@ impl GroupSource for RepositorySource {
             .snapshots()
             .map_err(|error| self.classify(error))?;
         let mut older = snapshots.iter().rev().skip_while(|of| of.id != *id);
-        Ok(Some(Box::new(self.rebased(older.nth(1))?)))
+        Ok(Some(Box::new(self.rebased(older.nth(1)))))
     }
 
     fn previous_period(&self) -> Result<Option<Period>, CliError> {
@@ -460,7 +484,7 @@ impl GroupSource for RepositorySource {
             // No mail is restored from this source, so its damage is not reported.
             damage: Rc::default(),
             lost_snapshot: None,
-            ..self.rebased(Some(previous))?
+            ..self.rebased(Some(previous))
         });
         Ok(Some((Timestamp(previous.recovery_point_ms()), source)))
     }

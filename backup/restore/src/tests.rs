@@ -3,6 +3,7 @@
 mod damage;
 mod deletions;
 mod holds;
+mod timelines;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,7 @@ struct TestGroup {
     machine: Box<dyn StateMachine>,
     store: MemoryStore,
     log: Vec<ImportedEntry>,
+    term: u64,
     backup: (MemorySnapshot, ImportPosition),
 }
 
@@ -60,6 +62,7 @@ impl TestGroup {
             machine: Box::new(machine),
             store,
             log: Vec::new(),
+            term: 1,
         }
     }
 
@@ -73,7 +76,7 @@ impl TestGroup {
         self.store.write(batch).unwrap();
         self.log.push(ImportedEntry {
             index: self.log.len() as u64 + 1,
-            term: 1,
+            term: self.term,
             time_ms,
             command: Bytes::from(command),
         });
@@ -452,6 +455,26 @@ fn gaps_in_a_backup_are_errors() {
 fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identity) -> BackupWriter {
     let secrets = RepositorySecrets::generate().unwrap();
     let writer = BackupWriter::create(target, &[identity.recipient()], &secrets).unwrap();
+    for (shard, group) in &cluster.groups {
+        for entry in &group.log {
+            writer.archive(shard.0, &[archived_entry(entry)]).unwrap();
+        }
+    }
+    let time_ms = cluster.groups[&ShardId::META].backup.1.time_ms;
+    store_snapshot(cluster, &writer, time_ms);
+    writer
+}
+
+fn archived_entry(entry: &ImportedEntry) -> ArchivedEntry {
+    ArchivedEntry {
+        index: entry.index,
+        term: entry.term,
+        time_ms: entry.time_ms,
+        command: entry.command.clone(),
+    }
+}
+
+fn store_snapshot(cluster: &TestCluster, writer: &BackupWriter, time_ms: i64) {
     let mut manifests = Vec::new();
     for (shard, group) in &cluster.groups {
         let (records, position) = &group.backup;
@@ -471,22 +494,12 @@ fn store_backup(cluster: &TestCluster, target: &BackupTarget, identity: &Identit
             }
         }
         manifests.push(part.finish().unwrap());
-        let entries = group.log.iter().map(|entry| ArchivedEntry {
-            index: entry.index,
-            term: entry.term,
-            time_ms: entry.time_ms,
-            command: entry.command.clone(),
-        });
-        for entry in entries {
-            writer.archive(shard.0, &[entry]).unwrap();
-        }
     }
     let facts = SnapshotFacts {
-        time_ms: cluster.groups[&ShardId::META].backup.1.time_ms,
+        time_ms,
         ..SnapshotFacts::default()
     };
     writer.commit(manifests, facts).unwrap();
-    writer
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::join_all;
 use mailrook_backup::RepositoryId;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::{NodeId, ShardId, Timestamp};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -18,7 +18,7 @@ use super::{
     job::BackupJob,
     replicas::{BackedUpGroup, Replicas},
     snapshot::own_first,
-    worker::ArchivedLog,
+    worker::{ArchivedLog, GapCause},
 };
 
 /// Number of logs archived concurrently.
@@ -49,13 +49,15 @@ pub struct ArchiveState {
     repository: Option<RepositoryId>,
     /// Index of the last archived log entry of each Raft group.
     archived: BTreeMap<ShardId, u64>,
+    /// Timeline to which each of these indexes refers.
+    timelines: BTreeMap<ShardId, u64>,
     /// The archived indexes as last recorded in the repository, and the time of that record.
     recorded: Option<(BTreeMap<ShardId, u64>, Instant)>,
     /// Time up to which all groups are archived.
     pub until: Option<Timestamp>,
-    /// Raft groups whose archived log has a gap, each with the first and last missing index. The
-    /// next snapshot closes the gap.
-    pub gaps: BTreeMap<ShardId, (u64, u64)>,
+    /// Raft groups whose archived log has a gap, each with its description. The next snapshot
+    /// closes the gap.
+    pub gaps: BTreeMap<ShardId, String>,
     /// Reason why the last archiving round failed.
     pub problem: Option<String>,
 }
@@ -140,6 +142,12 @@ impl ArchiveState {
             self.archived
                 .retain(|shard, _| groups.iter().any(|group| group.shard == *shard));
         }
+        for group in &groups {
+            // A shard can be recovered on another node while this one keeps running.
+            if self.timelines.insert(group.shard, group.timeline) != Some(group.timeline) {
+                self.archived.remove(&group.shard);
+            }
+        }
         let archived = &self.archived;
         let behind = groups.iter().filter(|group| {
             let last = archived.get(&group.shard);
@@ -166,33 +174,66 @@ impl ArchiveState {
 
     fn note(&mut self, shard: ShardId, log: &ArchivedLog) {
         self.archived.insert(shard, log.index);
-        if let Some((first, last)) = log.gap {
+        let Some((first, last)) = log.gap else {
+            return;
+        };
+        let gap = if log.cause == Some(GapCause::Recovery) {
+            warn!(%shard, "the shard was recovered; its backup continues on a new timeline, and a new snapshot starts now");
+            format!("shard {shard} was recovered, and has no snapshot on its new timeline yet")
+        } else {
             warn!(%shard, first, last, "part of the Raft log was purged before it could be archived, so that period cannot \
              be restored. A new snapshot starts now and closes the gap");
-            self.gaps.insert(shard, (first, last));
-        }
+            format!(
+                "entries {first} to {last} of the Raft log of shard {shard} were purged before \
+                 they were archived; the next snapshot closes the gap"
+            )
+        };
+        self.gaps.insert(shard, gap);
     }
 }
 
-/// Archives a group's log from one node, and falls back to another node on failure.
-async fn archive_group(
+/// Archives a group's log after index `after`, or else after the end of its archive.
+///
+/// # Errors
+/// Fails if no replica can archive the log.
+pub async fn archive_group(
     workers: &BackupWorkers,
     job: &BackupJob,
     group: &BackedUpGroup,
     after: Option<u64>,
 ) -> Result<ArchivedLog, TaskError> {
-    let mut cause = TaskError::NoReplica(group.shard);
-    for node in own_first(&group.nodes, job.only_seen_by(workers.own_id)) {
-        let until = group.committed_index;
-        match workers
-            .archive_log(node, job, group.shard, after, until)
-            .await
-        {
-            Ok(archived) => return Ok(archived),
-            Err(error) => cause = error,
+    let (shard, until) = (group.shard, group.committed_index);
+    let nodes = own_first(&group.nodes, job.only_seen_by(workers.own_id));
+    let archive = |node, after| workers.archive_log(node, job, shard, after, until);
+    archive_from_replicas(shard, nodes, after, archive).await
+}
+
+/// Archives from the first node that succeeds, and asks the others for the entries that it lacks.
+async fn archive_from_replicas<F: Future<Output = Result<ArchivedLog, TaskError>>>(
+    shard: ShardId,
+    nodes: Vec<NodeId>,
+    after: Option<u64>,
+    archive: impl Fn(NodeId, Option<u64>) -> F,
+) -> Result<ArchivedLog, TaskError> {
+    let mut result: Result<ArchivedLog, TaskError> = Err(TaskError::NoReplica(shard));
+    for node in nodes {
+        let Ok(log) = &mut result else {
+            result = archive(node, after).await;
+            continue;
+        };
+        match (log.gap, log.cause) {
+            (Some((first, last)), Some(GapCause::Purged)) => {
+                if let Ok(other) = archive(node, Some(first.saturating_sub(1))).await {
+                    let gap = other.gap.map(|(from, to)| (from, to.min(last)));
+                    log.gap = gap.filter(|(from, to)| from <= to);
+                }
+            }
+            // Only the recovered replica has the start of the timeline. A snapshot is due anyway.
+            (Some(_), Some(GapCause::Recovery)) => drop(archive(node, Some(0)).await),
+            _ => break,
         }
     }
-    Err(cause)
+    result
 }
 
 #[cfg(test)]
@@ -211,13 +252,41 @@ mod tests {
         assert!(state.is_record_due());
         state.recorded = Some((state.archived.clone(), Instant::now()));
         assert!(!state.is_record_due());
-        state.note(
-            ShardId(1),
-            &ArchivedLog {
-                index: 1,
-                gap: None,
-            },
-        );
+        state.note(ShardId(1), &ArchivedLog::up_to(1));
         assert!(state.is_record_due());
+    }
+
+    /// Archives from replicas that send these responses; `null` is a failure. Returns the remaining
+    /// gap, and the index after which each replica was asked to archive.
+    async fn archive(responses: &[&str]) -> (Option<(u64, u64)>, Vec<Option<u64>>) {
+        let asked = std::cell::RefCell::new(Vec::new());
+        let nodes = (0..responses.len() as u64).map(NodeId).collect();
+        let log = archive_from_replicas(ShardId(1), nodes, None, |node, after| {
+            asked.borrow_mut().push(after);
+            let log = serde_json::from_str(responses[node.0 as usize]);
+            std::future::ready(log.map_err(|_| TaskError::ReplicaLagging))
+        });
+        let gap = log.await.unwrap().gap;
+        (gap, asked.into_inner())
+    }
+
+    const COMPLETE: &str = r#"{"index":30}"#;
+
+    #[tokio::test]
+    async fn other_replicas_fill_the_gap_of_a_new_one() {
+        let new = r#"{"index":30,"gap":[11,20],"cause":"purged"}"#;
+        let older = r#"{"index":30,"gap":[11,15],"cause":"purged"}"#;
+        let filled = archive(&["null", new, older, COMPLETE, COMPLETE]).await;
+        assert_eq!(filled, (None, vec![None, None, Some(10), Some(10)]));
+        assert_eq!(archive(&[new, older, new, "null"]).await.0, Some((11, 15)));
+    }
+
+    #[tokio::test]
+    async fn other_replicas_do_not_hide_a_recovery() {
+        let recovered = r#"{"index":30,"gap":[40,40],"cause":"recovery"}"#;
+        let kept = archive(&[recovered, COMPLETE]).await;
+        assert_eq!(kept, (Some((40, 40)), vec![None, Some(0)]));
+        let without_cause = r#"{"index":30,"gap":[30,40]}"#;
+        assert_eq!(archive(&[without_cause, COMPLETE]).await.0, Some((30, 40)));
     }
 }

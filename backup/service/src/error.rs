@@ -75,6 +75,9 @@ pub enum TaskError {
          with incoming changes. Raise store.log_max or backup.rate_max"
     )]
     LogPurged(ShardId),
+    /// The state that was read belongs to an abandoned timeline.
+    #[error("shard {0} was recovered during the backup")]
+    Recovered(ShardId),
     /// The read was cancelled, or the coordinator stopped polling it.
     #[error("the read was cancelled")]
     Cancelled,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mailrook_backup::timeline_of;
 use mailrook_cluster::{GroupStatus, Node, RaftRole};
 use mailrook_control::{ClusterState, fetch_cluster_state};
 use mailrook_store_client::StoreClient;
@@ -16,6 +17,8 @@ pub struct BackedUpGroup {
     pub shard: ShardId,
     /// Index of the last log entry that the group's leader has committed.
     pub committed_index: u64,
+    /// Timeline of the group's leader.
+    pub timeline: u64,
     /// Nodes with a running replica. Followers come first, because leaders are busier.
     pub nodes: Vec<NodeId>,
 }
@@ -81,6 +84,10 @@ fn of_cluster(cluster: &ClusterState) -> Vec<Result<BackedUpGroup, TaskError>> {
         let committed = leader.map_or(0, |leader| leader.committed_index);
         let replicas = cluster.reports.iter().filter_map(|(node, report)| {
             let replica = (report.groups.iter()).find(|replica| replica.shard == group.shard)?;
+            // A replica that predates a recovery runs until it is quarantined.
+            if timeline_of(replica.term) != timeline_of(leader?.term) {
+                return None;
+            }
             let lag = committed.saturating_sub(replica.applied_index);
             let rank = match replica.role {
                 RaftRole::Follower => (0, lag),
@@ -116,6 +123,7 @@ fn seen(
         (Some(leader), None) => Ok(BackedUpGroup {
             shard,
             committed_index: leader.committed_index,
+            timeline: timeline_of(leader.term),
             nodes,
         }),
     }

@@ -25,6 +25,7 @@ use tracing::warn;
 
 use super::{
     access::BackupWorkers,
+    archive::archive_group,
     error::TaskError,
     job::BackupJob,
     records::SnapshotRecord,
@@ -189,6 +190,11 @@ impl SnapshotMaker<'_> {
         let mut groups = self.replicas.groups().await?;
         // A group created in the meantime goes into the next snapshot.
         groups.retain(|group| read.contains_key(&group.shard));
+        for group in &groups {
+            if read[&group.shard].summary().position.timeline() != group.timeline {
+                return Err(TaskError::Recovered(group.shard));
+            }
+        }
         let archived = groups.into_iter().map(|group| {
             let position = read[&group.shard].summary().position.index;
             let followed = self.run.logs.lock().get(&group.shard).copied();
@@ -341,27 +347,15 @@ impl SnapshotMaker<'_> {
 
     /// Archives a group's log up to its commit index, and returns the last archived index.
     async fn archive(&self, group: &BackedUpGroup, after: u64) -> Result<u64, TaskError> {
-        let mut cause = TaskError::NoReplica(group.shard);
-        for node in own_first(&group.nodes, self.job.only_seen_by(self.workers.own_id)) {
-            let archive = |after, until| {
-                self.workers
-                    .archive_log(node, self.job, group.shard, after, until)
-            };
-            let archived = async {
-                // The next coordinator resumes after the last file, so there must be no gap before
-                // it.
-                if self.has_archive {
-                    archive(None, group.committed_index).await?;
-                }
-                archive(Some(after), group.committed_index).await
-            };
-            match archived.await {
-                Ok(archived) if archived.gap.is_none() => return Ok(archived.index),
-                Ok(_) => cause = TaskError::LogPurged(group.shard),
-                Err(error) => cause = error,
-            }
+        // The next coordinator resumes after the last file, so there must be no gap before it.
+        if self.has_archive {
+            archive_group(self.workers, self.job, group, None).await?;
         }
-        Err(cause)
+        let archived = archive_group(self.workers, self.job, group, Some(after)).await?;
+        match archived.gap {
+            None => Ok(archived.index),
+            Some(_) => Err(TaskError::LogPurged(group.shard)),
+        }
     }
 }
 
@@ -416,6 +410,7 @@ mod tests {
         BackedUpGroup {
             shard: ShardId(shard),
             committed_index: 1,
+            timeline: 0,
             nodes: nodes.iter().copied().map(NodeId).collect(),
         }
     }

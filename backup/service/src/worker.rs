@@ -10,7 +10,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId};
+use mailrook_backup::{ArchivedEntry, BackupWriter, GroupManifest, RepositoryId, timeline_of};
 use mailrook_cluster::{CommittedEntries, CommittedEntry, Node};
 use mailrook_supervisor::supervise_blocking;
 use mailrook_types::{ShardId, Timestamp};
@@ -60,9 +60,33 @@ pub enum GroupProgress {
 pub struct ArchivedLog {
     /// Index of the last log entry in the archive.
     pub index: u64,
-    /// First and last index of the entries that were purged before they were archived.
+    /// First and last index of the entries that do not continue the archive. A gap calls for a new
+    /// snapshot.
     #[serde(default)]
     pub gap: Option<(u64, u64)>,
+    /// Cause of the gap; `None` from nodes of earlier releases.
+    #[serde(default)]
+    pub cause: Option<GapCause>,
+}
+
+impl ArchivedLog {
+    /// An archive that reaches `index` without a gap.
+    pub fn up_to(index: u64) -> ArchivedLog {
+        ArchivedLog {
+            index,
+            ..ArchivedLog::default()
+        }
+    }
+}
+
+/// Cause of a gap in a group's archived log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GapCause {
+    /// The replica has purged the entries, or was initialized from a later snapshot.
+    Purged,
+    /// A quorum recovery has started a new timeline.
+    Recovery,
 }
 
 /// Task that reads one group for one snapshot.
@@ -242,9 +266,11 @@ impl BackupWorker {
         until: u64,
     ) -> Result<ArchivedLog, TaskError> {
         let writer = self.archive(job)?;
+        let group = self.node.group(shard).ok_or(TaskError::NoReplica(shard))?;
+        let timeline = timeline_of(group.status().term);
         let mut archived = match after {
-            Some(index) => ArchivedLog { index, gap: None },
-            None => self.archive_end(&writer, shard, until)?,
+            Some(index) => ArchivedLog::up_to(index),
+            None => self.archive_end(&writer, shard, timeline)?,
         };
         let (first, begun) = (archived.index, Instant::now());
         loop {
@@ -253,13 +279,14 @@ impl BackupWorker {
                 .export_log(shard, archived.index, LOG_PART_BYTES)?
             {
                 CommittedEntries::Purged { last_index } => {
-                    let stored = writer.archived_after(shard.0, archived.index)?;
+                    let stored = writer.archived_after(shard.0, timeline, archived.index)?;
                     if stored > archived.index {
                         archived.index = stored;
                         continue;
                     }
                     let first = archived.gap.map_or(archived.index + 1, |(first, _)| first);
                     archived.gap = Some((first, last_index));
+                    archived.cause.get_or_insert(GapCause::Purged);
                     archived.index = last_index;
                 }
                 CommittedEntries::Read(entries) => match entries.last() {
@@ -348,36 +375,25 @@ impl BackupWorker {
         &self,
         writer: &BackupWriter,
         shard: ShardId,
-        until: u64,
+        timeline: u64,
     ) -> Result<ArchivedLog, TaskError> {
         let Some(last) = writer.resume_position(shard.0)? else {
-            let index = match self.log_begin(shard)? {
-                // A new group is in no snapshot, so its entire log is needed.
-                0 => 0,
-                _ => (self.node.group(shard)).map_or(0, |group| group.status().applied_index),
-            };
-            return Ok(ArchivedLog { index, gap: None });
+            // A new group is in no snapshot, so its entire log is needed.
+            let is_new = self.log_begin(shard)? == 0 || !writer.snapshots()?.is_empty();
+            return Ok(ArchivedLog::up_to(match is_new {
+                true => 0,
+                false => (self.node.group(shard)).map_or(0, |group| group.status().applied_index),
+            }));
         };
-        // Terms never decrease. If the log has a higher term at an archived index, a recovery lost
-        // that entry and its index was reused.
-        let index = last.index.min(until);
-        let is_lost = match self.node.export_log(shard, index.saturating_sub(1), 1) {
-            Ok(CommittedEntries::Read(entries)) => {
-                (entries.first()).is_some_and(|entry| entry.term > last.term)
-            }
-            _ => false,
-        };
-        Ok(match is_lost {
-            // Archive the entire log again; its higher term supersedes the lost entries. Snapshots
-            // may contain those too, so report a gap, which triggers a new snapshot immediately.
-            true => ArchivedLog {
-                index: self.log_begin(shard)?,
-                gap: Some((index, last.index)),
-            },
-            false => ArchivedLog {
-                index: last.index,
-                gap: None,
-            },
+        if timeline <= last.timeline() {
+            return Ok(ArchivedLog::up_to(last.index));
+        }
+        // Restores locate the fork in the new timeline's first file, so start before the recovery.
+        // Snapshots may contain abandoned entries, so report a gap, which triggers a new snapshot.
+        Ok(ArchivedLog {
+            index: self.log_begin(shard)?,
+            gap: Some((last.index, last.index)),
+            cause: Some(GapCause::Recovery),
         })
     }
 

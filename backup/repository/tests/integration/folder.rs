@@ -92,7 +92,7 @@ fn the_log_recovers_any_point_in_time() {
     };
     assert_eq!(read(10, 70_500).unwrap(), entries[10..70]);
     assert_eq!(read(0, i64::MAX).unwrap(), entries);
-    let archived_after = |index| writer.archived_after(4, index).unwrap();
+    let archived_after = |index| writer.archived_after(4, 0, index).unwrap();
     assert_eq!([0, 45, 100].map(archived_after), [100; 3]);
     let gap = fs::read_dir(site.folder().join("logs/4")).unwrap();
     let mut gap = gap.map(|file| file.unwrap().path());

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use mailrook_admin_api::BackupStatus;
 use mailrook_metrics::MetricsPage;
-use mailrook_types::{ShardId, Timestamp};
+use mailrook_types::Timestamp;
 
 use super::{BackupService, snapshot_info};
 use crate::{archive, job, metrics, peers};
@@ -69,12 +69,6 @@ impl BackupService {
         let archive = self.archive.lock().clone().unwrap_or_default();
         let now = Timestamp::now();
         let since = |time_ms: i64| u64::try_from((now.0 - time_ms) / 1_000).unwrap_or(0);
-        let gap = |(shard, (first, last)): (ShardId, (u64, u64))| {
-            format!(
-                "entries {first} to {last} of the Raft log of shard {shard} were purged before \
-                 they were archived; the next snapshot closes the gap"
-            )
-        };
         let failure = self.failure.lock().clone();
         let archiving_since = *self.archiving_since.lock();
         let stall = archiving_since.and_then(|since| archive::stall(since.elapsed()));
@@ -87,7 +81,7 @@ impl BackupService {
         let failures = failures.filter_map(|(work, cause)| Some((work, cause?)));
         let findings = (self.maintenance.lock().problems().into_iter())
             .chain(change)
-            .chain(archive.gaps.into_iter().map(gap));
+            .chain(archive.gaps.into_values());
         // An unreachable repository fails every task with the same message, so deduplicate.
         let mut causes = HashSet::new();
         let troubles = (failures.chain(findings.map(|finding| ("", finding))))

@@ -1,0 +1,368 @@
+//! Generated histories of deliveries, moves, quorum recoveries and backups, in a real repository.
+//! Every account must restore to its state after every log entry.
+
+use std::{env, fs, mem};
+
+use mailrook_backup::{BackupCatalog, Retention, VerifyDepth, timeline_of};
+use mailrook_store_api::shard::{AccountMoveReply, shard_command, shard_query};
+
+use super::*;
+use crate::offline_commands::read_shard;
+
+/// A cluster, its repository, and the expected result of each restore.
+struct Scenario {
+    cluster: TestCluster,
+    accounts: Vec<AccountRecord>,
+    dir: tempfile::TempDir,
+    target: BackupTarget,
+    identity: Identity,
+    writer: BackupWriter,
+    random: blake3::OutputReader,
+    /// Number of archived entries of each group.
+    archived: BTreeMap<ShardId, usize>,
+    /// Number of entries that every replica has, and that a recovery therefore keeps.
+    replicated: BTreeMap<ShardId, usize>,
+    moves: u64,
+    /// Subjects in each account, by time.
+    expected: BTreeMap<i64, Vec<Vec<String>>>,
+}
+
+impl Scenario {
+    fn new(seed: u64) -> Scenario {
+        let mut cluster = TestCluster::new();
+        let accounts = vec![cluster.add("a@example.test"), cluster.add("b@example.test")];
+        let (dir, identity) = (tempfile::tempdir().unwrap(), Identity::generate().unwrap());
+        let target = BackupTarget::Folder(dir.path().join("backup"));
+        let secrets = RepositorySecrets::generate().unwrap();
+        let mut scenario = Scenario {
+            writer: BackupWriter::create(&target, &[identity.recipient()], &secrets).unwrap(),
+            random: blake3::Hasher::new()
+                .update(&seed.to_le_bytes())
+                .finalize_xof(),
+            cluster,
+            accounts,
+            dir,
+            target,
+            identity,
+            archived: BTreeMap::new(),
+            replicated: BTreeMap::new(),
+            moves: 0,
+            expected: BTreeMap::new(),
+        };
+        scenario.snapshot();
+        scenario.replicate();
+        scenario
+    }
+
+    fn below(&mut self, end: usize) -> usize {
+        let mut bytes = [0; 2];
+        self.random.fill(&mut bytes);
+        usize::from(u16::from_le_bytes(bytes)) % end
+    }
+
+    /// Records the state of the accounts that `shard` serves. The others are unchanged.
+    fn observe(&mut self, shard: ShardId) {
+        let last = self.expected.values().next_back().cloned();
+        let mut expected = last.unwrap_or_else(|| vec![Vec::new(); self.accounts.len()]);
+        let view = self.cluster.groups[&shard].store.snapshot();
+        for (record, subjects) in self.accounts.iter().zip(&mut expected) {
+            if record.shard == shard
+                && let Ok(mailboxes) = AccountState::of_view(&view, record.id).contents()
+            {
+                let messages = mailboxes.iter().flat_map(|mailbox| &mailbox.messages);
+                *subjects = messages.map(|of| of.sender_and_subject().1).collect();
+            }
+        }
+        self.expected.insert(self.cluster.time_ms, expected);
+    }
+
+    fn deliver(&mut self, account: usize) {
+        let subject = format!("sent at {}", self.cluster.time_ms);
+        self.cluster.deliver(&self.accounts[account], &subject);
+        self.observe(self.accounts[account].shard);
+    }
+
+    fn replicate(&mut self) {
+        for (shard, group) in &self.cluster.groups {
+            self.replicated.insert(*shard, group.log.len());
+        }
+    }
+
+    fn archive(&mut self) {
+        let mut ends = BTreeMap::new();
+        for shard in self.cluster.shards() {
+            let per_file = 2 + self.below(20);
+            let log = &self.cluster.groups[&shard].log;
+            let done = self.archived.insert(shard, log.len()).unwrap_or(0);
+            for entries in log[done..].chunks(per_file) {
+                let entries: Vec<_> = entries.iter().map(archived_entry).collect();
+                self.writer.archive(shard.0, &entries).unwrap();
+            }
+            ends.insert(shard.0, log.len() as u64);
+        }
+        let now = self.cluster.time_ms;
+        self.writer.record_all_archived(now, ends).unwrap();
+    }
+
+    fn snapshot(&mut self) {
+        self.cluster.time_ms += 10;
+        self.cluster.back_up();
+        self.archive();
+        store_snapshot(&self.cluster, &self.writer, self.cluster.time_ms);
+        self.observe(ONE);
+        self.observe(TWO);
+    }
+
+    /// Continues a shard from a replica with `kept` entries, as `cluster recover` does.
+    fn recover(&mut self, shard: ShardId, kept: usize) {
+        if kept < self.cluster.groups[&shard].log.len() {
+            self.archive();
+        }
+        let group = self.cluster.groups.get_mut(&shard).unwrap();
+        let old = mem::replace(group, TestGroup::new(ShardStateMachine));
+        group.term = (timeline_of(old.term) + 1) << 32;
+        for entry in old.log[..kept].iter().filter(|of| !of.command.is_empty()) {
+            group.apply(entry.time_ms, entry.command.to_vec());
+        }
+        group.log = old.log[..kept].to_vec();
+        let time_ms = group.log.last().map_or(0, |last| last.time_ms);
+        group.log.push(ImportedEntry {
+            index: kept as u64 + 1,
+            term: group.term,
+            time_ms,
+            command: Bytes::new(),
+        });
+        group.apply(time_ms, ShardCommand::SkipNumbers.encode());
+        self.replicated.insert(shard, group.log.len());
+        let purged = self.below(self.archived[&shard].min(kept) + 1);
+        self.archived.insert(shard, purged);
+    }
+
+    fn token(&self) -> MoveFencingToken {
+        MoveFencingToken {
+            move_id: self.moves,
+            takeover: 1,
+        }
+    }
+
+    fn move_step(
+        &mut self,
+        shard: ShardId,
+        account: AccountId,
+        step: AccountMoveStep,
+    ) -> AccountMoveReply {
+        let call = shard_command::move_account(AccountMoveCommand {
+            account,
+            token: self.token(),
+            step,
+            cursor: Vec::new(),
+        });
+        let reply = self.cluster.shard(shard, &call.request);
+        self.observe(shard);
+        if self.below(8) == 0 {
+            self.snapshot();
+        }
+        call.decoder.decode(reply).unwrap().unwrap()
+    }
+
+    /// Builds the step that copies an entire account.
+    fn install_step(&self, from: ShardId, account: AccountId) -> AccountMoveStep {
+        let view = self.cluster.groups[&from].store.snapshot();
+        let query = ShardQuery::MovedKeyValues {
+            account,
+            by: self.token(),
+            round: None,
+            after: None,
+        };
+        let Ok(ShardAnswer::MovedKeyValues {
+            mut pairs,
+            next: None,
+        }) = execute_query(&view, 0, &query)
+        else {
+            panic!("expected a single page of pairs");
+        };
+        for message in pairs.iter_mut().filter_map(|pair| pair.message.as_mut()) {
+            let chunks = read_shard(&view, 0, shard_query::chunks(message.hash, 0, 1));
+            message.source = chunks.unwrap().map(BodySource::Inline);
+        }
+        AccountMoveStep::Install(pairs)
+    }
+
+    /// Moves an account. The directory's clock may differ, which dates the cutover earlier or later.
+    fn move_account(&mut self, account: usize) {
+        let (id, from) = (self.accounts[account].id, self.accounts[account].shard);
+        let to = if from == ONE { TWO } else { ONE };
+        self.moves += 1;
+        let (move_id, takeover, position) = (self.moves, 1, self.below(3));
+        let cut_over_at = |scenario: &mut Scenario, at: usize| {
+            if at == position {
+                let commit = MetaCommand::CommitMove {
+                    id: move_id,
+                    takeover,
+                    found_open: false,
+                };
+                let reply = scenario.cluster.meta(commit);
+                assert!(matches!(reply, MetaReply::AccountMove(_)), "{reply:?}");
+                scenario.observe(to);
+            }
+        };
+        let accounts = vec![id];
+        self.cluster
+            .meta(MetaCommand::MoveAccounts { accounts, to });
+        self.cluster.meta(MetaCommand::ClaimMove {
+            id: move_id,
+            takeover_before: 0,
+        });
+        self.move_step(to, id, AccountMoveStep::Begin);
+        let (round, noted_from) = (1, 1);
+        self.move_step(
+            from,
+            id,
+            AccountMoveStep::StartCopyRound { round, noted_from },
+        );
+        cut_over_at(self, 0);
+        self.deliver(account);
+        let AccountMoveReply::Fenced { record } = self.move_step(from, id, AccountMoveStep::Fence)
+        else {
+            panic!("the account was not fenced");
+        };
+        self.move_step(to, id, self.install_step(from, id));
+        self.move_step(to, id, AccountMoveStep::Complete { record });
+        cut_over_at(self, 1);
+        self.accounts[account].shard = to;
+        self.move_step(to, id, AccountMoveStep::Open);
+        self.deliver(account);
+        cut_over_at(self, 2);
+        self.move_step(from, id, AccountMoveStep::Drop);
+        self.cluster.meta(MetaCommand::EndMove {
+            id: move_id,
+            takeover,
+        });
+        self.replicate();
+    }
+
+    fn run(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let account = self.below(self.accounts.len());
+            match self.below(12) {
+                0 => self.move_account(account),
+                1 => self.archive(),
+                2..4 => self.snapshot(),
+                4..6 => {
+                    let shard = self.accounts[account].shard;
+                    let len = self.cluster.groups[&shard].log.len();
+                    let lost = self.below(len - self.replicated[&shard] + 1);
+                    self.recover(shard, len - lost);
+                }
+                _ => self.deliver(account),
+            }
+        }
+        self.archive();
+    }
+
+    fn open(&self, time_ms: i64) -> RepositorySource {
+        RepositorySource::open(&self.target, &self.identity, Some(Timestamp(time_ms))).unwrap()
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let verified = self.writer.verify(VerifyDepth::Lists, &|_, _| {});
+        verified.unwrap().problems
+    }
+
+    fn check_restores(&self, since_ms: i64) {
+        assert_eq!(self.problems(), [""; 0]);
+        assert_eq!(self.writer.health().unwrap().problems, [""; 0]);
+        for (number, (time_ms, expected)) in (0..).zip(self.expected.range(since_ms..)) {
+            // Alternate between the time of an entry and a time between two entries.
+            let source = self.open(time_ms + number % 2 * 5);
+            source.check_recoverable().unwrap();
+            let records = DirectoryState::with(&source, |directory| directory.accounts()).unwrap();
+            let restored = records.iter().map(|record| subjects(&source, record));
+            assert_eq!(&Vec::from_iter(restored), expected, "at {time_ms}");
+        }
+    }
+
+    /// Loses six messages (entries 2 to 7) in a recovery, and delivers another. Each has its own file.
+    fn with_abandoned_mail() -> (Scenario, ShardId) {
+        let mut scenario = Scenario::new(0);
+        let shard = scenario.accounts[0].shard;
+        for _ in 0..6 {
+            scenario.deliver(0);
+            scenario.archive();
+        }
+        let kept = scenario.replicated[&shard];
+        scenario.recover(shard, kept);
+        scenario.archived.insert(shard, kept);
+        scenario.archive();
+        scenario.deliver(0);
+        scenario.archive();
+        (scenario, shard)
+    }
+
+    fn remove_log_file(&self, shard: ShardId, first: u64, last: u64) {
+        let files = fs::read_dir(self.dir.path().join(format!("backup/logs/{shard}")));
+        let mut paths = files.unwrap().map(|file| file.unwrap().path());
+        let name = format!("/{first:020}-{last:020}-");
+        let path = paths.find(|path| path.to_str().unwrap().contains(&name));
+        fs::remove_file(path.unwrap()).unwrap();
+    }
+}
+
+const NEWEST_ONLY: Retention = Retention {
+    all_days: 0,
+    daily: 0,
+    weekly: 0,
+    monthly: 0,
+};
+
+#[test]
+fn accounts_restore_to_every_moment_across_moves_and_recoveries() {
+    let seeds = match (
+        env::var("MAILROOK_BACKUP_SEED"),
+        env::var_os("MAILROOK_LONG"),
+    ) {
+        (Ok(seed), _) => vec![seed.parse().unwrap()],
+        (_, Some(_)) => (0..200).collect(),
+        (_, None) => (0..3).collect(),
+    };
+    for seed in seeds {
+        println!("MAILROOK_BACKUP_SEED={seed}");
+        let mut scenario = Scenario::new(seed);
+        scenario.run(15);
+        scenario.check_restores(0);
+        scenario.snapshot();
+        scenario.replicate();
+        let window_ms = scenario.cluster.time_ms;
+        scenario.run(15);
+        scenario.writer.prune(&NEWEST_ONLY, window_ms).unwrap();
+        scenario.check_restores(window_ms);
+    }
+}
+
+#[test]
+fn abandoned_timeline_is_verified_and_expires() {
+    let (mut scenario, shard) = Scenario::with_abandoned_mail();
+    scenario.snapshot();
+    scenario.check_restores(0);
+    scenario.remove_log_file(shard, 6, 6);
+    assert!(scenario.problems().concat().contains("entries 6 to 6"));
+
+    let now = scenario.cluster.time_ms;
+    scenario.writer.prune(&NEWEST_ONLY, now).unwrap();
+    let catalog = BackupCatalog::open(&scenario.target).unwrap();
+    assert_eq!(catalog.timeline_ends(shard.0, &[]).unwrap(), []);
+}
+
+#[test]
+fn timelines_are_not_spliced_if_the_fork_is_missing() {
+    let (scenario, shard) = Scenario::with_abandoned_mail();
+    scenario.remove_log_file(shard, 2, 3);
+    let source = scenario.open(scenario.cluster.time_ms);
+    assert!(source.check_recoverable().is_err());
+    let place = (shard, scenario.accounts[0].id);
+    let salvaged = AccountState::salvage(&source, place, None, |state| {
+        let counts = state.contents()?.into_iter().map(|of| of.messages.len());
+        Ok((counts.sum::<usize>(), state.replay.problems.len()))
+    });
+    assert_eq!(salvaged.unwrap(), (7, 1));
+}
