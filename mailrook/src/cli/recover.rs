@@ -11,6 +11,7 @@ use mailrook_admin_cli::{shard_name, table};
 use mailrook_cluster::{QuorumRecovery, ReplicaReport};
 use mailrook_config::Config;
 use mailrook_control::{MemberList, QuorumRecoveredGroups};
+use mailrook_restore::RecoveryAdvice;
 use mailrook_store_api::{meta::MetaCommand, shard::ShardCommand};
 use mailrook_types::{NodeId, ShardId, Timestamp};
 use serde_json::{Value, json};
@@ -211,12 +212,18 @@ impl<'c> RecoverySession<'c> {
         let start = self.context.start_command(config);
         self.recovery.close();
         let numbers: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
-        output.print(&json!({ "recovered": numbers }), || {
+        let recovered = self.copies.iter().filter(|of| shards.contains(&of.shard));
+        let advice = RecoveryAdvice::find(&Vec::from_iter(recovered), self.context);
+        output.print(&json!({ "recovered": numbers, "backup": advice }), || {
             let shards: Vec<String> = shards.iter().copied().map(shard_name).collect();
             format!(
                 "{name} now holds the only replica of: {}. Start it before any other node: \
-                 {start}\nThen, for each lost node: mailrook node replace NAME",
-                shards.join(", ")
+                 {start}\nThen, for each lost node: mailrook node replace NAME{}",
+                shards.join(", "),
+                advice
+                    .as_ref()
+                    .map(RecoveryAdvice::text)
+                    .unwrap_or_default()
             )
         });
         Ok(())

@@ -79,7 +79,7 @@ impl Client {
         }
     }
 
-    fn append(&mut self, subject: &str) -> io::Result<()> {
+    pub fn append(&mut self, subject: &str) -> io::Result<()> {
         let text = format!("Subject: {subject}\r\n\r\n{subject}");
         self.ok(&format!("APPEND INBOX {{{}+}}\r\n{text}", text.len()))
             .map(drop)

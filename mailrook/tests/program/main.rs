@@ -8,6 +8,7 @@ mod aliases;
 mod app_passwords;
 mod backup_damage;
 mod backup_kills;
+mod backup_timelines;
 mod browser_logins;
 mod bucket;
 mod by_hand;
