@@ -53,6 +53,10 @@ pub async fn fetch_credential_statuses(
         if node.id == own {
             return (own, Some(credentials.status()));
         }
+        if !view.reports.contains_key(&node.id) {
+            // Do not wait a second time for a node that does not respond.
+            return (node.id, None);
+        }
         let deadline = Instant::now() + CREDENTIAL_STATUS_TIMEOUT;
         let status = control_call::credential_status().send(&**network, node.id, deadline);
         (node.id, status.await.ok())

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::{
     control_call::{self, ControlCallError},
+    feature_levels::LEVEL_HEALTH_REPORTS,
     member_list_digest::MemberListDigest,
     node_report::NodeReport,
 };
@@ -115,6 +116,16 @@ impl ClusterState {
         })
     }
 
+    /// True if the node's log is far behind another voter's, according to their own reports.
+    fn has_short_log(&self, shard: ShardId, node: NodeId, voters: &[NodeId]) -> bool {
+        let last_index = |node: &NodeId| {
+            let mut replicas = self.reports.get(node)?.groups.iter();
+            Some(replicas.find(|replica| replica.shard == shard)?.last_index)
+        };
+        let longest = voters.iter().filter_map(last_index).max().unwrap_or(0);
+        last_index(&node).is_some_and(|own| own + CAUGHT_UP_ENTRIES < longest)
+    }
+
     /// Builds the planner's input. `absent` returns the time since a node last reported. Nodes
     /// without a store are omitted, because they hold no replicas.
     pub fn to_planner_view(&self, absent: impl Fn(NodeId) -> Duration) -> PlacementInput {
@@ -134,6 +145,7 @@ impl ClusterState {
                 state,
                 unreachable_for_ms: report.is_none().then(|| ms(absent(record.id))),
                 disk_full: report.is_some_and(|report| report.disk_full),
+                degraded: report.and_then(NodeReport::degraded),
             })
         };
         PlacementInput {
@@ -168,12 +180,16 @@ impl ClusterState {
         let status = group.status.as_ref();
         let voters = status.map_or(Vec::new(), |status| ids(&status.voters));
         let learners = status.map_or(Vec::new(), |status| ids(&status.learners));
-        let lagging = voters.iter().copied();
-        let lagging =
-            lagging.filter(|node| Some(*node) != group.leader && !caught_up.contains(node));
-        let members = voters.iter().chain(&learners).copied();
-        let stopped = members.filter(|node| self.has_no_running_replica(group.shard, *node));
-        let stopped_replicas = stopped.collect();
+        let lagging = voters.iter().copied().filter(|node| match group.leader {
+            Some(leader) => *node != leader && !caught_up.contains(node),
+            None => self.has_short_log(group.shard, *node, &voters),
+        });
+        let mut stopped_replicas = match voters.is_empty() {
+            // A replica that could not be opened does not know its group's members.
+            true => recorded.to_vec(),
+            false => [&voters[..], &learners[..]].concat(),
+        };
+        stopped_replicas.retain(|node| self.has_no_running_replica(group.shard, *node));
         Some(PlacementGroup {
             shard: group.shard,
             leader: group.leader,
@@ -228,7 +244,7 @@ async fn collect_cluster_state(
     let announced = shards.into_iter().map(|(shard, _)| shard).collect();
     let present = nodes.iter().filter(|record| record.is_member());
     let members = announces_members.then(|| MemberListDigest::new(settings.feature_level, &nodes));
-    let fetched = present.map(|record| report(record.id, node, network, members));
+    let fetched = present.map(|record| report(record, node, network, members));
     let reports: BTreeMap<NodeId, NodeReport> =
         join_all(fetched).await.into_iter().flatten().collect();
     Ok(ClusterState::new(
@@ -265,15 +281,25 @@ pub(crate) async fn node_records(
 }
 
 async fn report(
-    id: NodeId,
+    record: &NodeRecord,
     node: &Arc<Node>,
     network: &Arc<dyn ClusterNetwork>,
     members: Option<MemberListDigest>,
 ) -> Option<(NodeId, NodeReport)> {
+    let id = record.id;
     if id == node.node_id() {
         return Some((id, NodeReport::from_node(node)));
     }
     let deadline = Instant::now() + REPORT_MAX;
+    if record.levels.highest >= LEVEL_HEALTH_REPORTS {
+        let call = control_call::report_with_health(members);
+        match call.send(&**network, id, deadline).await {
+            Ok((report, health)) => return Some((id, NodeReport { health, ..report })),
+            // The node was downgraded, and has not registered again yet.
+            Err(ControlCallError::Unsupported(_)) => {}
+            Err(_) => return None,
+        }
+    }
     let ask = |members| control_call::report(members).send(&**network, id, deadline);
     let report = match ask(members).await {
         // The node runs an older version that does not support member list announcements.
@@ -325,7 +351,7 @@ fn groups(
 #[cfg(test)]
 mod tests {
     use mailrook_meta::{FeatureLevels, LEVEL_STORELESS_NODES, StorelessNodeRoles};
-    use mailrook_placement::{PlacementAction, plan};
+    use mailrook_placement::{PlacementAction, node_loss_impacts, plan, under_replicated_groups};
     use mailrook_types::Timestamp;
 
     use super::*;
@@ -353,6 +379,7 @@ mod tests {
             disk_full: false,
             disk_free_bytes: 0,
             groups: vec![status],
+            health: None,
         }
     }
 
@@ -382,6 +409,7 @@ mod tests {
             disk_full: false,
             disk_free_bytes: 1 << 40,
             groups: Vec::new(),
+            health: None,
         };
         let mut leader = leads(1);
         leader.groups[0].voters = vec![1];
@@ -448,6 +476,39 @@ mod tests {
         view.reports.insert(NodeId(2), damaged);
         let input = view.to_planner_view(|_| Duration::ZERO);
         assert_eq!(input.groups[0].stopped_replicas, [NodeId(2), NodeId(3)]);
+    }
+
+    #[test]
+    fn last_running_replica_of_a_leaderless_group_is_named_as_intact() {
+        let mut view = with_fronts();
+        view.records[0].replicas = [1, 2, 3].map(NodeId).to_vec();
+        for id in 1..=3 {
+            let mut report = leads(1);
+            report.groups[0].voters = vec![1, 2, 3];
+            let cause = "a table is damaged".to_owned();
+            report.groups[0].role = match id {
+                2 => RaftRole::Candidate,
+                _ => RaftRole::Stopped { cause },
+            };
+            view.reports.insert(NodeId(id), report);
+        }
+        view.groups = groups(&view.records, &view.reports);
+        let input = view.to_planner_view(|_| Duration::ZERO);
+        let missing = &under_replicated_groups(&input)[0];
+        assert_eq!(
+            missing.reason,
+            "quorum is lost; stopped or missing on node1, node3"
+        );
+        assert!(
+            missing
+                .advice
+                .contains("cluster recover` with an intact one, on node2"),
+            "{missing:?}"
+        );
+        assert_eq!(
+            node_loss_impacts(&input)[&NodeId(2)].without_copy,
+            [ShardId(1)]
+        );
     }
 
     #[test]

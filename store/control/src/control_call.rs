@@ -6,6 +6,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use mailrook_cluster::NodeHealth;
 use mailrook_kv::RecordError;
 use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
 use mailrook_types::NodeId;
@@ -42,6 +43,13 @@ pub(crate) enum ControlCallError {
 /// Requests a node's report. The controller also announces its `members`.
 pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<NodeReport> {
     ControlCall::new(members.map_or(ControlRequest::Report, ControlRequest::ReportToController))
+}
+
+/// Like [`report`], but also requests the node's health.
+pub(crate) fn report_with_health(
+    members: Option<MemberListDigest>,
+) -> ControlCall<(NodeReport, Option<NodeHealth>)> {
+    ControlCall::new(ControlRequest::ReportWithHealth(members))
 }
 
 /// Requests the state of a node's credentials.

@@ -101,6 +101,12 @@ impl ControlService {
                 self.announced_members.announce(members);
                 Ok(wire::encode_message(&NodeReport::from_node(&node)))
             }
+            ControlRequest::ReportWithHealth(members) => {
+                if let Some(members) = members {
+                    self.announced_members.announce(members);
+                }
+                Ok(NodeReport::from_node(&node).encode_with_health())
+            }
             ControlRequest::Addresses(nodes) => {
                 let book = self.context()?.member_list.address_book();
                 Ok(wire::encode_message(&book.claims(&nodes)))
@@ -171,6 +177,7 @@ impl ControlService {
             | ControlRequest::RenewCertificate(_)
             | ControlRequest::Report
             | ControlRequest::ReportToController(_)
+            | ControlRequest::ReportWithHealth(_)
             | ControlRequest::Addresses(_)
             | ControlRequest::Digest(..)
             | ControlRequest::PeerService(_) => Ok(()),

@@ -51,6 +51,7 @@ fn can_all_members_write(view: &ClusterState) -> bool {
         view.reports.get(&node.id).is_some_and(|report| {
             let mut replicas = report.groups.iter();
             !report.disk_full
+                && report.degraded().is_none()
                 && !replicas.any(|replica| matches!(replica.role, RaftRole::Stopped { .. }))
         })
     })
@@ -83,6 +84,7 @@ mod tests {
             disk_full: false,
             disk_free_bytes: 0,
             groups: Vec::new(),
+            health: None,
         };
         let reports = nodes.iter().map(|node| (node.id, report.clone())).collect();
         ClusterState {

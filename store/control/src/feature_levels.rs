@@ -47,6 +47,10 @@ pub(crate) const LEVEL_ADDRESS_EXCHANGE: u32 = 13;
 /// own level, not the cluster's.
 pub const LEVEL_RELAYING: u32 = 13;
 
+/// Minimum level at which a node reports its health. This depends on the node's own level, not the
+/// cluster's.
+pub(crate) const LEVEL_HEALTH_REPORTS: u32 = 14;
+
 /// Error for a feature level that a version does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FeatureLevelError {

@@ -1,9 +1,12 @@
 //! Status report that a node sends to the cluster controller.
 
-use mailrook_cluster::{GroupStatus, Node};
+use bytes::Bytes;
+use mailrook_cluster::{GroupStatus, Node, NodeHealth, SlowOperation};
 use serde::{Deserialize, Serialize};
 
-/// Disk space and replicas of a node.
+use crate::wire;
+
+/// Disk space, replicas and health of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
     /// True if the node refuses writes for lack of disk space.
@@ -12,6 +15,10 @@ pub struct NodeReport {
     pub disk_free_bytes: u64,
     /// State of each replica.
     pub groups: Vec<GroupStatus>,
+    /// Latencies and health verdict; `None` from an older version, and from a node with a damaged
+    /// log. Sent after the report, whose encoding is frozen.
+    #[serde(skip)]
+    pub health: Option<NodeHealth>,
 }
 
 impl NodeReport {
@@ -21,6 +28,53 @@ impl NodeReport {
             disk_full: status.disk_full,
             disk_free_bytes: status.disk_free_bytes,
             groups: status.groups,
+            health: Some(node.health()),
         }
+    }
+
+    /// Cause for which the node is too slow to be relied on, such as `slow fsync`.
+    pub fn degraded(&self) -> Option<String> {
+        let health = self.health.as_ref()?;
+        match health.stalled() {
+            Some((operation, _)) => Some(format!("stalled {operation}")),
+            None => Some(match health.degraded?.cause {
+                SlowOperation::Connect => "inbound connections fail".to_owned(),
+                operation => format!("slow {operation}"),
+            }),
+        }
+    }
+
+    /// Encodes the reply to a request for the report with its health.
+    pub(crate) fn encode_with_health(&self) -> Bytes {
+        wire::encode_message(&(self, &self.health))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mailrook_cluster::Degradation;
+
+    use super::*;
+
+    #[test]
+    fn health_follows_the_released_encoding() {
+        let degraded = Degradation {
+            cause: SlowOperation::Fsync,
+            latency_ms: 100,
+            peers_ms: 2,
+        };
+        let report = NodeReport {
+            disk_full: true,
+            disk_free_bytes: 7,
+            groups: Vec::new(),
+            health: Some(NodeHealth {
+                degraded: Some(degraded),
+                ..NodeHealth::default()
+            }),
+        };
+        assert_eq!(wire::encode_message(&report)[..], [0, 1, 7, 0]);
+        let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2];
+        assert_eq!(report.encode_with_health()[..], with_health);
+        assert_eq!(report.degraded().unwrap(), "slow fsync");
     }
 }

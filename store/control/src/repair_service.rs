@@ -81,6 +81,7 @@ impl RepairService {
             ControlRequest::Report | ControlRequest::ReportToController(_) => {
                 Ok(wire::encode_message(&self.report()))
             }
+            ControlRequest::ReportWithHealth(_) => Ok(self.report().encode_with_health()),
             ControlRequest::DropReplica(shard) | ControlRequest::RemoveReplica(shard, _) => {
                 let own = self.node.node_id();
                 check_placement(&*self.directory, own, shard, false).await?;
@@ -101,6 +102,7 @@ impl RepairService {
             disk_full: false,
             disk_free_bytes: self.node.disk_free_bytes(),
             groups: self.node.replicas(),
+            health: None,
         }
     }
 }

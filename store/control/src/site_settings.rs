@@ -98,7 +98,7 @@ impl LeaderPreferenceTracker {
         let delay = Duration::from_millis(fail_back_delay_ms(input.heal_after_ms));
         input.leader_preference = self.preference.clone();
         for node in &input.nodes {
-            if node.unreachable_for_ms.is_some() || node.disk_full {
+            if node.unreachable_for_ms.is_some() || node.disk_full || node.degraded.is_some() {
                 self.healthy_since.remove(&node.id);
                 continue;
             }

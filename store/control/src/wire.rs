@@ -49,6 +49,9 @@ pub(crate) enum ControlRequest {
     /// Requests the [`AddressClaims`](crate::address_book::AddressClaims) for the given nodes.
     /// Requires [`LEVEL_ADDRESS_EXCHANGE`](crate::feature_levels::LEVEL_ADDRESS_EXCHANGE).
     Addresses(Vec<NodeId>),
+    /// Requests a report followed by the node's health. The controller adds the digest of the member
+    /// list. Requires [`LEVEL_HEALTH_REPORTS`](crate::feature_levels::LEVEL_HEALTH_REPORTS).
+    ReportWithHealth(Option<MemberListDigest>),
 }
 
 /// Wire form of an error inside a reply: its text. The receiver converts it to a typed error.

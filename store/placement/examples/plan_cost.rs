@@ -19,6 +19,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         state: NodePlacementState::Active,
         unreachable_for_ms: None,
         disk_full: false,
+        degraded: None,
     };
     let group = |shard: u32| {
         let first = u64::from(shard) % nodes;

@@ -111,8 +111,24 @@ impl<'v> ClusterIndex<'v> {
         self.node(id).is_none_or(|node| node.disk_full)
     }
 
+    pub(crate) fn is_degraded(&self, id: NodeId) -> bool {
+        self.node(id).is_some_and(|node| node.degraded.is_some())
+    }
+
+    /// True if the node's replica has unrepaired damage.
+    pub(crate) fn is_damaged(&self, group: &PlacementGroup, id: NodeId) -> bool {
+        let damaged = &self.input.masked_faults.damaged_replicas;
+        damaged.contains(&(group.shard, id))
+    }
+
     /// True if the node can get new replicas, votes and leaderships.
     pub(crate) fn is_eligible(&self, id: NodeId) -> bool {
+        self.can_keep_leading(id) && !self.is_degraded(id)
+    }
+
+    /// True if the planner has no reason to take the node's leaderships. A degraded node transfers
+    /// them itself, because the controller may be running on it.
+    pub(crate) fn can_keep_leading(&self, id: NodeId) -> bool {
         self.can_keep_replicas(id) && self.is_reachable(id) && !self.is_full(id)
     }
 
@@ -136,7 +152,10 @@ impl<'v> ClusterIndex<'v> {
 
     /// True if the node could acknowledge the group's next entry as a voter.
     pub(crate) fn can_write(&self, group: &PlacementGroup, id: NodeId) -> bool {
-        self.is_reachable(id) && !self.is_full(id) && self.is_up_to_date(group, id)
+        self.is_reachable(id)
+            && !self.is_full(id)
+            && !self.is_degraded(id)
+            && self.is_up_to_date(group, id)
     }
 
     /// True if the group can commit writes now, but could not with `voters` as its voters.

@@ -39,6 +39,7 @@ mod loss_forecast;
 mod placement_input;
 mod plan;
 mod replica_balance;
+mod shortage;
 mod slot_balance;
 mod status;
 mod step;

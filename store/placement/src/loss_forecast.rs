@@ -1,9 +1,9 @@
 //! Loss forecast: determines which groups would stop if a node or a zone failed.
 //!
-//! A replica that cannot write is treated as already lost: its node is unreachable or has a full
-//! disk, or the replica is stopped or lagging. A group that has already stopped is not attributed
-//! to any failure. Voters form a quorum only if one of them can reach the others, directly or
-//! through a surviving relay.
+//! A replica that cannot write is treated as already lost: its node is unreachable, degraded or has
+//! a full disk, or the replica is stopped or lagging. An outage that has already begun is not
+//! attributed to any failure, but the loss of that group's last intact replica is. Voters form a
+//! quorum only if one of them can reach the others, directly or through a surviving relay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,8 +136,10 @@ impl LossImpact {
         let loses_majority = |counts: &dyn Fn(NodeId) -> bool| {
             has_majority(counts, &|_| false) && !has_majority(counts, &is_lost)
         };
+        let is_current = |id| cluster.is_reachable(id) && cluster.is_up_to_date(group, id);
         if loses_majority(&|id| cluster.is_reachable(id))
-            || loses_majority(&|id| cluster.is_reachable(id) && cluster.is_up_to_date(group, id))
+            || loses_majority(&is_current)
+            || loses_majority(&|id| is_current(id) && !cluster.is_degraded(id))
         {
             self.without_quorum.push(group.shard);
         } else {
@@ -146,11 +148,15 @@ impl LossImpact {
                 self.without_room.push(group.shard);
             }
         }
-        let complete = || up_to_date_replicas(group).filter(|id| cluster.is_reachable(*id));
-        let intact =
-            || complete().filter(|id| !faults.damaged_replicas.contains(&(group.shard, *id)));
-        if (complete().next().is_some() && complete().all(&is_lost))
-            || (intact().next().is_some() && intact().all(&is_lost))
+        let loses_last = |counts: &dyn Fn(NodeId) -> bool| {
+            let complete = up_to_date_replicas(group).filter(|id| cluster.is_reachable(*id));
+            let mut counted = complete.filter(|id| counts(*id)).peekable();
+            counted.peek().is_some() && counted.all(&is_lost)
+        };
+        let is_intact = |id| !cluster.is_damaged(group, id);
+        if loses_last(&|_| true)
+            || loses_last(&is_intact)
+            || loses_last(&|id| is_intact(id) && !cluster.is_degraded(id))
         {
             self.without_copy.push(group.shard);
         }

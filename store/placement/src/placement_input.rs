@@ -21,7 +21,7 @@ pub struct PlacementInput {
     pub nodes: Vec<PlacementNode>,
     /// All groups, including the meta group and those without a replica yet.
     pub groups: Vec<PlacementGroup>,
-    /// Latent faults, used only by the loss forecast.
+    /// Latent faults, used only by the loss forecast and the status.
     pub masked_faults: MaskedFaults,
 }
 
@@ -40,6 +40,8 @@ pub struct PlacementNode {
     pub unreachable_for_ms: Option<u64>,
     /// True if the node refuses writes for lack of disk space.
     pub disk_full: bool,
+    /// Cause for which the node is too slow to be relied on, such as `slow fsync`.
+    pub degraded: Option<String>,
 }
 
 /// State of a node according to the directory.

@@ -5,9 +5,9 @@ use mailrook_types::{NodeId, ShardId};
 use crate::{
     NodePlacementState, PlacementGroup, PlacementInput,
     cluster_index::{ClusterIndex, NodeAvailability},
-    placement_input::quorum_size,
     plan::targets,
-    target::{self, TargetPlacement, can_take_replica},
+    shortage::diagnose,
+    target,
 };
 
 /// Nodes with a complete replica: voters that are not far behind, and learners that have caught up,
@@ -25,12 +25,14 @@ pub(crate) fn up_to_date_replicas(group: &PlacementGroup) -> impl Iterator<Item 
 pub struct UnderReplicatedGroup {
     /// Shard of the group.
     pub shard: ShardId,
-    /// Number of complete replicas on reachable nodes that are staying in the cluster.
+    /// Number of complete replicas on healthy nodes that are staying in the cluster.
     pub replicas_available: usize,
     /// Configured number of replicas.
     pub replicas_wanted: usize,
     /// Human-readable reason.
     pub reason: String,
+    /// Steps for the operator, or a statement that none is needed.
+    pub advice: String,
 }
 
 /// Groups with fewer complete replicas than configured.
@@ -42,104 +44,19 @@ pub fn under_replicated_groups(input: &PlacementInput) -> Vec<UnderReplicatedGro
     for (shard, group) in &cluster.groups {
         let good = up_to_date_replicas(group)
             .filter(|id| cluster.can_keep_replicas(*id) && cluster.is_reachable(*id));
-        let have = good.count();
+        let have = good.filter(|id| !cluster.is_degraded(*id)).count();
         if have < want {
-            let why = shortage_reason(&cluster, group, targets.get(shard));
+            let shortage = diagnose(&cluster, group, targets.get(shard));
             found.push(UnderReplicatedGroup {
                 shard: *shard,
                 replicas_available: have,
                 replicas_wanted: want,
-                reason: why,
+                reason: shortage.reason,
+                advice: shortage.advice,
             });
         }
     }
     found
-}
-
-fn shortage_reason(
-    cluster: &ClusterIndex<'_>,
-    group: &PlacementGroup,
-    target: Option<&TargetPlacement>,
-) -> String {
-    let Some(target) = target else {
-        return if group.is_new() {
-            "the group has not been created yet".to_owned()
-        } else {
-            "no replica is reachable".to_owned()
-        };
-    };
-    if !cluster.has_quorum(&group.voters) {
-        return format!(
-            "quorum is lost ({} voters must be reachable)",
-            quorum_size(group.voters.len())
-        );
-    }
-    if !cluster.can_make_progress(group) {
-        return "a membership change is in progress, and the old or new voters have no quorum"
-            .to_owned();
-    }
-    let mut reasons: Vec<String> = Vec::new();
-    if group.leader.is_none() {
-        reasons.push("the group has no leader".to_owned());
-    }
-    for id in &target.replica_nodes {
-        reasons.extend(replica_problem(cluster, group, target, *id));
-    }
-    if target.replica_nodes.len() < cluster.replicas_wanted() {
-        reasons.push(match target.replica_nodes.len() {
-            1 => "only one node can hold a replica".to_owned(),
-            some => format!("only {some} nodes can hold a replica"),
-        });
-    }
-    reasons.join("; ")
-}
-
-/// Explains why the node's replica does not count as available.
-fn replica_problem(
-    cluster: &ClusterIndex<'_>,
-    group: &PlacementGroup,
-    target: &TargetPlacement,
-    id: NodeId,
-) -> Option<String> {
-    let name = cluster.name(id);
-    let away = cluster.node(id).and_then(|node| node.unreachable_for_ms);
-    if away.is_some() {
-        let mut others = cluster.nodes().map(|node| node.id);
-        let has_other = others.any(|other| {
-            !target.replica_nodes.contains(&other) && can_take_replica(cluster, group, other)
-        });
-        // Do not show the remaining time: only the controller knows when the node became
-        // unreachable, and any node may serve this request.
-        return Some(match has_other {
-            true => format!(
-                "{name} is unreachable, and will be replaced after {} of downtime",
-                format_duration(cluster.input.heal_after_ms)
-            ),
-            false => format!("{name} is unreachable, and no other node can take over its replica"),
-        });
-    }
-    if group.stopped_replicas.contains(&id) {
-        return Some(format!("the replica on {name} is stopped or missing"));
-    }
-    if group.lagging_voters.contains(&id) {
-        return Some(match cluster.is_full(id) {
-            true => format!("{name} is lagging because its disk is full"),
-            false => format!("{name} is lagging"),
-        });
-    }
-    match group.learner(id) {
-        Some(learner) if !learner.caught_up => Some(format!("{name} is catching up")),
-        None if !group.voters.contains(&id) => Some(format!("{name} will receive a replica next")),
-        _ => None,
-    }
-}
-
-/// Formats a duration in minutes if it is a whole number of minutes, and otherwise in seconds.
-fn format_duration(ms: u64) -> String {
-    match ms / 1000 {
-        s if s > 0 && s.is_multiple_of(60) => format!("{} min", s / 60),
-        s => format!("{s} s"),
-    }
 }
 
 /// A replica that should leave its node, but that no other node can take over.
@@ -192,7 +109,7 @@ fn stuck_reason(cluster: &ClusterIndex<'_>, node: NodeId, would_stop_writes: boo
     };
     let obstacle = match would_stop_writes {
         true => {
-            "but writes would stop without it, as other replicas are on a full disk, stopped or catching up: fix those first"
+            "but writes would stop without it, as other replicas are on a full disk, degraded, stopped or catching up: fix those first"
         }
         false => "and no other node can take over its replica: add a node, or make room on one",
     };

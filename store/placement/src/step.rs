@@ -67,7 +67,7 @@ fn transfer_leader_if_unfit(
 ) -> Option<PlacementStep> {
     let leader = group.leader?;
     let votes = group.voters.contains(&leader);
-    if votes && cluster.is_eligible(leader) && !cluster.is_witness(leader) {
+    if votes && cluster.can_keep_leading(leader) && !cluster.is_witness(leader) {
         return None;
     }
     let to = successor(cluster, group, &target.voters, leads)

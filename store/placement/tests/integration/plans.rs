@@ -22,6 +22,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         state: NodePlacementState::Active,
         unreachable_for_ms: None,
         disk_full: false,
+        degraded: None,
     };
     let groups = groups.iter().enumerate();
     PlacementInput {
@@ -76,6 +77,10 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
 
 fn node(view: &mut PlacementInput, id: u64) -> &mut PlacementNode {
     view.nodes.iter_mut().find(|node| node.id.0 == id).unwrap()
+}
+
+fn degrade(view: &mut PlacementInput, id: u64) {
+    node(view, id).degraded = Some("slow fsync".to_owned());
 }
 
 /// Plan as text, as in `1: vote 1 2 3`.
@@ -476,7 +481,8 @@ fn the_last_intact_replica_is_not_dispensable() {
 
 #[test]
 fn a_replica_that_cannot_write_counts_as_lost() {
-    let faults: [fn(&mut PlacementInput); 4] = [
+    let faults: [fn(&mut PlacementInput); 5] = [
+        |cluster| degrade(cluster, 3),
         |cluster| node(cluster, 3).unreachable_for_ms = Some(1),
         |cluster| node(cluster, 3).disk_full = true,
         |cluster| cluster.groups[0].lagging_voters = vec![NodeId(3)],
@@ -573,4 +579,58 @@ fn leaders_return_to_the_preferred_zone_once_it_is_stable() {
         planned(&cluster).is_empty(),
         "balance takes no leader out of the zone"
     );
+}
+
+#[test]
+fn degraded_node_gets_no_leadership_replica_or_vote() {
+    let uneven = ["1* 2 3", "1* 2 3", "2* 1 3"];
+    for groups in [&uneven[..], &["1* + 2"], &["1* + 2 3"]] {
+        let mut cluster = view(3, groups);
+        assert!(planned(&cluster)[0].ends_with('3'), "{groups:?}");
+        degrade(&mut cluster, 3);
+        assert_eq!(planned(&cluster), [""; 0], "{groups:?}");
+    }
+}
+
+#[test]
+fn degraded_node_keeps_its_replicas_until_it_is_drained() {
+    let mut cluster = view(4, &["3* 1 2"]);
+    degrade(&mut cluster, 3);
+    assert_eq!(planned(&cluster), [""; 0]);
+    let missing = &under_replicated_groups(&cluster)[0];
+    assert_eq!(missing.reason, "mail3 is degraded (slow fsync)");
+    assert!(missing.advice.contains("mailrook node drain mail3"));
+    cluster.groups[0].leader = Some(NodeId(1));
+    node(&mut cluster, 3).state = NodePlacementState::Draining;
+    assert_eq!(planned(&cluster), ["1: add 4"]);
+}
+
+#[test]
+fn rebuild_is_promised_only_with_a_quorum_and_a_node_for_it() {
+    const FAULTS: [&str; 4] = ["none", "down", "stopped", "degraded"];
+    let pairs = FAULTS.iter().flat_map(|a| FAULTS.map(|b| [*a, b])).skip(1);
+    for (faults, nodes) in pairs.flat_map(|faults| [(faults, 3), (faults, 4)]) {
+        let mut cluster = view(nodes, &["1* 2 3"]);
+        for (id, fault) in (2..).zip(faults) {
+            match fault {
+                "down" => node(&mut cluster, id).unreachable_for_ms = Some(1),
+                "stopped" => cluster.groups[0].stopped_replicas.push(NodeId(id)),
+                "degraded" => degrade(&mut cluster, id),
+                _ => {}
+            }
+        }
+        let is_rebuilt = faults.contains(&"none")
+            && (faults.contains(&"stopped") || (faults.contains(&"down") && nodes == 4));
+        let missing = &under_replicated_groups(&cluster)[0];
+        let context = format!("{faults:?} of {nodes}: {missing:?}");
+        assert_eq!(
+            missing.advice.contains("automatically"),
+            is_rebuilt,
+            "{context}"
+        );
+        assert!(
+            !missing.advice.is_empty() && !missing.reason.contains("mail1"),
+            "{context}"
+        );
+    }
 }

@@ -191,6 +191,7 @@ impl Model {
             state: node.state,
             unreachable_for_ms: node.down_since_ms.map(|since| self.now_ms - since),
             disk_full: node.full,
+            degraded: None,
         });
         let groups = self.groups.iter().map(|(shard, group)| PlacementGroup {
             shard: *shard,

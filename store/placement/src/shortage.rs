@@ -1,0 +1,188 @@
+//! Explains why a group has too few replicas, and what the operator can do about it.
+//!
+//! Advice promises an automatic repair only if the group has a quorum and a node for the replica.
+
+use mailrook_types::NodeId;
+
+use crate::{
+    PlacementGroup,
+    cluster_index::ClusterIndex,
+    placement_input::quorum_size,
+    status::up_to_date_replicas,
+    target::{TargetPlacement, can_take_replica},
+};
+
+/// Advice for a replica that is being built or is catching up.
+const IN_PROGRESS: &str = "Replicas catch up automatically: `mailrook status` shows the progress.";
+
+/// Cause and remedy of missing replicas.
+pub(crate) struct Shortage {
+    pub(crate) reason: String,
+    pub(crate) advice: String,
+}
+
+fn shortage(reason: impl Into<String>, advice: impl Into<String>) -> Shortage {
+    let (reason, advice) = (reason.into(), advice.into());
+    Shortage { reason, advice }
+}
+
+/// Diagnoses a group. It has no `target` if no replica has reported its voters.
+pub(crate) fn diagnose(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    target: Option<&TargetPlacement>,
+) -> Shortage {
+    if group.is_new() {
+        return shortage(
+            "the group has not been created yet",
+            "If this persists, no healthy node has room for it: add a node.",
+        );
+    }
+    let is_running =
+        |id: &&NodeId| cluster.is_reachable(**id) && !group.stopped_replicas.contains(id);
+    let has_quorum =
+        group.voters.iter().filter(is_running).count() >= quorum_size(group.voters.len());
+    let Some(target) = target.filter(|_| has_quorum) else {
+        return lost_quorum(cluster, group);
+    };
+    if !cluster.can_make_progress(group) {
+        return shortage(
+            "a membership change is in progress, and the old or new voters have no quorum",
+            "Start the nodes that are down.",
+        );
+    }
+    let mut all: Vec<Shortage> = (target.replica_nodes.iter())
+        .filter_map(|id| replica_shortage(cluster, group, target, *id))
+        .collect();
+    if target.replica_nodes.len() < cluster.replicas_wanted() {
+        all.push(shortage(
+            match target.replica_nodes.len() {
+                1 => "only one node can hold a replica".to_owned(),
+                some => format!("only {some} nodes can hold a replica"),
+            },
+            "Add a node with `mailrook node token`, or return a drained, full or failed one to service.",
+        ));
+    }
+    let reasons: Vec<&str> = all.iter().map(|one| one.reason.as_str()).collect();
+    let mut advice: Vec<&str> = all.iter().map(|one| one.advice.as_str()).collect();
+    advice.dedup();
+    // A membership change has to commit, which a degraded voter may prevent.
+    let running = group.voters.iter().filter(is_running);
+    if running.filter(|id| !cluster.is_degraded(**id)).count() < quorum_size(group.voters.len()) {
+        advice =
+            vec!["The quorum depends on a degraded node: stop no node, and repair those named."];
+    }
+    shortage(reasons.join("; "), advice.join(" "))
+}
+
+/// Diagnoses a group in which fewer than a majority of the voters are running.
+fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
+    let names = |ids: &[NodeId]| {
+        let names: Vec<String> = ids.iter().map(|id| cluster.name(*id)).collect();
+        names.join(", ")
+    };
+    let mut down = group.possible_hosts();
+    down.retain(|id| !cluster.is_reachable(*id));
+    let mut reason = "quorum is lost".to_owned();
+    let mut advice = "No replica can be rebuilt without a quorum.".to_owned();
+    if !down.is_empty() {
+        reason += &format!("; unreachable: {}", names(&down));
+        advice += &format!(" Start {}.", names(&down));
+    }
+    if !group.stopped_replicas.is_empty() {
+        let stopped = names(&group.stopped_replicas);
+        reason += &format!("; stopped or missing on {stopped}");
+        advice += &format!(" Check the disk and restart Mailrook on {stopped}.");
+    }
+    let intact: Vec<NodeId> = up_to_date_replicas(group)
+        .filter(|id| cluster.is_reachable(*id) && !cluster.is_damaged(group, *id))
+        .collect();
+    advice += &match intact.is_empty() {
+        true => " If all replicas are lost, restore a backup: see docs/backup.md.".to_owned(),
+        false => format!(
+            " If those replicas are permanently lost, use `mailrook cluster recover` with an \
+             intact one, on {}: see docs/repair.md.",
+            names(&intact)
+        ),
+    };
+    shortage(reason, advice)
+}
+
+/// Explains why the node's replica does not count as available.
+fn replica_shortage(
+    cluster: &ClusterIndex<'_>,
+    group: &PlacementGroup,
+    target: &TargetPlacement,
+    id: NodeId,
+) -> Option<Shortage> {
+    let name = cluster.name(id);
+    let has_spare_node = || {
+        let mut others = cluster
+            .nodes()
+            .filter(|other| !target.replica_nodes.contains(&other.id));
+        others.any(|other| can_take_replica(cluster, group, other.id))
+    };
+    let make_room = || format!("Free up disk space on {name}.");
+    if !cluster.is_reachable(id) {
+        return Some(unreachable_node(cluster, &name, has_spare_node()));
+    }
+    if let Some(cause) = cluster.node(id).and_then(|node| node.degraded.as_ref()) {
+        let spare = if has_spare_node() {
+            ""
+        } else {
+            "add a node and "
+        };
+        return Some(shortage(
+            format!("{name} is degraded ({cause})"),
+            format!(
+                "Repair {name}, or {spare}move its replicas with `mailrook node drain {name}`."
+            ),
+        ));
+    }
+    if group.stopped_replicas.contains(&id) {
+        return Some(shortage(
+            format!("the replica on {name} is stopped or missing"),
+            match cluster.is_full(id) && !has_spare_node() {
+                true => make_room(),
+                false => format!("The replica is rebuilt automatically. Check the disk of {name}."),
+            },
+        ));
+    }
+    let state = match group.learner(id) {
+        Some(learner) if !learner.caught_up => "is catching up",
+        None if !group.voters.contains(&id) => "will receive a replica next",
+        None if group.lagging_voters.contains(&id) => "is lagging",
+        _ => return None,
+    };
+    Some(match cluster.is_full(id) {
+        true => shortage(
+            format!("{name} is lagging because its disk is full"),
+            make_room(),
+        ),
+        false => shortage(format!("{name} {state}"), IN_PROGRESS),
+    })
+}
+
+fn unreachable_node(cluster: &ClusterIndex<'_>, name: &str, has_spare_node: bool) -> Shortage {
+    // Do not show the remaining time: only the controller knows when the node became unreachable,
+    // and any node may serve this request.
+    let delay = format_duration(cluster.input.heal_after_ms);
+    match has_spare_node {
+        true => shortage(
+            format!("{name} is unreachable, and will be replaced after {delay} of downtime"),
+            format!("Bring {name} back. If it stays down, its replicas are rebuilt automatically."),
+        ),
+        false => shortage(
+            format!("{name} is unreachable, and no other node can take over its replica"),
+            format!("Bring {name} back, or add a node with `mailrook node token`."),
+        ),
+    }
+}
+
+/// Formats a duration in minutes if it is a whole number of minutes, and otherwise in seconds.
+fn format_duration(ms: u64) -> String {
+    match ms / 1000 {
+        s if s > 0 && s.is_multiple_of(60) => format!("{} min", s / 60),
+        s => format!("{s} s"),
+    }
+}
