@@ -145,6 +145,9 @@ pub struct MissingReplicas {
     pub want: usize,
     /// Human-readable reason.
     pub why: String,
+    /// Steps for the operator, or a statement that none is needed; older servers omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
 }
 
 /// Replicas that cannot be moved off a node.
@@ -200,6 +203,13 @@ pub struct ClusterNodeStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached_by: Option<String>,
     pub disk_full: bool,
+    /// Cause for which the node is too slow to be relied on, such as `slow fsync`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub degraded: Option<String>,
+    /// Disk and network latency; `None` if the node is unreachable, has no replicas or runs an
+    /// older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latency: Option<NodeLatency>,
     /// Offset by which the node's clock is ahead of the majority of nodes, as last measured by the
     /// node that reports the status.
     #[serde(default)]
@@ -216,6 +226,11 @@ pub struct ClusterNodeStatus {
 }
 
 impl ClusterNodeStatus {
+    /// True if the node is reachable, and is neither drained of clients nor a witness.
+    pub fn takes_clients(&self) -> bool {
+        self.reachable && self.state != "removed" && self.client_drain.is_none() && !self.witness
+    }
+
     /// True if the node is not leaving the cluster and may serve in the given role. Storage nodes
     /// do not report their other roles and are assumed to have all roles, unless they are
     /// witnesses.
@@ -224,6 +239,22 @@ impl ClusterNodeStatus {
         let is_possible = !self.witness || role == NodeRole::Store;
         self.state == "active" && is_possible && self.front.as_ref().is_none_or(named)
     }
+}
+
+/// Recent latencies of a node's slowest replica. An unfinished operation counts with its age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeLatency {
+    /// Time to write and sync the Raft log.
+    pub fsync_ms: u32,
+    /// Time to apply a log entry.
+    pub apply_ms: u32,
+    /// Time to read from a table.
+    pub read_ms: u32,
+    /// Time for a leader to confirm its leadership before a read.
+    pub read_barrier_ms: u32,
+    /// Lower median of the round-trip times to the node's peers; `None` if it has none.
+    pub round_trip_ms: Option<u32>,
 }
 
 /// Progress of draining client sessions from a node.

@@ -86,7 +86,7 @@ pub use client::{AdminClient, AdminClientError};
 pub use cluster::{
     AutoRebalanceStatus, BlockedReplicaMoves, ClientDrainStatus, ClusterCaStatus,
     ClusterNodeStatus, ClusterStatus, LocalClusterView, LocalReplicaStatus, MissingReplicas,
-    NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    NodeLatency, NodeLossImpact, PeerNodeStatus, RaftGroupStatus, ReplicaDigest, ShardVerification,
     VerificationVerdict, ZoneLossImpact,
 };
 pub use console_session::{

@@ -340,7 +340,8 @@ pub fn run_node(command: NodeCommand, context: &Context) -> Result<(), CliError>
                 ))?;
             }
             let said = format!(
-                "Removed {name} from the cluster; `mailrook status` shows where its replicas are being rebuilt."
+                "Removed {name} from the cluster. Its replicas are rebuilt as soon as another node \
+                 can take them: see `mailrook status`."
             );
             done(context, &AdminRequest::NodeReplace { name, force }, said)
         }
@@ -405,6 +406,11 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
             (true, true) => format!("{}, disk full", node.state),
             (true, false) => node.state.clone(),
         };
+        let state = match &node.degraded {
+            Some(cause) if node.reachable => format!("{state}, {cause}"),
+            _ => state,
+        };
+        let ms = |ms: Option<u32>| ms.map_or("-".to_owned(), |ms| format!("{ms}ms"));
         let off = node
             .clock_ahead_ms
             .filter(|ms| ms.unsigned_abs() > CLOCK_OFF_MS && node.state != "removed");
@@ -427,6 +433,9 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
             node.copies.to_string(),
             node.leads.to_string(),
             node.lag.to_string(),
+            ms(node.latency.map(|latency| latency.fsync_ms)),
+            ms(node.latency.map(|latency| latency.read_ms)),
+            ms(node.latency.and_then(|latency| latency.round_trip_ms)),
             node.zone.clone(),
             node.address.clone(),
         ]
@@ -434,7 +443,8 @@ pub fn node_table(nodes: &[ClusterNodeStatus], all: bool) -> String {
     let is_shown = |node: &&ClusterNodeStatus| all || node.state != "removed";
     let rows: Vec<_> = nodes.iter().filter(is_shown).map(row).collect();
     let heads = [
-        "NODE", "STATE", "ROLES", "REPLICAS", "LEADS", "BEHIND", "ZONE", "ADDRESS",
+        "NODE", "STATE", "ROLES", "REPLICAS", "LEADS", "BEHIND", "FSYNC", "READ", "RTT", "ZONE",
+        "ADDRESS",
     ];
     table(&heads, &rows, "There are no nodes.")
 }

@@ -349,13 +349,23 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
             lines.collect::<String>()
         ));
     }
-    parts.push(format!("If a node fails now:{}", losses(&cluster.losing)));
+    let besides = match cluster.groups.iter().any(|group| group.leader.is_none()) {
+        true => ", in addition to the current outage",
+        false => "",
+    };
+    parts.push(format!(
+        "If a node fails now{besides}:{}",
+        losses(&cluster.losing)
+    ));
     if !cluster.losing_zones.is_empty() {
         let lines = cluster.losing_zones.iter().map(|zone| {
             let text = consequence(&zone.without_quorum, &zone.without_room, &zone.without_copy);
             format!("\n  {}: {text}", zone.in_words())
         });
-        parts.push(format!("If a zone fails now:{}", lines.collect::<String>()));
+        parts.push(format!(
+            "If a zone fails now{besides}:{}",
+            lines.collect::<String>()
+        ));
     }
     parts.push(upkeep(cluster));
     parts.push(groups(&cluster.groups));

@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
     BlockedReplicaMoves, ClusterCaStatus, ClusterNodeStatus, ClusterStatus, MissingReplicas,
-    NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification, VerificationVerdict,
-    ZoneLossImpact,
+    NodeLatency, NodeLossImpact, RaftGroupStatus, ReplicaDigest, ShardVerification,
+    VerificationVerdict, ZoneLossImpact,
 };
-use mailrook_cluster::RaftRole;
+use mailrook_cluster::{NodeHealth, RaftRole};
 use mailrook_control::{
     ClusterState, MemberCredentialStatuses, NodeReport, ReplicaChecks, ReplicaComparison,
     highest_common_level, members_awaited,
@@ -107,8 +107,10 @@ fn few_copies(missing: &[UnderReplicatedGroup]) -> Vec<MissingReplicas> {
             replicas_available: have,
             replicas_wanted: want,
             reason: why,
+            advice,
         } = group;
-        let known = (found.iter_mut()).find(|one| (one.have, &one.why) == (*have, why));
+        let known = (found.iter_mut())
+            .find(|one| (one.have, &one.why, one.advice.as_ref()) == (*have, why, Some(advice)));
         match known {
             Some(known) => known.shards.push(shard.0),
             None => found.push(MissingReplicas {
@@ -116,6 +118,7 @@ fn few_copies(missing: &[UnderReplicatedGroup]) -> Vec<MissingReplicas> {
                 have: *have,
                 want: *want,
                 why: why.clone(),
+                advice: Some(advice.clone()),
             }),
         }
     }
@@ -216,11 +219,29 @@ fn node(
         reachable: report.is_some(),
         reached_by: None,
         disk_full: report.is_some_and(|report| report.disk_full),
+        degraded: report.and_then(NodeReport::degraded),
+        latency: (report.filter(|report| !report.groups.is_empty()))
+            .and_then(|report| report.health.as_ref())
+            .map(latency),
         clock_ahead_ms: None,
         copies: report.map_or(0, |report| report.groups.len()),
         leads: report.map_or(0, leads),
         lag: report.map_or(0, |report| lag(view, report)),
         certificate_expires: expires.map(Timestamp::rfc3339),
+    }
+}
+
+fn latency(health: &NodeHealth) -> NodeLatency {
+    let mut round_trips: Vec<u32> = health.round_trips_ms.iter().map(|(_, ms)| *ms).collect();
+    round_trips.sort_unstable();
+    // With the lower median, one distant node of three does not make the other two look slow.
+    let median = round_trips.len().saturating_sub(1) / 2;
+    NodeLatency {
+        fsync_ms: health.latencies.fsync_ms,
+        apply_ms: health.latencies.apply_ms,
+        read_ms: health.latencies.read_ms,
+        read_barrier_ms: health.latencies.read_barrier_ms,
+        round_trip_ms: round_trips.get(median).copied(),
     }
 }
 

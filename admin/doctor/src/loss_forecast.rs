@@ -45,7 +45,7 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
     let (severity, advice) = match is_redundant {
         true => (
             Severity::Warning,
-            "Do not stop any node until every replica can write and every link works again: `mailrook status` shows the cause.",
+            "Do not stop the nodes named until every replica can write and every link works again: `mailrook status` shows the cause.",
         ),
         false => (
             Severity::Advice,
@@ -68,6 +68,9 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
         let found = format!("Losing {} stops {mail}.", nodes.join(" or "));
         notes.add(severity, found, advice);
     }
+    if is_redundant {
+        judge_last_replicas(notes, cluster);
+    }
     for impact in &cluster.losing_zones {
         let Some(mail) = stopped_mail(cluster, &impact.without_quorum, &impact.without_room) else {
             continue;
@@ -84,6 +87,18 @@ pub(super) fn judge(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
                 "No zone may hold a majority of a shard's working replicas. Add a node or a witness in a third zone: see docs/two-sites.md.",
             );
         }
+    }
+}
+
+fn judge_last_replicas(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
+    for impact in (cluster.losing.iter()).filter(|impact| !impact.without_copy.is_empty()) {
+        let shards: Vec<ShardId> = impact.without_copy.iter().copied().map(ShardId).collect();
+        let (node, shards) = (&impact.node, list_shards(&shards));
+        notes.add(
+            Severity::Warning,
+            format!("The node {node} has the only usable replica of {shards}."),
+            format!("Do not replace {node} or delete its data: the other replicas depend on it."),
+        );
     }
 }
 
@@ -156,6 +171,16 @@ mod tests {
                 "Losing n1 or n2 stops all new mail.",
                 "Losing n3 stops mail for shard 2."
             ]
+        );
+    }
+
+    #[test]
+    fn node_with_the_last_usable_replica_is_named() {
+        let mut last = loss("node", "n2", &[], &[]);
+        last["without_copy"] = json!([1]);
+        assert_eq!(
+            warnings(&cluster(&["", "", ""], json!([last]), json!([]))),
+            ["The node n2 has the only usable replica of shard 1."]
         );
     }
 

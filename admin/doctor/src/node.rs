@@ -1,7 +1,7 @@
 //! Health checks on a server's status. `mailrook status`, `mailrook doctor` and the metric
 //! `mailrook_problems` all use these checks, so they cannot disagree.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use mailrook_admin_api::{
     BackupStatus, CertificateInfo, ClusterStatus, FailedOrderInfo, Finding, LocalClusterView,
@@ -267,8 +267,8 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
                 ),
                 None => {
                     format!(
-                        "Start the node, or check the network and firewalls on the way to {}. If it is \
-                         permanently lost: mailrook node replace {name}",
+                        "Start or restart the node, or check the network and firewalls on the way to {}. \
+                         If it is permanently lost: mailrook node replace {name}",
                         node.address
                     )
                 }
@@ -296,35 +296,33 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
             });
         }
     }
-    if !cluster.under_replicated.is_empty() {
-        let found = format!(
-            "There are too few replicas: {}.",
-            cluster.few_copies_in_words().join("; ")
-        );
-        notes.add(Severity::Warning, found, "Replicas are rebuilt automatically once nodes are available for them: `mailrook status` \
-         shows the progress.");
-    }
+    judge_missing_replicas(notes, cluster);
     let leaderless = cluster.groups.iter().filter(|group| group.leader.is_none());
     let leaderless: Vec<ShardId> = leaderless.map(|group| ShardId(group.shard)).collect();
     if !leaderless.is_empty() {
         notes.add(
             Severity::Broken,
             format!("There is no leader for {}.", list_shards(&leaderless)),
-            "An election takes seconds. If this persists, start the missing nodes, or see docs/repair.md.",
+            "An election takes seconds. If this persists, fix the nodes, links and replicas that the other problems name, or see docs/repair.md.",
         );
     }
     loss_forecast::judge(notes, cluster);
     for blocked in &cluster.stuck {
+        let is_drained = (cluster.nodes.iter())
+            .any(|node| node.name == blocked.node && node.state == "draining");
         notes.add(
             Severity::Warning,
             format!(
                 "Replicas cannot be moved off the node {}: {}.",
                 blocked.node, blocked.why
             ),
-            format!(
-                "Add a node, or run `mailrook node undrain {}`.",
-                blocked.node
-            ),
+            match is_drained {
+                true => format!(
+                    "To cancel the drain instead, run `mailrook node undrain {}`.",
+                    blocked.node
+                ),
+                false => "To add a node, start with `mailrook node token`.".to_owned(),
+            },
         );
     }
     if let Some(possible) = cluster.feature_level_possible {
@@ -335,6 +333,26 @@ fn judge_cluster(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
                 cluster.feature_level
             ),
             "The level will be raised automatically within minutes; `mailrook cluster upgrade` raises it now.",
+        );
+    }
+}
+
+/// Reports the under-replicated shards, with one finding per remedy.
+fn judge_missing_replicas(notes: &mut FindingsBuilder, cluster: &ClusterStatus) {
+    let mut by_advice: BTreeMap<Option<&str>, Vec<String>> = BTreeMap::new();
+    for (at, line) in cluster.few_copies_in_words().into_iter().enumerate() {
+        let advice = cluster
+            .few_copies
+            .get(at)
+            .and_then(|few| few.advice.as_deref());
+        by_advice.entry(advice).or_default().push(line);
+    }
+    for (advice, lines) in by_advice {
+        let found = format!("There are too few replicas: {}.", lines.join("; "));
+        notes.add(
+            Severity::Warning,
+            found,
+            advice.unwrap_or("See docs/repair.md."),
         );
     }
 }
@@ -489,6 +507,9 @@ mod tests {
         cluster.nodes[1].reached_by = Some("n1".to_owned());
         status.cluster = Some(cluster.clone());
         assert!(!advises_replacement(&status));
+        let few = json!({"shards": [1], "have": 2, "want": 3, "why": "n3 is away", "advice": "Start n3."});
+        status.cluster.as_mut().unwrap().few_copies = vec![serde_json::from_value(few).unwrap()];
+        assert_eq!(judge(&status)[2].advice.as_deref(), Some("Start n3."));
         (
             cluster.nodes,
             cluster.under_replicated,

@@ -53,6 +53,7 @@ fn running_verdict(status: &ServerStatus, problems: &[Finding]) -> (Severity, St
     };
     let caveats = [
         cluster.and_then(unreachable_nodes),
+        cluster.and_then(degraded_nodes),
         redundancy_risk(cluster).map(str::to_owned),
         backup_risk(status).map(str::to_owned),
         count,
@@ -86,6 +87,16 @@ fn unreachable_nodes(cluster: &ClusterStatus) -> Option<String> {
         [] => None,
         [node] => Some(format!("{} is unreachable", node.name)),
         _ => Some(format!("{} nodes are unreachable", down.len())),
+    }
+}
+
+fn degraded_nodes(cluster: &ClusterStatus) -> Option<String> {
+    let reachable = cluster.nodes.iter().filter(|node| node.reachable);
+    let degraded = reachable.filter_map(|node| Some((&node.name, node.degraded.as_ref()?)));
+    match degraded.collect::<Vec<_>>()[..] {
+        [] => None,
+        [(name, cause)] => Some(format!("{name} is degraded ({cause})")),
+        ref all => Some(format!("{} nodes are degraded", all.len())),
     }
 }
 
@@ -208,6 +219,13 @@ mod tests {
             "Warning: Mail is flowing, but n3 is unreachable, the next node failure could stop it, \
              and 2 problems need attention."
         );
+    }
+
+    #[test]
+    fn slow_node_is_named_with_its_cause() {
+        let said =
+            verdict(|status| status["cluster"]["nodes"][2]["degraded"] = json!("slow fsync"));
+        assert!(said.ends_with("but n3 is degraded (slow fsync)."), "{said}");
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub fn failing_catch_up(catch_up: &ReplicaCatchUp) -> Option<Finding> {
         Finding::new(Severity::Warning, "node", node, found)
             .with_advice("The catch-up will be retried. Check the disks of this node and of the leader, and \
              the link between them. If mail arrives faster than it is transferred, raise \
-             store.catch_up_rate_max or store.log_max.")
+             store.catch_up_rate_max or store.log_max, and restart the nodes one by one.")
             .in_subsystem(Subsystem::Replica)
     })
 }

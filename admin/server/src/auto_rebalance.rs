@@ -277,6 +277,8 @@ fn healthy_cluster(status: &ServerStatus) -> Result<&ClusterStatus, String> {
             "is unreachable"
         } else if node.disk_full {
             "has a full disk"
+        } else if node.degraded.is_some() {
+            "is degraded"
         } else if node.state == "draining" || node.client_drain.is_some() {
             "is drained"
         } else if node.feature_level_max > Some(cluster.feature_level) {

@@ -51,7 +51,7 @@ impl RequestHandler {
                 if !status
                     .nodes
                     .iter()
-                    .any(|other| other.id != node.id.0 && takes_clients(other))
+                    .any(|other| other.id != node.id.0 && other.takes_clients())
                 {
                     let text = "no other node is available for this node's clients: first start another \
                      node, or run `mailrook node undrain` on one";
@@ -166,11 +166,6 @@ impl RequestHandler {
 fn alone() -> AdminError {
     let text = "this is a standalone server: run `mailrook setup --cluster` to make it the first node of a cluster";
     AdminError::Refused(text.to_owned())
-}
-
-/// True if load balancers send new clients to the node.
-fn takes_clients(node: &ClusterNodeStatus) -> bool {
-    node.reachable && node.state != "removed" && node.client_drain.is_none() && !node.witness
 }
 
 /// Builds the error for an unreachable directory, with the last known state of each node.
@@ -322,6 +317,8 @@ mod tests {
             reachable: true,
             reached_by: None,
             disk_full: false,
+            degraded: None,
+            latency: None,
             clock_ahead_ms: None,
             copies: 0,
             leads: 0,

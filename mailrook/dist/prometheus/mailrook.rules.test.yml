@@ -54,6 +54,36 @@ tests:
             exp_annotations:
               summary: "n1 is not ready to accept or serve mail; run `mailrook status` on it for the reason"
 
+  - name: a node is degraded
+    interval: 1m
+    input_series:
+      - series: 'mailrook_degraded{job="mailrook", instance="n1"}'
+        values: 0 1 0x3 1x10
+    alert_rule_test:
+      - alertname: MailrookNodeDegraded
+        eval_time: 1m
+      - alertname: MailrookNodeDegraded
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: mailrook, instance: n1, severity: warning }
+            exp_annotations:
+              summary: "n1 is much slower than its peers; run `mailrook status` for the cause"
+
+  - name: a disk hangs
+    interval: 1m
+    input_series:
+      - series: 'mailrook_store_stalled{job="mailrook", instance="n1"}'
+        values: 0 1 0x3 1x10
+    alert_rule_test:
+      - alertname: MailrookStoreStalled
+        eval_time: 1m
+      - alertname: MailrookStoreStalled
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { job: mailrook, instance: n1, severity: critical }
+            exp_annotations:
+              summary: "n1 has stalled storage; check its disk"
+
   - name: missing replicas
     interval: 1m
     input_series:

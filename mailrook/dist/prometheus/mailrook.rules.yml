@@ -27,6 +27,22 @@ groups:
         annotations:
           summary: "Other nodes cannot reach {{ $labels.node }}"
 
+      - alert: MailrookNodeDegraded
+        expr: mailrook_degraded > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is much slower than its peers; run `mailrook status` for the cause"
+
+      - alert: MailrookStoreStalled
+        expr: mailrook_store_stalled > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has stalled storage; check its disk"
+
       - alert: MailrookUnderReplicated
         expr: max by (job) (mailrook_cluster_under_replicated_shards) > 0
         for: 10m

@@ -83,6 +83,7 @@ pub(super) async fn running_server(
         backend_transport: outgoing.map(OutgoingMail::backends),
         sieve_delivery: outgoing.map(OutgoingMail::sieve),
         stopping: AtomicBool::new(false),
+        sheds_clients: AtomicBool::new(false),
         client_drain: Arc::new(RwLock::new(client_drain)),
         queue: QueueMetrics::new(outgoing.map(OutgoingMail::handle)),
         spool_health: Arc::default(),

@@ -8,10 +8,12 @@ use std::{
 use futures::future::{BoxFuture, FutureExt};
 use mailrook_admin_api::ServerHealth;
 use mailrook_admin_cluster::group_name;
+use mailrook_admin_server::ServerHost;
 use mailrook_cluster::{GroupStatus, RaftRole};
-use mailrook_health::is_cut_off_from_leader;
+use mailrook_health::{has_healthy_substitute, is_cut_off_from_leader};
 use mailrook_metrics::MetricsPage;
 use mailrook_web::{HealthSource, Readiness};
+use tokio::time::{sleep, timeout};
 
 use super::{former_metrics::FORMER_METRICS, running_server::RunningServer};
 
@@ -26,7 +28,39 @@ const WITNESS: &str = "a witness serves no clients";
 /// seconds.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 
+/// Reason reported by the readiness probe while a degraded node sends new clients elsewhere.
+const DEGRADED: &str = "degraded: `mailrook status` shows the cause";
+
+/// Interval between decisions whether to send clients elsewhere.
+const SHEDDING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Timeout for the cluster status, which waits two seconds for a silent node.
+const SUBSTITUTE_TIMEOUT: Duration = Duration::from_secs(3);
+
 impl RunningServer {
+    /// Fails the readiness probe while this node is degraded, unless no healthy node takes clients:
+    /// slow service is better than none. Never returns.
+    pub(super) async fn shed_clients_while_degraded(&self) {
+        loop {
+            sleep(SHEDDING_INTERVAL).await;
+            let sheds = self.should_shed_clients().await;
+            self.sheds_clients.store(sheds, Ordering::Release);
+        }
+    }
+
+    async fn should_shed_clients(&self) -> bool {
+        let degraded = (self.local_node()).filter(|store| store.node.health().degraded.is_some());
+        let Some((store, cluster)) = degraded.and_then(|store| Some((store, self.cluster()?)))
+        else {
+            return false;
+        };
+        match timeout(SUBSTITUTE_TIMEOUT, cluster.status()).await {
+            Ok(Ok(status)) => has_healthy_substitute(&status.nodes, store.node.node_id()),
+            // This node is too slow to find out, and knows that its peers are faster.
+            Ok(Err(_)) | Err(_) => true,
+        }
+    }
+
     /// Reasons why the server is not ready; empty if it is. A drained node still serves any client
     /// that connects.
     pub fn not_ready_because(&self) -> Vec<String> {
@@ -87,10 +121,15 @@ impl RunningServer {
         };
         let status = store.node.status();
         let own = status.groups.iter().filter_map(waits);
+        // Sessions survive a slow disk, but not one that has stalled.
+        let stall = (store.node.health().stalled())
+            .filter(|_| self.sheds_clients.load(Ordering::Acquire))
+            .map(|(operation, _)| format!("degraded: stalled {operation}"));
         // A node with few or no replicas also depends on the other nodes.
         let cluster = store.cluster.as_ref();
         own.chain(cluster.and_then(|cluster| cluster.reached.trouble()))
             .chain(self.unreached_shard.read().clone())
+            .chain(stall)
             .collect()
     }
 }
@@ -106,6 +145,9 @@ impl HealthSource for RunningServer {
             (false, _) => Readiness::NotReady(troubles),
             (true, _) if is_witness => Readiness::Leaving(WITNESS),
             (true, Some(_)) => Readiness::Leaving("draining"),
+            (true, None) if self.sheds_clients.load(Ordering::Acquire) => {
+                Readiness::Leaving(DEGRADED)
+            }
             (true, None) => Readiness::Ready,
         }
     }

@@ -102,6 +102,8 @@ pub struct RunningServer {
     /// Service that scrubs this node's replicas to detect corruption.
     pub(super) scrub: Arc<ScrubService>,
     pub(super) stopping: AtomicBool,
+    /// Set while this node is degraded, and another can take its clients.
+    pub(super) sheds_clients: AtomicBool,
     /// Set while clients are being drained from this node.
     pub(super) client_drain: Arc<RwLock<Option<ClientDrain>>>,
     /// Metrics of the outbound queue.
@@ -228,6 +230,7 @@ impl RunningServer {
         self.scrub.add_metrics(page);
         if let Some(store) = self.store.read().clone() {
             RunningServer::add_store(page, &store.node.status());
+            mailrook_health::add_latency_metrics(page, &store.local());
             self.add_caches(page, &store);
             let changes = store.client.leader_changes().into_iter();
             page.add(

@@ -6,6 +6,7 @@ mod bad_input;
 mod checker;
 mod client_reconnect;
 mod hung_reads;
+mod hung_writes;
 mod import_export;
 mod jmap;
 mod kill9;

@@ -131,7 +131,7 @@ fn add_cluster(page: &mut MetricsPage, cluster: &ClusterStatus) {
     page.one(
         MetricKind::Gauge,
         "cluster_under_replicated_shards",
-        "Shards with fewer reachable replicas than they should have.",
+        "Shards with fewer healthy replicas than they should have.",
         cluster.under_replicated.len(),
     );
 }

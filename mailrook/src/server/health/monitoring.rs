@@ -14,11 +14,16 @@ use mailrook_supervisor::Supervisor;
 
 use crate::server::running_server::RunningServer;
 
-/// Starts the jobs that serve the overview and record the metric history.
+/// Starts the jobs that serve the overview, record the metric history and shed clients.
 pub fn start_monitoring(jobs: &mut Supervisor, running: &Arc<RunningServer>, store: LocalNode) {
     jobs.spawn_graceful("overview", Arc::clone(running), |running, shutdown| {
         Box::pin(running.overview.run(&**running, shutdown))
     });
+    if store.peers.is_some() {
+        jobs.spawn("client-shedding", Arc::clone(running), |running| {
+            Box::pin(running.shed_clients_while_degraded())
+        });
+    }
     let context = (Arc::clone(running), store);
     jobs.spawn_graceful("metric-history", context, |(running, store), shutdown| {
         let (counters, health) = (
