@@ -7,7 +7,7 @@ import { commandLine, option } from "../../src/console/kit/command-line.ts";
 import { formatDuration, formatSize, parseDuration, parseSize, parseTime } from "../../src/console/kit/format.ts";
 import { allRows, nextRows } from "../../src/console/kit/paging.ts";
 import { visibleText } from "../../src/console/kit/visible-text.ts";
-import { outcomeOf, resilienceOf, scenariosOf, shardState } from "../../src/console/pages/cluster-model.ts";
+import { nodeState, outcomeOf, resilienceOf, scenariosOf, shardState } from "../../src/console/pages/cluster-model.ts";
 import { axisMax, pathsOf } from "../../src/console/pages/graph-geometry.ts";
 import { csvFile } from "../../src/csv.ts";
 
@@ -118,6 +118,7 @@ test("console: losing the zone with two of three voters stops the shard", () => 
   };
   const cluster = {
     nodes: group.voters.map((name) => ({ name, zone: name === "c" ? "west" : "east", reachable: true })),
+    groups: [group],
     losing: [],
     losing_zones: [
       { zone: "east", without_quorum: [0, 1], without_copy: [] },
@@ -131,6 +132,10 @@ test("console: losing the zone with two of three voters stops the shard", () => 
   );
   assert.match((east && outcomeOf(east).text) ?? "", /the meta group and shard 1 would lose quorum/);
   assert.equal(resilienceOf(cluster).text, "Mail would be interrupted if zone east failed.");
+  const stopped = { ...cluster, groups: [{ ...group, leader: null }] };
+  assert.equal(resilienceOf(stopped).text, "There is no leader for shard 1.");
+  const slow = cluster.nodes.map((node) => nodeState({ ...node, degraded: "slow fsync" }));
+  assert.deepEqual(slow[0], { tone: "warn", text: "slow fsync" });
 });
 
 test("console: a graph breaks at gaps, and shows lone values as dots", () => {

@@ -35,6 +35,7 @@ export function nodeState(node: ClusterNodeStatus): State {
   if (isDown(node)) return { tone: "bad", text: "down" };
   if (node.disk_full) return { tone: "bad", text: "disk full" };
   if (!node.reachable) return { tone: "warn", text: "partitioned" };
+  if (node.degraded) return { tone: "warn", text: node.degraded };
   if (node.state === "draining" && node.copies > 0) return { tone: "warn", text: "draining" };
   return isDrained(node) ? { tone: "warn", text: "drained" } : { tone: "good", text: "up" };
 }
@@ -76,7 +77,7 @@ export function outcomeOf({ name, impact }: Scenario): State {
   const effects: [number[], string][] = [
     [impact.without_quorum, "would lose quorum and stop"],
     [impact.without_room ?? [], "would refuse new mail for lack of disk space"],
-    [impact.without_copy, "would have no replica left"],
+    [impact.without_copy, "would have no intact replica left"],
   ];
   const harm = effects.flatMap(([shards, effect]) => (shards.length > 0 ? `${listShards(shards)} ${effect}` : []));
   if (harm.length > 0) return { tone: "bad", text: `If ${name} failed, ${harm.join("; ")}.` };
@@ -88,6 +89,8 @@ export function resilienceOf(cluster: ClusterStatus): State {
   const scenarios = scenariosOf(cluster);
   const critical = scenarios.filter((each) => outcomeOf(each).tone === "bad").map(({ name }) => name);
   if (scenarios.length === 0) return { tone: "plain", text: "The effect of a failure is unknown." };
+  const stopped = cluster.groups.filter(({ leader }) => !leader).map(({ shard }) => shard);
+  if (stopped.length > 0) return { tone: "bad", text: `There is no leader for ${listShards(stopped)}.` };
   if (critical.length > 0)
     return { tone: "warn", text: `Mail would be interrupted if ${ALTERNATIVES.format(critical)} failed.` };
   return {

@@ -31,6 +31,16 @@ const COLUMNS: Column<ClusterNodeStatus>[] = [
   { title: "Replicas", numeric: true, value: (node) => node.copies },
   { title: "Leaders", numeric: true, value: (node) => node.leads },
   { title: "Log lag", numeric: true, value: (node) => (isDown(node) ? null : node.lag) },
+  {
+    title: "Disk latency",
+    numeric: true,
+    value: ({ latency }) => latency && `${Math.max(latency.fsync_ms, latency.read_ms)} ms`,
+  },
+  {
+    title: "Round trip",
+    numeric: true,
+    value: ({ latency }) => (typeof latency?.round_trip_ms === "number" ? `${latency.round_trip_ms} ms` : null),
+  },
   { title: "Free disk", numeric: true, value: ({ disk_free_bytes: free }) => free && formatSize(free) },
 ];
 
@@ -116,7 +126,7 @@ const remove = ({ name }: ClusterNodeStatus): Action => ({
 const replace = ({ name }: ClusterNodeStatus): Action => ({
   title: `Replace ${name}`,
   plan: () => ({
-    effect: `${name} will be removed permanently, and refused if it comes back. Its replicas will be rebuilt on other nodes.`,
+    effect: `${name} will be removed permanently, and refused if it comes back. Its replicas will be rebuilt as soon as another node can take them.`,
     command: ["node", "replace", name],
     run: () => call("node-replace", { name }),
   }),

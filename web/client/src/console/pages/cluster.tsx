@@ -25,7 +25,7 @@ function summaryOf(cluster: ClusterStatus): string {
     plural(membersOf(cluster).length, "node"),
     plural(shards, "shard"),
     `target of ${plural(cluster.copies, "replica")}`,
-    `lost replicas are rebuilt after ${formatDuration(cluster.heal_after_ms / 1000)}`,
+    `a spare node replaces a lost one after ${formatDuration(cluster.heal_after_ms / 1000)}`,
   ].join(" · ");
 }
 
@@ -58,7 +58,7 @@ function Cluster({ cluster, cluster_unreached, catch_ups = [], hostname, ready, 
           {hostname} holds the only replica. If it fails, mail stops until it is repaired or restored from a backup.
         </p>
         <p>
-          Three nodes survive the failure of any one. To start a cluster, see <code>mailrook cluster init --help</code>.
+          Three nodes survive the failure of any one. To start a cluster, run <code>mailrook setup --cluster</code>.
         </p>
       </Card>
     );
