@@ -42,6 +42,9 @@ pub struct RecoverArguments {
     /// Skip the confirmation and accept that mail may be lost
     #[arg(long)]
     yes_lose_mail: bool,
+    /// Recover from damaged tables, because no surviving replica is intact
+    #[arg(long)]
+    accept_damage: bool,
 }
 
 /// Data directory to recover, with its configuration.
@@ -115,7 +118,33 @@ impl<'c> RecoverySession<'c> {
             true => copy.has_content() && !self.is_alone(copy),
             false => asked.contains(&copy.shard),
         });
-        Ok(wanted.collect())
+        wanted
+            .map(|copy| self.check_damage(copy, arguments).map(|()| copy))
+            .collect()
+    }
+
+    /// Refuses a damaged source, because a recovery discards all other replicas, intact ones too.
+    fn check_damage(
+        &self,
+        copy: &ReplicaReport,
+        arguments: &RecoverArguments,
+    ) -> Result<(), CliError> {
+        let Some(cause) = &copy.table_damage else {
+            return Ok(());
+        };
+        let last_resort = match (copy.has_tables, arguments.accept_damage) {
+            (true, true) => return Ok(()),
+            (true, false) => "restore a backup, or pass --accept-damage",
+            (false, _) => "restore a backup",
+        };
+        Err(CliError::Refused(format!(
+            "the replica of shard {} is damaged ({cause}), so nothing was changed. Run `mailrook \
+             cluster recover` on {} to find an intact one. If that node and a majority of the \
+             replicas can run, start them: the shard then repairs itself. If no replica is intact, \
+             {last_resort}",
+            copy.shard,
+            self.others(copy).join(", "),
+        )))
     }
 
     fn is_alone(&self, copy: &ReplicaReport) -> bool {
@@ -140,6 +169,8 @@ impl<'c> RecoverySession<'c> {
                 "term": copy.last_term,
                 "log_time": time(copy),
                 "others": self.others(copy),
+                "table_damage": copy.table_damage,
+                "damaged_chunks": copy.damaged_chunks,
             })
         };
         let copies: Vec<Value> = self.copies.iter().map(report).collect();
@@ -152,11 +183,19 @@ impl<'c> RecoverySession<'c> {
                     copy.last_term.to_string(),
                     copy.last_index.to_string(),
                     time(copy),
+                    damage(copy),
                     self.others(copy).join(", "),
                 ]
             };
             let rows: Vec<_> = self.copies.iter().map(row).collect();
-            let heads = ["SHARD", "TERM", "ENTRY", "AS OF", "OTHER REPLICAS ON"];
+            let heads = [
+                "SHARD",
+                "TERM",
+                "ENTRY",
+                "AS OF",
+                "DAMAGE",
+                "OTHER REPLICAS ON",
+            ];
             let table = table(&heads, &rows, "This machine has no replicas.");
             format!("Replicas on {} of cluster {cluster}:\n\n{table}", self.name)
         });
@@ -232,6 +271,15 @@ impl<'c> RecoverySession<'c> {
 
 fn refused(error: impl std::fmt::Display) -> CliError {
     CliError::Refused(error.to_string())
+}
+
+fn damage(copy: &ReplicaReport) -> String {
+    match (&copy.table_damage, copy.damaged_chunks) {
+        _ if !copy.has_tables => "unusable".to_owned(),
+        (Some(_), _) => "tables".to_owned(),
+        (None, 0) => "none found".to_owned(),
+        (None, chunks) => format!("bodies ({chunks})"),
+    }
 }
 
 fn time(copy: &ReplicaReport) -> String {

@@ -389,7 +389,7 @@ fn damaged_node_data_is_quarantined_and_rebuilt_from_other_replicas() {
     nodes[2].kill();
     fs::remove_file(data.join("store/groups/1/current")).unwrap();
     nodes[2].serve();
-    until_logged(&nodes[2], "created a replica of the group");
+    until_logged(&nodes[2], "a damaged replica was rebuilt");
     nodes[0].until_copies(&all);
     until_copies_are_equal(&nodes[2]);
 

@@ -52,6 +52,7 @@ mod sieve_commands;
 mod sieve_dry_run;
 mod sites;
 mod systemd;
+mod table_damage;
 mod tokens;
 mod trace;
 mod waiting;

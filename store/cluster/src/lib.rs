@@ -36,8 +36,8 @@ pub use node::{
     QuorumRecovery, ReplicaGarbage, ReplicaReport, StateMachineFactory, import_folder,
 };
 pub use node::{
-    ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
-    ScrubResponse, Scrubber,
+    RepairStage, ReplicaRepair, ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers,
+    ScrubReport, ScrubRequest, ScrubResponse, Scrubber,
 };
 pub use state::{SnapshotVisitor, StateStore, StateStoreEngine};
 

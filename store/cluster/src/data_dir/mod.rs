@@ -184,8 +184,17 @@ impl DataDir {
         if !from.exists() {
             return Ok(());
         }
+        self.quarantine_tables(shard, &from)
+    }
+
+    /// Moves a directory with a group's data to the quarantine.
+    pub(crate) fn quarantine_tables(
+        &self,
+        shard: ShardId,
+        from: &Path,
+    ) -> Result<(), NodeOpenError> {
         let to = self.free_quarantine_path(&format!("group-{shard}"))?;
-        rename(&from, &to)?;
+        rename(from, &to)?;
         self.sync(&[GROUPS, QUARANTINE])
     }
 

@@ -104,6 +104,9 @@ pub enum RaftLogRecordKey {
     LastPurged,
     /// Last entry of a snapshot that is about to replace the group's state.
     InstallingSnapshot,
+    /// Position and membership of the flushed state at the last purge, with which Raft can start
+    /// if the tables do not open.
+    Flushed,
 }
 
 impl RaftLogRecordKey {
@@ -112,6 +115,7 @@ impl RaftLogRecordKey {
             RaftLogRecordKey::Vote => b"vote",
             RaftLogRecordKey::LastPurged => b"purged",
             RaftLogRecordKey::InstallingSnapshot => b"installing",
+            RaftLogRecordKey::Flushed => b"flushed",
         }
     }
 }

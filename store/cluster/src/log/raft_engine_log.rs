@@ -161,9 +161,17 @@ fn catch_engine_errors<T>(
 fn is_data_loss(error: &raft_engine::Error) -> bool {
     match error {
         raft_engine::Error::Corruption(_) => true,
-        raft_engine::Error::Io(error) => data_dir::is_data_loss(error),
+        raft_engine::Error::Io(error) => data_dir::is_data_loss(error) || is_failed_read(error),
         _ => false,
     }
+}
+
+/// True if the disk or file system failed a read. raft-engine drops the errno, and keeps only its
+/// kind and the name of the call (`env/log_fd/unix.rs`, `from_nix_error`). EIO shares its kind,
+/// which has no stable name, with the other errors for unreadable data.
+fn is_failed_read(error: &std::io::Error) -> bool {
+    error.kind() == std::io::Error::from(rustix::io::Errno::IO).kind()
+        && error.to_string() == "pread"
 }
 
 /// True if the disk is full. In that case raft-engine truncates the file back to the start of the
@@ -406,6 +414,16 @@ mod tests {
                 inner: DefaultFileSystem.new_writer(handle)?,
                 full: Arc::clone(&self.full),
             })
+        }
+    }
+
+    #[test]
+    fn eio_in_a_read_is_corruption() {
+        // The first page of a process is unmapped, so reading it gives a real EIO.
+        for (path, is_corruption) in [("/proc/self/mem", true), ("/", false)] {
+            let file = DefaultFileSystem.open(path, Permission::ReadOnly).unwrap();
+            let read = catch_engine_errors("reading", || Ok(file.read(0, &mut [0])?));
+            assert_eq!(read.unwrap_err().is_corruption(), is_corruption, "{path}");
         }
     }
 

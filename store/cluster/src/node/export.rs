@@ -146,7 +146,7 @@ impl Node {
     }
 
     fn exported_replica(&self, shard: ShardId) -> Result<Arc<RaftGroup>, GroupError> {
-        let group = self.inner.group(shard).filter(|group| group.is_running());
+        let group = self.inner.group(shard).filter(|group| group.is_serving());
         group.ok_or_else(|| GroupError::Stopped {
             cause: "this node has no running replica of the group".into(),
         })

@@ -25,7 +25,7 @@ use mailrook_supervisor::supervise_blocking;
 use mailrook_types::ShardId;
 use tokio::time::Instant;
 
-use super::{NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
+use super::{Node, NodeInner, archive_wait::ArchiveWaits, garbage::GarbageCollector};
 use crate::{
     REPEATED_WARNING_INTERVAL,
     disk_reserve::DiskSpaceWait,
@@ -54,6 +54,15 @@ const FLUSH_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// A maintenance thread, which exits when its sender is dropped.
 pub(super) type MaintenanceThread = (Sender<()>, JoinHandle<()>);
+
+impl Node {
+    /// Time for which the running round of flushes and log compactions has made no progress.
+    /// The Raft log grows for as long as a round is stuck.
+    pub fn maintenance_stalled_for(&self) -> Duration {
+        let since = *self.inner.maintenance_since.lock();
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
 
 /// Starts the maintenance threads.
 pub(super) fn start(inner: &Arc<NodeInner>) -> io::Result<Vec<MaintenanceThread>> {
@@ -190,7 +199,9 @@ impl Maintenance<'_> {
 
     fn run(mut self, stop: &Receiver<()>) {
         while wait(stop, FLUSH_TICK) {
+            *self.inner.maintenance_since.lock() = Some(Instant::now());
             self.tick();
+            *self.inner.maintenance_since.lock() = None;
         }
     }
 
@@ -200,10 +211,12 @@ impl Maintenance<'_> {
         self.flush_for_age();
         if self.log_tick.elapsed() >= LOG_TICK {
             self.log_tick = Instant::now();
-            save_log_positions(self.inner, &self.running().collect::<Vec<_>>());
+            let mut voting = self.inner.groups();
+            voting.retain(|group| group.is_running());
+            save_log_positions(self.inner, &voting);
             advance_idle_generation(self.inner);
             self.purge_log();
-            for group in self.running().filter(|group| group.has_needless_transfer()) {
+            for group in self.serving().filter(|group| group.has_needless_transfer()) {
                 // Deleting a large store would delay the flushes.
                 let discard = async move { group.discard_needless_transfer().await };
                 self.inner.runtime.spawn(discard);
@@ -211,14 +224,14 @@ impl Maintenance<'_> {
         }
     }
 
-    fn running(&self) -> impl Iterator<Item = Arc<RaftGroup>> {
+    fn serving(&self) -> impl Iterator<Item = Arc<RaftGroup>> {
         let groups = self.inner.groups();
-        groups.into_iter().filter(|group| group.is_running())
+        groups.into_iter().filter(|group| group.is_serving())
     }
 
     /// Retries flushes that ran out of disk space.
     fn retry_delayed_flushes(&mut self) {
-        let groups: BTreeMap<_, _> = self.running().map(|group| (group.shard(), group)).collect();
+        let groups: BTreeMap<_, _> = self.serving().map(|group| (group.shard(), group)).collect();
         self.delayed_flushes
             .retain(|shard, _| groups.contains_key(shard));
         let now = Instant::now();
@@ -238,7 +251,7 @@ impl Maintenance<'_> {
         // Groups that are blocked on disk space are retried separately. Flushing other groups in
         // their place would loop forever.
         let unflushed = |maintenance: &Maintenance<'_>| {
-            let groups = maintenance.running();
+            let groups = maintenance.serving();
             let flushable =
                 groups.filter(|group| !maintenance.delayed_flushes.contains_key(&group.shard()));
             flushable
@@ -247,7 +260,7 @@ impl Maintenance<'_> {
         };
         while unflushed(self) > self.inner.write_buffer_bytes / 2 {
             let largest = self
-                .running()
+                .serving()
                 .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
                 .filter(|group| group.state().unflushed_bytes() > 0)
                 .max_by_key(|group| group.state().unflushed_bytes());
@@ -262,7 +275,7 @@ impl Maintenance<'_> {
             let since = group.state().unflushed_since();
             since.is_some_and(|since| since.elapsed() >= FLUSH_AGE_MAX)
         };
-        let old: Vec<_> = self.running().filter(is_old).collect();
+        let old: Vec<_> = self.serving().filter(is_old).collect();
         for group in old {
             if !self.delayed_flushes.contains_key(&group.shard()) {
                 self.flush(&group);
@@ -282,7 +295,7 @@ impl Maintenance<'_> {
             }
         };
         let lagging: Vec<_> = self
-            .running()
+            .serving()
             .filter(|group| lagging.contains(&log_group_id(group.shard())))
             .filter(|group| !self.is_log_pinned(group))
             .filter(|group| !self.delayed_flushes.contains_key(&group.shard()))
@@ -301,7 +314,7 @@ impl Maintenance<'_> {
     fn compact_logs(&mut self) {
         let keep = self.log_bytes() < self.inner.log_bytes_max / 2;
         let due = self
-            .running()
+            .serving()
             .filter(|group| !keep || group.is_only_replica());
         for group in due.collect::<Vec<_>>() {
             self.compact_unless_awaited(&group);
@@ -351,10 +364,16 @@ impl Maintenance<'_> {
                 *retry_at = Instant::now() + space_wait.next_retry_delay();
                 return false;
             }
+            // The failure has made the replica log-only.
+            Err(_) if !group.is_sole_voter() => return false,
             Err(error) => {
                 group.stop(&format!("flushing failed: {error}"));
                 return false;
             }
+        }
+        // A round with many flushes is not stuck.
+        if let Some(since) = &mut *self.inner.maintenance_since.lock() {
+            *since = Instant::now();
         }
         tracing::debug!(shard = %group.shard(), elapsed = ?started.elapsed(), "flushed");
         if group.is_only_replica() {

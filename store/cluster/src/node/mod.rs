@@ -19,6 +19,7 @@ mod node_options;
 mod opened_data_dir;
 mod opening;
 mod quorum_recovery;
+mod replica_repair;
 mod replica_restart;
 mod replicas;
 mod request_handlers;
@@ -56,6 +57,7 @@ pub use machine_clock::{CLOCK_JUMP_MIN, ClockStatus, EARLIEST_PLAUSIBLE_MS, JUMP
 pub use node_environment::NodeEnvironment;
 pub use node_options::{FaultInjection, NodeOptions};
 pub use quorum_recovery::{QuorumRecovery, ReplicaReport};
+pub use replica_repair::{RepairStage, ReplicaRepair};
 pub use replicas::CommitPosition;
 pub use scrub::{
     ReplicaScrubReport, ScrubDamage, ScrubOptions, ScrubPeers, ScrubReport, ScrubRequest,
@@ -94,7 +96,10 @@ struct NodeInner {
     clock: Arc<machine_clock::MachineClock>,
     fault_injection: Option<FaultInjection>,
     groups: RwLock<BTreeMap<ShardId, Arc<RaftGroup>>>,
-    /// Replicas with damaged data, each with the cause. They are not in `groups`.
+    repair_stages: replica_repair::RepairStages,
+    /// Start of the running round of flushes and log compactions.
+    maintenance_since: Mutex<Option<tokio::time::Instant>>,
+    /// Replicas that cannot even run log-only, each with the cause. They are not in `groups`.
     damaged: Mutex<BTreeMap<ShardId, String>>,
     /// Held while a replica is added or dropped.
     replica_changes: tokio::sync::Mutex<()>,
@@ -137,7 +142,7 @@ pub struct Node {
     /// Task of [`leader_failover`], aborted with the node.
     leader_failover: Task<()>,
     health_monitor: Task<()>,
-    replica_restarts: Task<()>,
+    replica_repairs: Task<()>,
     /// The node's own runtime, unless the options provide one. It must be the last field, because
     /// the other fields run on it.
     runtime: Mutex<Option<Runtime>>,
@@ -338,7 +343,7 @@ impl Node {
     async fn close(&self, purges_log: bool) {
         self.leader_failover.abort();
         self.health_monitor.abort();
-        self.replica_restarts.abort();
+        self.replica_repairs.abort();
         let upkeep = self.stop_maintenance();
         self.inner.reserve.stop_waiting();
         // Wait for any replica restart to finish, so that the replica is closed with the others.
@@ -411,7 +416,7 @@ impl Drop for Node {
         drop(self.stop_maintenance());
         self.leader_failover.abort();
         self.health_monitor.abort();
-        self.replica_restarts.abort();
+        self.replica_repairs.abort();
         opening::shut_down_runtime(self.runtime.lock().take());
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     startup_check::{
         GroupEvidence, LogCompaction, LogFilesReport, check_files, check_group, log_group_id,
     },
-    state::{GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
+    state::{AppliedState, GroupStateStore, OpenMode, RocksDbEngine, StateStoreEngine},
 };
 
 /// Maximum number of state stores that are opened concurrently.
@@ -48,9 +48,11 @@ pub(super) struct OpenedDataDir {
     pub(super) groups: BTreeMap<ShardId, GroupHardState>,
 }
 
+/// Opens the directory. Tables that do not open are an error unless the node `has_others`.
 pub(super) fn open_data_dir(
     options: &NodeOptions,
     environment: NodeEnvironment,
+    has_others: bool,
 ) -> Result<OpenedDataDir, NodeOpenError> {
     let first_groups: Vec<ShardId> = (0..=options.first_shards).map(ShardId).collect();
     let dir = DataDir::open(&options.data_dir, &first_groups)?;
@@ -74,7 +76,7 @@ pub(super) fn open_data_dir(
         )?,
     };
     let opened = open_states(&state_engine, &dir, &groups)?;
-    let (states, damaged) = separate_damaged(opened, options.network.is_some())?;
+    let (mut states, mut damaged) = separate_damaged(opened, has_others)?;
     let engine = RaftEngineOptions {
         bytes_max: options.log_bytes_max.max(LOG_BYTES_MIN),
         file_bytes: environment.log_file_bytes,
@@ -86,6 +88,20 @@ pub(super) fn open_data_dir(
         &states,
         &hard_state,
     )?;
+    damaged.retain(|shard, cause| {
+        let hard_state = groups.get(shard).copied().unwrap_or_default();
+        let fits_log = |state: &GroupStateStore| {
+            let checked = check_state(&*store, &dir.log_path(), *shard, hard_state, state, true);
+            checked.is_ok_and(|writes| writes.is_empty())
+        };
+        let state = log_only_state(&state_engine, &dir, &*store, *shard, cause.clone());
+        let Some(state) = state.filter(fits_log) else {
+            return true;
+        };
+        states.push((*shard, state));
+        false
+    });
+    states.sort_by_key(|(shard, _)| *shard);
     save_votes(&dir, &*store, &hard_state)?;
     if options.network.is_some() {
         // Ensures that copies of the directory made before this startup can be detected.
@@ -129,22 +145,41 @@ fn separate_damaged(
     let mut states = Vec::new();
     let mut damaged = BTreeMap::new();
     for (shard, opened) in opened {
-        match opened {
-            Ok(state) => states.push((shard, state)),
+        let cause = match opened {
+            Ok(state) => {
+                states.push((shard, state));
+                continue;
+            }
             Err(NodeOpenError::Damaged { path, what, .. }) if has_others => {
-                let cause = format!("{} is damaged: {what}", path.display());
-                tracing::error!(
-                    %shard,
-                    cause,
-                    "this node's replica is unusable, and will be replaced once the group no \
-                     longer depends on it"
-                );
-                damaged.insert(shard, cause);
+                format!("{} is damaged: {what}", path.display())
+            }
+            // RocksDB reports EIO only as text. Errors such as wrong permissions need an operator.
+            Err(error) if has_others && error.to_string().contains("Input/output error") => {
+                error.to_string()
             }
             Err(error) => return Err(error),
-        }
+        };
+        tracing::error!(%shard, cause, "cannot open the tables of this node's replica");
+        damaged.insert(shard, cause);
     }
     Ok((states, damaged))
+}
+
+/// Returns the state with which a replica runs log-only; `None` if its membership is unknown.
+pub(super) fn log_only_state(
+    engine: &Arc<dyn StateStoreEngine>,
+    dir: &DataDir,
+    log: &dyn RaftLogStore,
+    shard: ShardId,
+    cause: String,
+) -> Option<GroupStateStore> {
+    let (flushed, path) = (
+        AppliedState::recorded_in(log, shard)?,
+        dir.group_path(shard),
+    );
+    Some(GroupStateStore::without_tables(
+        engine, &path, shard, flushed, cause,
+    ))
 }
 
 /// Minimum number of groups assumed when dividing up memory and file descriptors, because a node
@@ -322,15 +357,33 @@ fn check_groups(
     let groups = hard_state.content().groups;
     let mut compactions = Vec::new();
     for (shard, state) in states {
-        let evidence = GroupEvidence {
-            shard: *shard,
-            hard_state: groups.get(shard).copied().unwrap_or_default(),
-            applied: state.applied().log_id,
-        };
-        let compaction = check_group(log, path, &evidence, reads_all)?;
-        compactions.extend(compaction.iter().flat_map(LogCompaction::log_writes));
+        let hard_state = groups.get(shard).copied().unwrap_or_default();
+        compactions.extend(check_state(
+            log, path, *shard, hard_state, state, reads_all,
+        )?);
     }
     Ok(compactions)
+}
+
+/// Like [`check_groups`], for one group.
+pub(super) fn check_state(
+    log: &dyn RaftLogStore,
+    path: &Path,
+    shard: ShardId,
+    hard_state: GroupHardState,
+    state: &GroupStateStore,
+    reads_all: bool,
+) -> Result<Vec<RaftLogWrite>, NodeOpenError> {
+    let evidence = GroupEvidence {
+        shard,
+        hard_state,
+        applied: state.applied().log_id,
+    };
+    let compaction = check_group(log, path, &evidence, reads_all)?;
+    Ok(compaction
+        .iter()
+        .flat_map(LogCompaction::log_writes)
+        .collect())
 }
 
 /// Returns the initial writes (votes and applied positions) for a log that starts after the entries

@@ -18,7 +18,7 @@ use super::{
     machine_clock::MachineClock,
     maintenance,
     opened_data_dir::{OpenedDataDir, open_data_dir},
-    replica_restart,
+    replica_repair,
 };
 use crate::{
     data_dir::{DataDir, io_error},
@@ -51,7 +51,7 @@ pub(super) async fn open(
     };
     let open_options = options.clone();
     let opened = runtime.spawn(run_blocking(move || {
-        open_data_dir(&open_options, environment)
+        open_data_dir(&open_options, environment, open_options.network.is_some())
     }));
     let opened = opened.await.map_err(std::io::Error::from).flatten();
     let opened = opened.map_err(|error| {
@@ -82,7 +82,7 @@ pub(super) async fn open(
             Ok(Node {
                 leader_failover: leader_failover::start(&inner),
                 health_monitor: health_monitor::start(&inner),
-                replica_restarts: replica_restart::start(&inner),
+                replica_repairs: replica_repair::start(&inner),
                 maintenance_threads: Mutex::new(maintenance_threads),
                 inner,
                 runtime: Mutex::new(own),
@@ -149,6 +149,8 @@ async fn start_groups(
         clock: Arc::new(clock),
         fault_injection: options.fault_injection,
         groups: RwLock::new(BTreeMap::new()),
+        repair_stages: Mutex::default(),
+        maintenance_since: Mutex::default(),
         damaged: Mutex::new(opened.damaged),
         replica_changes: tokio::sync::Mutex::default(),
         leader_reports: leader_reports::LeaderReports::default(),

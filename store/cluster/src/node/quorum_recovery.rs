@@ -19,6 +19,7 @@ use openraft::{EntryPayload, Membership, impls::EmptyNode, vote::leader_id_adv::
 use super::{
     NodeEnvironment, NodeOpenError, NodeOptions,
     opened_data_dir::{OpenedDataDir, open_data_dir},
+    scrub::recorded_damage,
 };
 use crate::{
     data_dir::{DataDir, damage_error},
@@ -49,6 +50,12 @@ pub struct ReplicaReport {
     pub voters: BTreeSet<NodeId>,
     /// Learners at the last entry.
     pub learners: BTreeSet<NodeId>,
+    /// False if the tables do not open, in which case the replica cannot be recovered.
+    pub has_tables: bool,
+    /// Damage of the tables, if any was found.
+    pub table_damage: Option<String>,
+    /// Number of body chunks that the scrub found damaged and has not repaired.
+    pub damaged_chunks: usize,
 }
 
 impl ReplicaReport {
@@ -82,7 +89,10 @@ impl QuorumRecovery {
             return Err(NodeOpenError::Options(text));
         }
         let options = NodeOptions::new(data_dir);
-        let data_dir = open_data_dir(&options, NodeEnvironment::default())?;
+        let data_dir = open_data_dir(&options, NodeEnvironment::default(), true)?;
+        if let Some((shard, cause)) = data_dir.damaged.first_key_value() {
+            return Err(damage_error(&data_dir.dir.group_path(*shard), cause));
+        }
         Ok(QuorumRecovery { data_dir })
     }
 
@@ -96,14 +106,14 @@ impl QuorumRecovery {
         self.data_dir.dir.identity().cluster_id
     }
 
-    /// All replicas in the data directory.
+    /// All replicas in the data directory. This reads all their records other than bodies.
     ///
     /// # Errors
-    /// Fails if a replica is damaged.
+    /// Fails if the log is damaged.
     pub fn replicas(&self) -> Result<Vec<ReplicaReport>, NodeOpenError> {
         let states = self.data_dir.states.iter();
         states
-            .map(|(shard, state)| Ok(self.read_replica(*shard, state)?.report(*shard)))
+            .map(|(shard, state)| Ok(self.read_replica(*shard, state)?.report(*shard, state)))
             .collect()
     }
 
@@ -125,7 +135,10 @@ impl QuorumRecovery {
         let state = states.find(|(known, _)| *known == shard);
         let (_, state) = state.ok_or_else(|| unusable("this node has no replica of the group"))?;
         let replica = self.read_replica(shard, state)?;
-        if !replica.report(shard).has_content() {
+        if let Some(suspension) = state.suspension() {
+            return Err(unusable(&suspension.cause));
+        }
+        if replica.members.voter_ids().next().is_none() {
             return Err(unusable(
                 "the replica is empty: it never received the group's data",
             ));
@@ -269,7 +282,12 @@ impl ReplicaLog {
         })
     }
 
-    fn report(&self, shard: ShardId) -> ReplicaReport {
+    fn report(&self, shard: ShardId, state: &GroupStateStore) -> ReplicaReport {
+        let recorded = state
+            .current_folder()
+            .map(|folder| recorded_damage(&folder));
+        let (file_damage, damaged_chunks) = recorded.unwrap_or_default();
+        let unreadable = state.verify_records().err().map(|error| error.to_string());
         let voters: BTreeSet<NodeId> = self.members.voter_ids().map(NodeId).collect();
         let nodes = self.members.membership().nodes();
         let learners = nodes.map(|(id, _)| NodeId(*id));
@@ -280,6 +298,9 @@ impl ReplicaLog {
             log_time_ms: self.time_ms,
             learners: learners.filter(|id| !voters.contains(id)).collect(),
             voters,
+            has_tables: !state.is_suspended(),
+            table_damage: unreadable.or(file_damage),
+            damaged_chunks,
         }
     }
 }

@@ -1,167 +1,150 @@
-//! Restarts stopped replicas on which their Raft group may depend.
+//! Restarts a replica in the running process as at startup, from its flushed tables and the log.
 //!
-//! A replicated group keeps working without a stopped replica, which is rebuilt from the others.
-//! But a group whose only voter is this node would be unavailable until the process exits, even if
-//! the cause was transient: for example a failed fsync or an exceeded quota, after which RocksDB
-//! refuses writes until it is reopened. Such a replica is reopened as at startup, from its flushed
-//! state and the log.
-//!
-//! A replica is also reopened if RocksDB refuses writes because a compaction encountered damage.
-//! The other replicas may have latent damage too, so the replica keeps serving its intact data, and
-//! the scrub decides whether to replace it.
+//! The tables of a log-only replica are opened while Raft still runs, so a slow or failed attempt
+//! costs the group no vote. Raft then stops only for as long as one log write takes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::sync::Arc;
 
-use mailrook_pacing::Backoff;
-use mailrook_supervisor::supervise;
+use mailrook_kv::{KvError, KvWriteBatch};
 use mailrook_types::ShardId;
-use tokio::{task::JoinHandle, time::Instant};
 
-use super::{NodeInner, NodeOpenError, opened_data_dir::open_state};
+use super::{
+    NodeInner, NodeOpenError,
+    opened_data_dir::{check_state, log_only_state, open_state},
+};
 use crate::{
-    ConsensusGroup, GroupError,
-    data_dir::GroupHardState,
+    ConsensusGroup,
+    data_dir::{GroupHardState, damage_error},
     group::raft::{RaftGroup, ReplicaOrigin},
     log::RaftLogWrite,
-    simulation::{self, run_blocking},
-    startup_check::{GroupEvidence, LogCompaction, check_group, log_group_id},
+    simulation::run_blocking,
+    startup_check::log_group_id,
     state::{GroupStateStore, OpenMode},
 };
 
-/// Interval between checks for stopped replicas.
-const TICK: Duration = Duration::from_secs(1);
-
-/// Maximum backoff for restarting a replica that stops repeatedly. The delay doubles each time,
-/// because each restart replays the log.
-const PAUSE_MAX: Duration = Duration::from_secs(300);
-
-/// Time of a replica's last restart, and the delay before the next one.
-struct RestartAttempt {
-    at: Instant,
-    pause: Duration,
-    backoff: Backoff,
-}
-
-/// Restarts stopped replicas until the node is closed. Simulations restart their nodes themselves.
-pub(super) fn start(inner: &Arc<NodeInner>) -> JoinHandle<()> {
-    let weak = Arc::downgrade(inner);
-    inner
-        .runtime
-        .spawn(async move { supervise("replica-restart", || restart_stopped(&weak)).await })
-}
-
-async fn restart_stopped(weak: &Weak<NodeInner>) {
-    let mut attempts: BTreeMap<ShardId, RestartAttempt> = BTreeMap::new();
-    while !simulation::is_active() {
-        tokio::time::sleep(TICK).await;
-        let Some(inner) = weak.upgrade() else { return };
-        // Reset the backoff for replicas that have run for long enough.
-        attempts.retain(|_, attempt| attempt.at.elapsed() < attempt.pause + PAUSE_MAX);
-        for group in inner.groups() {
-            let shard = group.shard();
-            let is_due = |attempt: &RestartAttempt| attempt.at.elapsed() >= attempt.pause;
-            if !group.needs_restart() || !attempts.get(&shard).is_none_or(is_due) {
-                continue;
-            }
-            let restarted = Arc::clone(&inner);
-            // This runs to completion even if the node is closed meanwhile; the shutdown waits
-            // for it.
-            let restarted = inner
-                .runtime
-                .spawn(async move { restarted.restart(shard).await });
-            if let Ok(Err(error)) = restarted.await {
-                tracing::warn!(%shard, %error, "cannot restart the group yet");
-            }
-            let mut backoff = attempts
-                .get(&shard)
-                .map_or(Backoff::new(TICK, PAUSE_MAX), |attempt| attempt.backoff);
-            let attempt = RestartAttempt {
-                at: Instant::now(),
-                pause: backoff.next_delay(),
-                backoff,
-            };
-            attempts.insert(shard, attempt);
-        }
-    }
+fn failure(shard: ShardId, cause: impl ToString) -> NodeOpenError {
+    let cause = cause.to_string();
+    NodeOpenError::Group { shard, cause }
 }
 
 impl NodeInner {
-    async fn restart(self: &Arc<Self>, shard: ShardId) -> Result<(), GroupError> {
-        let refused = |error: &dyn std::fmt::Display| GroupError::Refused {
-            cause: error.to_string(),
-        };
+    /// Restarts a replica that needs it. Fails if its tables remain unusable.
+    pub(super) async fn restart(self: &Arc<Self>, shard: ShardId) -> Result<(), NodeOpenError> {
         let _one = self.replica_changes.lock().await;
         if self.reserve.is_stopped() || self.fence_cause.lock().is_some() {
             return Ok(());
         }
-        let Some(stopped) = self.group(shard).filter(|group| group.needs_restart()) else {
+        let Some(old) = self.group(shard).filter(|group| group.needs_restart()) else {
             return Ok(());
         };
-        // This closes the state store once it has no readers.
-        stopped.shutdown().await;
+        let blocked = old.block_transfers();
+        let blocked = blocked.ok_or_else(|| failure(shard, "a state transfer is running"))?;
+        let (inner, replica) = (Arc::clone(self), Arc::clone(&old));
+        let opened = run_blocking(move || inner.reopen_tables(&replica)).await;
+        let opened = opened.map_err(|error| failure(shard, error))?;
+        if opened.is_err() && (old.is_running() || old.is_sole_voter()) {
+            return opened.map(drop);
+        }
+        old.stop_for_restart().await;
+        drop(blocked);
+        old.shutdown().await;
         // A no-op write that acts as a barrier for all earlier writes of the replica.
         let barrier = RaftLogWrite::Compact {
             group: log_group_id(shard),
             first_kept: 0,
         };
         let written = self.log.write_durably(barrier, None).await;
-        written.map_err(|error| refused(&error))?;
-        let hard_state = self.hard_state.content().groups.get(&shard).copied();
-        let hard_state = hard_state.unwrap_or_default();
-        let mode = match stopped.state().is_damaged() {
+        written.map_err(|error| failure(shard, error))?;
+        let error = match opened {
+            Ok(state) => match self.start_replica(&old, state).await {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            },
+            Err(error) => error,
+        };
+        // The group keeps this replica's vote even if the tables do not open or do not fit the log.
+        let log = self.log.store().map_err(|error| failure(shard, error))?;
+        let cause = error.to_string();
+        if let Some(state) = log_only_state(&self.state_engine, &self.dir, &*log, shard, cause) {
+            self.start_replica(&old, state).await?;
+        }
+        Err(error)
+    }
+
+    /// Closes the tables of `old`, and opens them again. This fails while they still have a reader.
+    fn reopen_tables(&self, old: &RaftGroup) -> Result<GroupStateStore, NodeOpenError> {
+        let (shard, before) = (old.shard(), old.state());
+        // The log contains whatever the final flush fails to write.
+        drop(before.close());
+        if before.take_rebuilt() {
+            self.quarantine_replaced(before, shard);
+        }
+        let mode = match before.is_damaged() {
             true => OpenMode::Damaged,
             false => OpenMode::Existing,
         };
-        let inner = Arc::clone(self);
-        let opened = run_blocking(move || inner.reopen_state(shard, &hard_state, mode)).await;
-        let (state, writes) = opened
-            .map_err(|error| refused(&error))?
-            .map_err(|error| refused(&error))?;
+        let state = open_state(&self.state_engine, &self.dir, shard, mode)?;
+        if old.is_sole_voter() {
+            return Ok(state);
+        }
+        // Without a test write, a replica on a failing disk could become leader and fail again.
+        let written = state.commit(KvWriteBatch::default(), state.applied());
+        match written.and_then(|()| state.flush()) {
+            Ok(_) | Err(KvError::Full(_)) => Ok(state),
+            Err(KvError::Damaged(what)) => {
+                before.damage.require_tolerance();
+                Err(damage_error(&self.dir.group_path(shard), what))
+            }
+            Err(error) => Err(failure(shard, error)),
+        }
+    }
+
+    /// Moves the tables that a rebuild has replaced to the quarantine.
+    fn quarantine_replaced(&self, state: &GroupStateStore, shard: ShardId) {
+        for folder in state.replaced_folders().unwrap_or_default() {
+            if let Err(error) = self.dir.quarantine_tables(shard, &folder) {
+                tracing::warn!(%shard, %error, "cannot quarantine the damaged tables; they will be deleted");
+            }
+        }
+        let cause = state.suspension().map(|known| known.cause.as_str());
+        // Log at error level, so that `status` shows it until an administrator has seen it.
+        tracing::error!(%shard, cause, "a damaged replica was rebuilt from an intact one; check the disk");
+    }
+
+    /// Checks the log against `state`, and starts a replica in place of `old`, which is shut down.
+    async fn start_replica(
+        self: &Arc<Self>,
+        old: &RaftGroup,
+        state: GroupStateStore,
+    ) -> Result<(), NodeOpenError> {
+        let shard = old.shard();
+        let hard_state = self.hard_state.content().groups.get(&shard).copied();
+        let hard_state: GroupHardState = hard_state.unwrap_or_default();
+        let log = self.log.store().map_err(|error| failure(shard, error))?;
+        let path = self.dir.log_path();
+        let checked = run_blocking(move || {
+            check_state(&*log, &path, shard, hard_state, &state, false)
+                .map(|writes| (state, writes))
+        });
+        let (state, writes) = checked.await.map_err(|error| failure(shard, error))??;
         for write in writes {
             let written = self.log.write_durably(write, None).await;
-            written.map_err(|error| refused(&error))?;
+            written.map_err(|error| failure(shard, error))?;
         }
         let count = self.groups.read().len();
         let options = self.raft_group_options(shard, ReplicaOrigin::of(&hard_state), state, count);
-        let started = self.runtime.spawn(RaftGroup::start(options)).await;
-        let started = started.map_err(|error| refused(&error))??;
-        if started.is_running() {
+        let started = RaftGroup::start(options).await;
+        let started = started.map_err(|error| failure(shard, error))?;
+        if started.is_serving() {
             tracing::info!(%shard, "the group was restarted");
         }
         // A failing backup would not set its retention mark again.
-        started.inherit_archived_index(&stopped);
-        let replica = Arc::clone(&started);
-        self.groups.write().insert(shard, started);
+        started.inherit_archived_index(old);
+        self.groups.write().insert(shard, Arc::clone(&started));
         // The node may have been fenced meanwhile.
-        self.check_fence()
-            .inspect_err(|error| replica.stop(&error.to_string()))
-    }
-
-    /// Opens a replica's state, checks the log against it, and returns the writes needed to compact
-    /// the log.
-    fn reopen_state(
-        &self,
-        shard: ShardId,
-        hard_state: &GroupHardState,
-        mode: OpenMode,
-    ) -> Result<(GroupStateStore, Vec<RaftLogWrite>), NodeOpenError> {
-        let state = open_state(&self.state_engine, &self.dir, shard, mode)?;
-        let path = self.dir.log_path();
-        let log = self.log.store();
-        let log = log.map_err(|error| {
-            crate::data_dir::io_error("reading", &path, std::io::Error::other(error))
-        })?;
-        let evidence = GroupEvidence {
-            shard,
-            hard_state: *hard_state,
-            applied: state.applied().log_id,
-        };
-        let compaction = check_group(&*log, &path, &evidence, false)?;
-        let writes = compaction.iter().flat_map(LogCompaction::log_writes);
-        Ok((state, writes.collect()))
+        if let Err(error) = self.check_fence() {
+            started.stop(&error.to_string());
+        }
+        Ok(())
     }
 }

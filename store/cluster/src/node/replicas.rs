@@ -257,7 +257,7 @@ impl NodeInner {
         let is_spare = reached.is_some_and(|reached| {
             let replica = group.as_ref();
             replica.is_some_and(|group| {
-                (group.is_running() || is_given_up(group)) && group.is_same_recovery(reached.term)
+                (group.is_serving() || is_given_up(group)) && group.is_same_recovery(reached.term)
             })
         });
         if let Some(group) = group {

@@ -12,7 +12,10 @@ use super::{
     health_probe::PROBE_SHARD,
     leader_reports::{self, LeaderReport},
 };
-use crate::group::raft::{catch_up, wire};
+use crate::group::raft::{
+    TableCondition, catch_up,
+    wire::{self, RaftRequest, RaftResponse},
+};
 
 /// Handler for [`TrafficClass::Consensus`](mailrook_transport::TrafficClass::Consensus).
 struct ConsensusRequestHandler(Weak<NodeInner>);
@@ -51,22 +54,25 @@ impl NodeRequestHandler for ConsensusRequestHandler {
             if shard == PROBE_SHARD {
                 return Ok(inner.answer_health_probe(from));
             }
-            match inner.group(shard) {
-                Some(group)
-                    if matches!(
-                        wire::decode_request(&body),
-                        Ok((wire::RaftRequest::CanLead, _))
-                    ) =>
-                {
-                    Ok(wire::encode_response(&wire::RaftResponse::CanLead(
-                        inner.can_take_over(&group) && inner.reaches_majority(&group),
-                    )))
+            let group = inner.group(shard).ok_or_else(|| {
+                NodeRequestError::Unavailable(format!("this node has no replica of group {shard}"))
+            })?;
+            let response = match wire::decode_request(&body)?.0 {
+                RaftRequest::CanLead => RaftResponse::CanLead(
+                    inner.can_take_over(&group) && inner.reaches_majority(&group),
+                ),
+                RaftRequest::TableCondition => {
+                    let can_lead =
+                        inner.can_lead() && group.may_lead() && inner.reaches_majority(&group);
+                    RaftResponse::TableCondition(match can_lead {
+                        true => group.table_condition(),
+                        false => TableCondition::Unusable,
+                    })
                 }
-                Some(group) => group.handle_request(from, body).await,
-                None => Err(NodeRequestError::Unavailable(format!(
-                    "this node has no replica of group {shard}"
-                ))),
-            }
+                RaftRequest::SendState => RaftResponse::SendingState(group.send_state(from)),
+                _ => return group.handle_request(from, body).await,
+            };
+            Ok(wire::encode_response(&response))
         }
         .boxed()
     }

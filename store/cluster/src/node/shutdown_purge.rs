@@ -20,7 +20,7 @@ pub(super) fn is_due(inner: &NodeInner, groups: &[Arc<RaftGroup>]) -> bool {
     log_bytes > inner.log_bytes_max / SMALL_LOG_DIVISOR
         && !inner.reserve.is_full()
         && inner.damaged.lock().is_empty()
-        && groups.iter().all(|group| group.is_running())
+        && groups.iter().all(|group| group.is_serving())
 }
 
 /// Purges the logs of groups that have shut down. Returns false, and purges nothing, if one of the

@@ -1,18 +1,16 @@
 //! Tracks damage found outside the scrub, until the scrub has repaired it.
 //!
-//! A read, transfer or compaction that encounters damage reports it here and never stops the
-//! replica, because it cannot know whether the other replicas are intact. Only the scrub stops a
-//! replica for replacement, after checking with the other replicas.
+//! A read or transfer that encounters damage reports it here, and the replica keeps serving its
+//! other data, because the other replicas may be damaged too.
 
-use std::time::Duration;
+use std::sync::OnceLock;
 
 use mailrook_kv::{KeySpace, KvError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::Instant;
 
-use super::{DAMAGED_CHUNKS_MAX, GroupStateStore, OpenMode};
+use super::{DAMAGED_CHUNKS_MAX, GroupStateStore, OpenMode, suspension::Suspension};
 
 /// Chunk of a body that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,12 +26,15 @@ pub(crate) enum Damage {
     /// the SST file that points to it.
     #[error("{}", .0.cause)]
     Chunk(DamagedChunk),
-    /// Records other than bodies are damaged. Only replacing the replica repairs them.
+    /// Records other than bodies are damaged. Only a rebuild repairs them.
     #[error("{0}")]
     Table(String),
     /// Damage of an unknown kind, which a scrub pass will locate.
     #[error("{0}")]
     Unlocated(String),
+    /// A read failed, but not for damage of stored data. Reopening the tables may cure it.
+    #[error("{0}")]
+    IoError(String),
 }
 
 impl Damage {
@@ -56,7 +57,10 @@ impl Damage {
 }
 
 /// Known damage of a group's state.
-pub(crate) struct DamageTracker(Mutex<TrackedDamage>);
+pub(crate) struct DamageTracker {
+    tracked: Mutex<TrackedDamage>,
+    pub(super) suspension: OnceLock<Suspension>,
+}
 
 #[derive(Default)]
 struct TrackedDamage {
@@ -64,10 +68,10 @@ struct TrackedDamage {
     /// because the scrub finds the damage anyway.
     reports: Vec<Damage>,
     needs_repair: bool,
-    /// True if the store is open in [`OpenMode::Damaged`].
+    /// True if the store is open in [`OpenMode::Damaged`], or must be reopened in it.
     is_tolerant: bool,
-    /// Time at which the store first refused a write because a compaction had encountered damage.
-    read_only_since: Option<Instant>,
+    /// Damage that the scrub has confirmed, and that only a rebuild repairs.
+    table_damage: Option<String>,
 }
 
 impl GroupStateStore {
@@ -81,17 +85,19 @@ impl GroupStateStore {
 
     /// True if the state needs [`OpenMode::Damaged`], or was opened in it.
     pub(crate) fn is_damaged(&self) -> bool {
-        let tracked = self.damage.0.lock();
-        tracked.is_tolerant || tracked.read_only_since.is_some()
+        self.damage.tracked.lock().is_tolerant
     }
 }
 
 impl DamageTracker {
     pub(super) fn new(mode: OpenMode) -> DamageTracker {
-        let tracker = DamageTracker(Mutex::new(TrackedDamage {
-            is_tolerant: mode == OpenMode::Damaged,
-            ..TrackedDamage::default()
-        }));
+        let tracker = DamageTracker {
+            suspension: OnceLock::new(),
+            tracked: Mutex::new(TrackedDamage {
+                is_tolerant: mode == OpenMode::Damaged,
+                ..TrackedDamage::default()
+            }),
+        };
         if mode == OpenMode::Damaged {
             tracker.report(Damage::Unlocated(
                 "the database was already damaged when it was opened".to_owned(),
@@ -103,7 +109,7 @@ impl DamageTracker {
     /// Reports damage to the scrub. Returns true if the replica was not already known to be
     /// damaged.
     pub(crate) fn report(&self, damage: Damage) -> bool {
-        let mut tracked = self.0.lock();
+        let mut tracked = self.tracked.lock();
         if tracked.reports.len() < DAMAGED_CHUNKS_MAX && !tracked.reports.contains(&damage) {
             tracked.reports.push(damage);
         }
@@ -112,42 +118,39 @@ impl DamageTracker {
 
     /// Takes the reports made since the last call, for the scrub.
     pub(crate) fn take_reports(&self) -> Vec<Damage> {
-        std::mem::take(&mut self.0.lock().reports)
+        std::mem::take(&mut self.tracked.lock().reports)
     }
 
     /// Records whether the scrub knows of unrepaired damage.
     pub(crate) fn set_scrub_result(&self, has_damage: bool) {
-        let mut tracked = self.0.lock();
+        let mut tracked = self.tracked.lock();
         tracked.needs_repair = has_damage || !tracked.reports.is_empty();
     }
 
     /// True if reads may fail on this replica, which makes another replica a better leader.
     pub(crate) fn needs_repair(&self) -> bool {
-        self.0.lock().needs_repair
+        self.suspension.get().is_some() || self.tracked.lock().needs_repair
     }
 
-    /// Records damage that made a write fail.
-    pub(super) fn check_write<T>(&self, written: Result<T, KvError>) -> Result<T, KvError> {
-        if matches!(written, Err(KvError::Damaged(_))) {
-            let mut tracked = self.0.lock();
-            if !tracked.is_tolerant {
-                tracked.read_only_since.get_or_insert_with(Instant::now);
-            }
-        }
-        written
+    /// Records that RocksDB refuses writes because a compaction encountered damage.
+    pub(crate) fn require_tolerance(&self) {
+        self.tracked.lock().is_tolerant = true;
     }
 
-    /// Time for which the store has been refusing writes because of damage. It accepts writes again
-    /// once it is reopened in [`OpenMode::Damaged`].
-    pub(crate) fn read_only_for(&self) -> Option<Duration> {
-        self.0.lock().read_only_since.map(|since| since.elapsed())
+    /// Records the damage that needs a rebuild, or that there is none.
+    pub(crate) fn set_table_damage(&self, cause: Option<String>) {
+        self.tracked.lock().table_damage = cause;
+    }
+
+    pub(crate) fn table_damage(&self) -> Option<String> {
+        self.tracked.lock().table_damage.clone()
     }
 
     /// Resets the tracker after a snapshot is installed. The snapshot may share files with the old
     /// state, so known damage triggers a new scrub pass.
     pub(super) fn state_replaced(&self) {
-        let before = std::mem::take(&mut *self.0.lock());
-        if before.needs_repair || before.read_only_since.is_some() {
+        let before = std::mem::take(&mut *self.tracked.lock());
+        if before.needs_repair {
             self.report(Damage::Unlocated(
                 "the database was damaged before a snapshot replaced it, and the two may share files".to_owned(),
             ));

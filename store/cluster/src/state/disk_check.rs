@@ -6,7 +6,7 @@
 
 use std::{ops::ControlFlow, path::Path, sync::Arc};
 
-use mailrook_kv::{KeySpace, KvError, KvWriteBatch};
+use mailrook_kv::{KeySpace, KvError, KvWriteBatch, ScanDirection};
 use rocksdb::{
     BoundColumnFamily, DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions,
 };
@@ -81,6 +81,18 @@ impl GroupStateStore {
         })
     }
 
+    /// Reads all flushed records other than bodies, and fails at the first damage.
+    pub(crate) fn verify_records(&self) -> Result<(), KvError> {
+        let tables = self.store()?;
+        super::read_uncached(&*tables, |view| {
+            for space in [KeySpace::Index, KeySpace::Detail] {
+                let mut skip = |_: &[u8], _: &[u8]| ControlFlow::Continue(());
+                view.scan(space, &[], &[0xff], ScanDirection::Forward, &mut skip)?;
+            }
+            Ok(())
+        })
+    }
+
     /// Rewrites a chunk, using the local value if it is still cached, and `intact` otherwise. The
     /// logical state does not change, so no log entry is needed. The repair is durable after the
     /// next flush.
@@ -106,7 +118,7 @@ impl GroupStateStore {
             record.ok_or_else(|| KvError::Damaged("the applied position is missing".into()))?;
         let mut batch = KvWriteBatch::default();
         batch.put(KeySpace::Body, key.to_vec(), value);
-        self.damage.check_write(store.commit(batch, record))?;
+        self.check_write(store.commit(batch, record))?;
         Ok(ChunkRewrite::Rewritten)
     }
 }

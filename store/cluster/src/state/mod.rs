@@ -10,6 +10,7 @@
 //! groups/SHARD/erasure    progress of the erasure of deleted data
 //! groups/SHARD/state-N/   a RocksDB: column families `default` (our own record), `index`, `detail`, `body`
 //! groups/SHARD/staging/   the same, while the replica catches up
+//! groups/SHARD/rebuild/   the same, while damaged tables are rebuilt
 //! ```
 //!
 //! RocksDB's WAL is disabled, because the shared Raft log serves that purpose. The applied position
@@ -32,6 +33,7 @@ mod skip_scan;
 mod snapshot_install;
 mod staging;
 mod state_store;
+mod suspension;
 mod table_compaction;
 
 use std::{
@@ -39,7 +41,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -90,6 +92,8 @@ pub(crate) struct GroupStateStore {
     unflushed_bytes: AtomicU64,
     entry_waiters: read_at_entry::EntryWaiters,
     pub(crate) damage: DamageTracker,
+    is_rebuilding: AtomicBool,
+    is_rebuilt: AtomicBool,
     pub(crate) timers: ReplicaTimers,
     /// Stores that a snapshot has replaced, kept until they have no readers.
     replaced: Mutex<Vec<snapshot_install::ReplacedStore>>,
@@ -141,15 +145,33 @@ impl GroupStateStore {
                 .and_then(with_applied),
         };
         let (tables, applied) = opened.map_err(|error| open_error(&folder, error))?;
+        Ok(GroupStateStore::new(
+            engine,
+            dir,
+            shard,
+            mode,
+            Some(tables),
+            applied,
+        ))
+    }
+
+    fn new(
+        engine: &Arc<dyn StateStoreEngine>,
+        dir: &Path,
+        shard: ShardId,
+        mode: OpenMode,
+        tables: Option<Arc<dyn StateStore>>,
+        applied: AppliedState,
+    ) -> GroupStateStore {
         let flushed = FlushedState {
             applied: applied.clone(),
             at: Instant::now(),
         };
-        Ok(GroupStateStore {
+        GroupStateStore {
             dir: dir.to_owned(),
             shard,
             engine: Arc::clone(engine),
-            store: RwLock::new(Some(tables)),
+            store: RwLock::new(tables),
             applied: Mutex::new(applied),
             flushed: Mutex::new(flushed),
             maintenance: Mutex::new(()),
@@ -158,8 +180,10 @@ impl GroupStateStore {
             entry_waiters: read_at_entry::EntryWaiters::default(),
             damage: DamageTracker::new(mode),
             timers: ReplicaTimers::default(),
+            is_rebuilding: AtomicBool::new(false),
+            is_rebuilt: AtomicBool::new(false),
             replaced: Mutex::default(),
-        })
+        }
     }
 
     /// Position of the last applied entry.
@@ -197,6 +221,9 @@ impl GroupStateStore {
     /// Returns the current store. Reads through it are not isolated from commands that are being
     /// applied.
     pub(crate) fn store(&self) -> Result<Arc<dyn StateStore>, KvError> {
+        if let Some(suspension) = self.suspension() {
+            return Err(KvError::Engine(suspension.cause.clone()));
+        }
         self.store
             .read()
             .clone()
@@ -228,8 +255,7 @@ impl GroupStateStore {
     pub(crate) fn commit(&self, batch: KvWriteBatch, applied: AppliedState) -> Result<(), KvError> {
         let bytes = batch.value_bytes() as u64;
         let writing = self.writing.lock();
-        self.damage
-            .check_write(self.store()?.commit(batch, applied.encode()))?;
+        self.check_write(self.store()?.commit(batch, applied.encode()))?;
         self.finish_commit(writing, applied, bytes);
         Ok(())
     }
@@ -251,7 +277,7 @@ impl GroupStateStore {
     fn flush_locked(&self) -> Result<AppliedState, KvError> {
         let bytes = self.unflushed_bytes();
         let applied = self.applied();
-        self.damage.check_write(self.store()?.flush())?;
+        self.check_write(self.store()?.flush())?;
         self.unflushed_bytes.fetch_sub(bytes, Ordering::Relaxed);
         *self.flushed.lock() = FlushedState {
             applied: applied.clone(),
@@ -268,9 +294,14 @@ impl GroupStateStore {
 
     /// Flushes the state, and closes it once it has no readers. Running compactions are cancelled.
     pub(crate) fn close(&self) -> Result<(), KvError> {
-        let flushed = self.flush().map(drop);
-        // Closing waits for the disk, so the lock is released first.
+        let one = self.maintenance.lock();
+        let flushed = match self.store().is_ok() {
+            true => self.flush_locked().map(drop),
+            false => Ok(()),
+        };
+        // Closing waits for the disk, so the locks are released first.
         let tables = self.store.write().take();
+        drop(one);
         if let Some(tables) = tables {
             tables.close();
         }
@@ -401,7 +432,7 @@ mod tests {
         assert!(bytes < 1 << 20, "{bytes} bytes");
     }
 
-    fn at(index: u64) -> AppliedState {
+    pub(super) fn at(index: u64) -> AppliedState {
         AppliedState {
             log_id: Some(log_id(1, 1, index)),
             time_ms: index as i64,
@@ -409,7 +440,7 @@ mod tests {
         }
     }
 
-    fn put(key: &[u8], value: &[u8]) -> KvWriteBatch {
+    pub(super) fn put(key: &[u8], value: &[u8]) -> KvWriteBatch {
         let mut batch = KvWriteBatch::default();
         batch.put(KeySpace::Index, key.to_vec(), value.to_vec());
         batch
@@ -459,6 +490,27 @@ mod tests {
                 state.flush().unwrap();
             }
         }
+    }
+
+    #[test]
+    fn empty_write_buffers_of_many_groups_cause_no_flush() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = engine(dir.path());
+        let open = |shard: u32| {
+            let group = dir.path().join(shard.to_string());
+            GroupStateStore::open(&engine, &group, ShardId(shard), OpenMode::CreateIfMissing)
+                .unwrap()
+        };
+        let states: Vec<_> = (0..14).map(open).collect();
+        for key in 0..30 {
+            let mut batch = KvWriteBatch::default();
+            batch.put(KeySpace::Body, vec![key], vec![key; 2000]);
+            states[0].commit(batch, at(1)).unwrap();
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+        let files = std::fs::read_dir(states[0].current_folder().unwrap()).unwrap();
+        let mut names = files.flatten().map(|file| file.file_name());
+        assert!(!names.any(|name| name.to_string_lossy().ends_with(".blob")));
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl GroupStateStore {
             Some(tables) => tables.write(&batch, applied.encode(), true),
             None => store.commit(batch, applied.encode()).map(|()| true),
         };
-        let is_written = self.damage.check_write(written)?;
+        let is_written = self.check_write(written)?;
         if is_written {
             self.finish_commit(writing, applied, bytes);
         }

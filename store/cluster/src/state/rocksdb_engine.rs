@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mailrook_kv::KeySpace;
+use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, Env, LogLevel, Options,
     WriteBufferManager,
@@ -20,6 +21,13 @@ const WRITE_BUFFERS_MAX: i32 = 6;
 
 /// Arena block size for write buffers. With the default of 1 MiB, 64 idle groups would use 256 MiB.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
+
+/// Memory that an open database's empty write buffers count against the shared limit: 704 KiB of
+/// Bloom filters and four arena blocks, rounded up.
+const EMPTY_BUFFERS_BYTES: usize = 1 << 20;
+
+/// Number of level-0 files that is never reached. RocksDB uses it for bulk loads.
+const NO_STALL_FILES: i32 = 1 << 30;
 
 /// Minimum size of values that are stored in blob files, so that compactions do not copy them
 /// repeatedly.
@@ -74,10 +82,30 @@ pub(crate) struct RocksDbEngine {
     block_cache: Cache,
     pub(super) records: Arc<RecordTable>,
     write_buffers: WriteBufferManager,
+    /// Limit of `write_buffers`: the configured size, plus the empty buffers of all open databases.
+    write_buffer_bytes: Mutex<usize>,
     open_files_max: i32,
     write_bytes_per_second: Option<i64>,
     /// Lock of the data directory, which each open store holds.
     lock: WeakDirLock,
+}
+
+/// An open database's share of the engine. It raises the write buffer limit by the size of its
+/// empty buffers, which no flush can free.
+pub(super) struct EngineShare(Arc<RocksDbEngine>);
+
+impl EngineShare {
+    pub(super) fn new(engine: Arc<RocksDbEngine>) -> EngineShare {
+        engine.resize_write_buffers(|bytes| bytes + EMPTY_BUFFERS_BYTES);
+        EngineShare(engine)
+    }
+}
+
+impl Drop for EngineShare {
+    fn drop(&mut self) {
+        self.0
+            .resize_write_buffers(|bytes| bytes - EMPTY_BUFFERS_BYTES);
+    }
 }
 
 impl RocksDbEngine {
@@ -99,6 +127,7 @@ impl RocksDbEngine {
             records: Arc::default(),
             // Above the limit, the writing group is flushed rather than stalled.
             write_buffers: WriteBufferManager::new_write_buffer_manager(write_buffer_bytes, false),
+            write_buffer_bytes: Mutex::new(write_buffer_bytes),
             open_files_max: open_files_max(groups),
             write_bytes_per_second: None,
             lock: lock.downgrade(),
@@ -143,13 +172,28 @@ impl RocksDbEngine {
         self.lock.upgrade()
     }
 
-    /// Column families of a group's database.
-    pub(super) fn column_families(&self) -> Vec<ColumnFamilyDescriptor> {
-        let own = ColumnFamilyDescriptor::new(METADATA_FAMILY, self.table_options(4 << 10));
-        let spaces = KeySpace::ALL.into_iter().map(|space| {
-            ColumnFamilyDescriptor::new(column_family_name(space), self.space_options(space))
-        });
-        std::iter::once(own).chain(spaces).collect()
+    fn resize_write_buffers(&self, resize: fn(usize) -> usize) {
+        let mut bytes = self.write_buffer_bytes.lock();
+        *bytes = resize(*bytes);
+        self.write_buffers.set_buffer_size(*bytes);
+    }
+
+    /// Column families of a group's database. Writes and flushes of a damaged database do not wait
+    /// for compactions, which may never succeed.
+    pub(super) fn column_families(&self, is_damaged: bool) -> Vec<ColumnFamilyDescriptor> {
+        let own = (METADATA_FAMILY, self.table_options(4 << 10));
+        let spaces =
+            KeySpace::ALL.map(|space| (column_family_name(space), self.space_options(space)));
+        let describe = |(name, mut options): (&str, Options)| {
+            if is_damaged {
+                options.set_level_zero_slowdown_writes_trigger(NO_STALL_FILES);
+                options.set_level_zero_stop_writes_trigger(NO_STALL_FILES);
+                options.set_soft_pending_compaction_bytes_limit(0);
+                options.set_hard_pending_compaction_bytes_limit(0);
+            }
+            ColumnFamilyDescriptor::new(name, options)
+        };
+        std::iter::once(own).chain(spaces).map(describe).collect()
     }
 
     fn space_options(&self, space: KeySpace) -> Options {

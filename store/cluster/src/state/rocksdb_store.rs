@@ -24,7 +24,7 @@ use super::{
     SnapshotVisitor, StateStore, StateStoreEngine,
     empty_ranges::EmptyRanges,
     record_cache::RecordCache,
-    rocksdb_engine::{METADATA_FAMILY, RocksDbEngine, column_family_name},
+    rocksdb_engine::{EngineShare, METADATA_FAMILY, RocksDbEngine, column_family_name},
     rocksdb_view::{CachePolicy, RocksDbView},
 };
 
@@ -53,7 +53,7 @@ pub(crate) struct RocksDbStore {
     hides_errors: bool,
     closed: AtomicBool,
     /// Kept alive because RocksDB does not hold its shared resources itself.
-    _engine: Arc<RocksDbEngine>,
+    _engine: EngineShare,
     /// Lock on the data directory. It is the last field, so that the database is closed before the
     /// lock is released.
     _lock: DirLock,
@@ -124,7 +124,7 @@ impl StateStoreEngine for RocksDbEngine {
 
     fn open_read_only(self: Arc<Self>, folder: &Path) -> Result<Arc<dyn StateStore>, KvError> {
         let options = self.database_options(false);
-        let families = self.column_families();
+        let families = self.column_families(false);
         let open = || DB::open_cf_descriptors_read_only(&options, folder, families, false);
         Ok(Arc::new(RocksDbStore::open_with(self, false, open)?))
     }
@@ -212,7 +212,7 @@ impl RocksDbStore {
         options: &Options,
         hides_errors: bool,
     ) -> Result<RocksDbStore, KvError> {
-        let families = engine.column_families();
+        let families = engine.column_families(hides_errors);
         let open = || DB::open_cf_descriptors(options, folder, families);
         RocksDbStore::open_with(engine, hides_errors, open)
     }
@@ -235,7 +235,7 @@ impl RocksDbStore {
             records: RecordCache::new(&engine.records),
             hides_errors,
             closed: AtomicBool::new(false),
-            _engine: engine,
+            _engine: EngineShare::new(engine),
             _lock: lock,
         })
     }

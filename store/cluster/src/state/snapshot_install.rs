@@ -6,14 +6,17 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use mailrook_kv::KvError;
 use tokio::time::Instant;
 
 use super::{AppliedState, CURRENT, FlushedState, GroupStateStore, StateStore, open_tables};
-use crate::data_dir::{replace_file, sync_dir};
+use crate::{
+    data_dir::{replace_file, sync_dir},
+    group::raft::LogId,
+};
 
 const COMPLETE_SNAPSHOT: &str = "incoming-whole";
 
@@ -46,6 +49,40 @@ impl GroupStateStore {
     /// Replaces the state with the database in `folder`, which is moved into the group's directory.
     pub(crate) fn install(&self, folder: &Path) -> Result<AppliedState, KvError> {
         let _one = self.maintenance.lock();
+        let before = self.current_folder().ok();
+        let (replaced, applied) = self
+            .switch_to(folder)
+            .inspect_err(|error| self.suspend(error))?;
+        if let (Some(folder), Some(tables)) = (before, replaced) {
+            self.replaced.lock().push(ReplacedStore { folder, tables });
+        }
+        Ok(applied)
+    }
+
+    /// Suspends the store, and replaces its tables with the rebuilt ones, which end at `last`. The
+    /// damaged tables stay on disk.
+    pub(crate) fn install_rebuilt(&self, last: LogId) -> Result<AppliedState, KvError> {
+        self.set_suspension(self.damage.table_damage().unwrap_or_default(), true);
+        // A flush or commit that began before the suspension ends first.
+        let (_one, _writing) = (self.maintenance.lock(), self.writing.lock());
+        if Some(last) < self.flushed().log_id {
+            // The entries in between may be purged. The store no longer advances, so the next
+            // transfer, which fetches only the difference, is recent enough.
+            return Err(KvError::Engine(
+                "the replica advanced during its rebuild; fetching the remaining changes".into(),
+            ));
+        }
+        let (_, applied) = self.switch_to(&self.rebuild_folder())?;
+        self.set_rebuilding(false);
+        self.is_rebuilt.store(true, Ordering::Release);
+        Ok(applied)
+    }
+
+    /// Makes the database in `folder` the current one, and returns the previous one with the new position.
+    fn switch_to(
+        &self,
+        folder: &Path,
+    ) -> Result<(Option<Arc<dyn StateStore>>, AppliedState), KvError> {
         let broken = |error: std::io::Error| {
             KvError::Engine(format!("installing {}: {error}", folder.display()))
         };
@@ -54,25 +91,19 @@ impl GroupStateStore {
         fs::rename(folder, &place).map_err(broken)?;
         let opened = sync_folder(&place)
             .and_then(|()| sync_dir(&self.dir))
-            .and_then(|()| self.current_folder())
             .map_err(broken)
-            .and_then(|before| Ok((before, open_tables(&self.engine, &place)?)));
-        let (before, (tables, applied)) = opened.inspect_err(|_| remove(&place))?;
+            .and_then(|()| open_tables(&self.engine, &place));
+        let (tables, applied) = opened.inspect_err(|_| remove(&place))?;
         replace_file(&self.dir.join(CURRENT), format!("{name}\n").as_bytes()).map_err(broken)?;
         let replaced = self.store.write().replace(tables);
-        if let Some(tables) = replaced {
-            let folder = before;
-            self.replaced.lock().push(ReplacedStore { folder, tables });
-        }
         self.damage.state_replaced();
         *self.applied.lock() = applied.clone();
         *self.flushed.lock() = FlushedState {
             applied: applied.clone(),
             at: Instant::now(),
         };
-        self.unflushed_bytes
-            .store(0, std::sync::atomic::Ordering::Relaxed);
-        Ok(applied)
+        self.unflushed_bytes.store(0, Ordering::Relaxed);
+        Ok((replaced, applied))
     }
 
     /// Deletes replaced stores that have no readers.

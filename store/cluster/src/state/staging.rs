@@ -42,7 +42,10 @@ pub(crate) struct StateSize {
 impl GroupStateStore {
     /// Returns the directory of the staging store.
     pub(crate) fn staging_folder(&self) -> PathBuf {
-        self.dir.join(STAGING)
+        match self.is_rebuilding() {
+            true => self.rebuild_folder(),
+            false => self.dir.join(STAGING),
+        }
     }
 
     /// Opens the staging store, creating it if necessary. Falls back to an empty store if the data
@@ -53,6 +56,7 @@ impl GroupStateStore {
         if base == StagingBase::OwnState {
             let created = match folder.exists() {
                 true => Ok(()),
+                false if self.is_rebuilding() => self.reset_staging(),
                 false => self.create_staging(|new| self.checkpoint(new).map(drop)),
             };
             match created.and_then(|()| open()) {
@@ -79,7 +83,10 @@ impl GroupStateStore {
     ) -> Result<(), KvError> {
         let (new, folder) = (self.checkpoint_folder(STAGING), self.staging_folder());
         let failed = |error: io::Error| KvError::Engine(format!("{}: {error}", folder.display()));
-        self.remove_staging().map_err(failed)?;
+        self.remove_store(&folder).map_err(failed)?;
+        // A rebuild may have to replace the group's entire directory.
+        fs::create_dir_all(&self.dir).map_err(failed)?;
+        self.dir.parent().map_or(Ok(()), sync_dir).map_err(failed)?;
         create(&new)?;
         fs::rename(&new, &folder).map_err(failed)?;
         sync_dir(&self.dir).map_err(failed)
@@ -87,17 +94,22 @@ impl GroupStateStore {
 
     /// Renames the store before deleting it, so that a crash cannot leave a partial store to resume
     /// from.
-    fn remove_staging(&self) -> io::Result<()> {
+    fn remove_store(&self, folder: &Path) -> io::Result<()> {
         let unused = self.checkpoint_folder(STAGING);
         unless_missing(fs::remove_dir_all(&unused))?;
-        unless_missing(fs::rename(self.staging_folder(), &unused))?;
+        unless_missing(fs::rename(folder, &unused))?;
         unless_missing(fs::remove_dir_all(&unused))
     }
 
     /// Deletes the staging store and the received files of a snapshot. No transfer may be running.
     pub(crate) fn remove_transfer_folders(&self) -> io::Result<()> {
-        self.remove_staging()?;
+        self.remove_store(&self.dir.join(STAGING))?;
         unless_missing(fs::remove_dir_all(self.incoming_folder()))
+    }
+
+    /// Deletes the staging store of a rebuild. No transfer may be running.
+    pub(crate) fn remove_rebuild(&self) -> io::Result<()> {
+        self.remove_store(&self.rebuild_folder())
     }
 
     /// Opens a checkpoint of this group for reading.

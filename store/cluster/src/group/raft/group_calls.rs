@@ -31,10 +31,6 @@ const DEPOSED_GRACE: Duration = Duration::from_secs(1);
 /// Timeout for draining in-flight proposals at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Grace period during which a replica that is being reopened is not reported as stopped. Such a
-/// report would trigger its replacement.
-const REOPEN_GRACE: Duration = Duration::from_secs(30);
-
 impl ConsensusGroup for RaftGroup {
     fn shard(&self) -> ShardId {
         self.shard
@@ -45,7 +41,12 @@ impl ConsensusGroup for RaftGroup {
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), GroupError>> {
-        self.barrier.wait().boxed()
+        async {
+            self.barrier.wait().await?;
+            // Checked last: Raft counts the entries that a log-only replica passes over as applied.
+            self.check_not_log_only()
+        }
+        .boxed()
     }
 
     fn visit_state(&self, visit: &mut dyn FnMut(&dyn ReadView, i64)) -> Result<(), GroupError> {
@@ -104,12 +105,10 @@ impl ConsensusGroup for RaftGroup {
         let metrics = metrics.borrow_watched();
         let applied = self.state.applied();
         let newer_leader = self.replica_state.newer_leader();
-        let is_reopening = || {
-            let read_only_for = self.state.damage.read_only_for();
-            read_only_for.is_some_and(|time| time < REOPEN_GRACE)
-        };
         let role = match (self.replica_state.stop_cause(), metrics.state) {
-            (Some(_), _) | (None, ServerState::Shutdown) if is_reopening() => RaftRole::Follower,
+            (Some(_), _) | (None, ServerState::Shutdown) if self.is_restarting() => {
+                RaftRole::Follower
+            }
             (Some(cause), _) => RaftRole::Stopped { cause },
             (None, ServerState::Leader) if newer_leader.is_some() => RaftRole::Follower,
             (None, ServerState::Leader) => RaftRole::Leader,
@@ -160,7 +159,7 @@ impl ConsensusGroup for RaftGroup {
     /// Checks whether the replica is stopped without building the full status, because this is
     /// called before every request.
     fn is_stopped(&self) -> bool {
-        !self.is_running()
+        !self.is_serving()
     }
 
     fn shutdown(&self) -> BoxFuture<'_, ()> {
@@ -180,6 +179,7 @@ impl RaftGroup {
             });
         }
         self.replica_state.check_no_newer_leader()?;
+        self.check_not_log_only()?;
         tokio::select! {
             biased;
             outcome = self.submit_command(command) => outcome,
@@ -271,6 +271,12 @@ impl RaftGroup {
     ) -> Result<(), GroupError> {
         let damage = match (visited, damage) {
             (Ok(()), None) => return Ok(()),
+            // The reader has the error, and no other replica could do better.
+            (Ok(()), Some(Damage::IoError(_))) if self.is_sole_voter() => return Ok(()),
+            (Ok(()), Some(Damage::IoError(cause))) => {
+                self.state.suspend(&KvError::Engine(cause.clone()));
+                return Err(GroupError::Stopped { cause });
+            }
             (Ok(()), Some(damage)) => damage,
             // The applied position record itself is damaged.
             (Err(KvError::Damaged(cause)), _) => Damage::Table(cause),
@@ -333,9 +339,12 @@ impl<'a> DamageRecorder<'a> {
         key: Option<&[u8]>,
         result: Result<T, KvError>,
     ) -> Result<T, KvError> {
-        if let Err(error) = &result
-            && let Some(damage) = Damage::of_read(space, key, error)
-        {
+        let damage = match &result {
+            Ok(_) => None,
+            Err(KvError::Engine(cause)) => Some(Damage::IoError(cause.clone())),
+            Err(error) => Damage::of_read(space, key, error),
+        };
+        if let Some(damage) = damage {
             self.damage.borrow_mut().get_or_insert(damage);
         }
         result

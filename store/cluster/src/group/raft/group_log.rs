@@ -4,7 +4,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, Range, RangeBounds},
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use futures::{Stream, stream};
@@ -29,6 +29,7 @@ use crate::{
     },
     simulation::run_blocking,
     startup_check::log_group_id,
+    state::{AppliedState, GroupStateStore},
 };
 
 /// Read batch size for applying entries: about eight maximum-size entries.
@@ -63,6 +64,8 @@ pub(crate) struct GroupLog {
     durable_end: Arc<Mutex<DurableEnd>>,
     /// Notified when more entries are durable.
     durable_advanced: Arc<Notify>,
+    /// Source of the record [`RaftLogRecordKey::Flushed`].
+    state: Weak<GroupStateStore>,
 }
 
 /// Guard returned by [`GroupLog::defer_deletion`].
@@ -138,6 +141,7 @@ impl GroupLog {
                 last: inner.last,
             })),
             durable_advanced: Arc::default(),
+            state: Weak::new(),
             inner: Arc::new(Mutex::new(inner)),
         };
         // A crash may have occurred between writing the purge record and compacting. After a
@@ -154,6 +158,32 @@ impl GroupLog {
             .await;
         }
         Ok(log)
+    }
+
+    /// Records the position and membership of `state` in the log at each purge, and now if the log
+    /// was purged without that, for example by an earlier release.
+    pub(super) async fn track_state(
+        &mut self,
+        state: &Arc<GroupStateStore>,
+    ) -> Result<(), RaftLogError> {
+        self.state = Arc::downgrade(state);
+        let recorded = AppliedState::recorded_in(&*self.shared.store()?, self.shard);
+        if recorded.is_none() {
+            self.record_flushed().await;
+        }
+        Ok(())
+    }
+
+    async fn record_flushed(&self) {
+        let Some(flushed) = self.state.upgrade().map(|state| state.flushed()) else {
+            return;
+        };
+        self.write_in_background(RaftLogWrite::PutRecord {
+            group: log_group_id(self.shard),
+            key: RaftLogRecordKey::Flushed,
+            value: flushed.encode(),
+        })
+        .await;
     }
 
     /// Shard of the group.
@@ -335,6 +365,7 @@ impl GroupLog {
             inner.defers_deletion
         };
         let group = log_group_id(self.shard);
+        self.record_flushed().await;
         // Write the purge record first: entries before it may still exist, but entries after it
         // must not be missing. A compaction beyond the last entry must also precede any entries
         // appended after a snapshot, or the log would have a gap.
@@ -355,7 +386,7 @@ impl GroupLog {
     }
 
     /// Last purged entry; 0 for none.
-    fn purged_index(&self) -> u64 {
+    pub(crate) fn purged_index(&self) -> u64 {
         let purged = self.inner.lock().last_purged;
         purged.map_or(0, |purged| purged.index)
     }

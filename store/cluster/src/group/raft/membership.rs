@@ -12,7 +12,7 @@ use openraft::{
 };
 
 use super::{raft_group::RaftGroup, state_verification::StateVerification};
-use crate::{GroupError, simulation::run_blocking};
+use crate::{ConsensusGroup, GroupError, simulation::run_blocking};
 
 /// Timeout for a leadership transfer: long enough for two elections.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,6 +90,8 @@ impl RaftGroup {
     /// learners.
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), GroupError> {
         let _one = self.membership_change.lock().await;
+        // The voter to be removed may have the only intact tables.
+        self.check_not_log_only()?;
         let voters: BTreeSet<u64> = voters.into_iter().map(|node| node.0).collect();
         let changed = self.raft.change_membership(voters, true).await;
         self.membership_result(changed.map(drop))
@@ -123,6 +125,7 @@ impl RaftGroup {
 
     /// Removes a learner from the group.
     pub(crate) async fn remove_learner(&self, node: NodeId) -> Result<(), GroupError> {
+        self.check_not_log_only()?;
         let removal = ChangeMembers::RemoveNodes(BTreeSet::from([node.0]));
         let changed = self.raft.change_membership(removal, false).await;
         self.membership_result(changed.map(drop))
@@ -169,6 +172,18 @@ impl RaftGroup {
             let _ = tokio::time::timeout(TRANSFER_RETRY, leader_change).await;
         }
         Ok(())
+    }
+
+    /// Returns the reachable voters that have all committed entries.
+    pub(crate) fn caught_up_candidates(&self) -> Vec<NodeId> {
+        let status = self.status();
+        let mut candidates = self.leadership_candidates();
+        candidates.retain(|node| {
+            let mut progress = status.progress.iter();
+            progress
+                .any(|voter| voter.node == node.0 && voter.matched_index >= status.committed_index)
+        });
+        candidates
     }
 
     /// Returns the reachable voters, most up-to-date log first.

@@ -16,6 +16,7 @@ pub(crate) mod peer_calls;
 mod peer_contact_gate;
 mod raft_group;
 mod read_barrier;
+mod rebuild;
 mod replica_client;
 mod replica_state;
 mod replication_backlog;
@@ -36,6 +37,7 @@ pub(crate) mod wire;
 pub(crate) use log_clock::{ClockCorrection, WallClock, wall_clock_ms};
 pub(crate) use peer_contact_gate::PeerContactGate;
 pub(crate) use raft_group::{RaftGroup, RaftGroupOptions, ReplicaOrigin};
+pub(crate) use rebuild::TableCondition;
 pub(crate) use sender_check::recovery_term;
 pub(crate) use snapshot_sender::SnapshotSender;
 pub(crate) use types::{

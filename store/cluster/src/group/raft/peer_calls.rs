@@ -8,6 +8,7 @@ use openraft::raft::{
 };
 
 use super::{
+    TableCondition,
     types::{LogId, RaftTypes, Vote},
     wire::{self, RaftRequest, RaftResponse, WireAppendResult},
 };
@@ -50,6 +51,18 @@ calls! {
     pub(super) fn transfer_leader(shard: ShardId, request: &TransferLeaderRequest<RaftTypes>) -> () {
         wire::encode_request(shard, &wire::transfer_to_wire(request));
         RaftResponse::TransferAccepted => (),
+    }
+
+    /// Asks with which tables the replica would serve as leader.
+    pub(super) fn table_condition(shard: ShardId) -> TableCondition {
+        wire::encode_request(shard, &RaftRequest::TableCondition);
+        RaftResponse::TableCondition(condition) => condition,
+    }
+
+    /// Asks the leader to send its state; false if it declines.
+    pub(super) fn send_state(shard: ShardId) -> bool {
+        wire::encode_request(shard, &RaftRequest::SendState);
+        RaftResponse::SendingState(agreed) => agreed,
     }
 
     /// Asks whether the node would accept leadership.

@@ -10,7 +10,7 @@ use std::{
 
 use mailrook_kv::StateMachine;
 use mailrook_transport::ClusterNetwork;
-use mailrook_types::ShardId;
+use mailrook_types::{NodeId, ShardId};
 use openraft::{
     Config, ServerState, SnapshotPolicy, async_runtime::watch::WatchReceiver, error::Fatal,
     impls::EmptyNode,
@@ -57,6 +57,10 @@ pub(super) fn in_flight_kib(command: &[u8]) -> u32 {
 
 /// Timeout for transferring leadership away from a stopped replica.
 const HAND_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Time for which a replica that is being restarted is not reported as stopped. Such a report would
+/// make the controller replace it.
+const RESTART_GRACE: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Number of change batches buffered for a subscriber. One that lags further is told that any key
 /// may have changed.
@@ -119,6 +123,9 @@ pub(crate) struct RaftGroup {
     /// the last transfer, until log replication has advanced past it.
     pub(super) receiving: tokio::sync::Mutex<Option<Option<LogId>>>,
     pub(super) catch_up: CatchUpProgress,
+    pub(super) clients: ReplicaClientFactory,
+    /// Tasks that send the state to damaged replicas.
+    pub(super) state_senders: parking_lot::Mutex<BTreeMap<NodeId, tokio::task::JoinHandle<()>>>,
     /// Size of the leader's state when the staging store was last deleted for lack of disk space.
     pub(super) leader_bytes_at_discard: AtomicU64,
     /// Time at which a catch-up last ran out of disk space.
@@ -146,7 +153,7 @@ pub(crate) struct RaftGroup {
     pub(super) membership_change: tokio::sync::Mutex<()>,
     /// Held while the state is verified before another replica is added.
     pub(super) state_verification: Arc<tokio::sync::Mutex<StateVerification>>,
-    runtime: tokio::runtime::Handle,
+    pub(super) runtime: tokio::runtime::Handle,
     pub(super) shut_down: OnceCell<()>,
 }
 
@@ -197,7 +204,7 @@ async fn start_engine(
     log: &GroupLog,
     state_machine: GroupStateMachine,
     may_lead: bool,
-) -> Result<Raft, GroupError> {
+) -> Result<(Raft, ReplicaClientFactory), GroupError> {
     let commits = Arc::new(CommitMonitor::default());
     let client_factory = ReplicaClientFactory {
         commits: Arc::clone(&commits),
@@ -209,15 +216,21 @@ async fn start_engine(
     };
     let node_id = options.network.node_id().0;
     let config = config(options.shard, may_lead)?;
-    let raft = Raft::new(node_id, config, client_factory, log.clone(), state_machine)
-        .await
-        .map_err(stopped)?;
+    let raft = Raft::new(
+        node_id,
+        config,
+        client_factory.clone(),
+        log.clone(),
+        state_machine,
+    )
+    .await
+    .map_err(stopped)?;
     commits.observe(&raft);
     // openraft's metrics contain no membership until its first loop iteration.
     let members = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
     let members = members.await.map_err(stopped)?;
     replica_state.record_membership(Some(&members));
-    Ok(raft)
+    Ok((raft, client_factory))
 }
 
 /// Returns the per-group limit on in-flight proposals.
@@ -258,7 +271,7 @@ impl RaftGroup {
             ReplicaOrigin::AddedReplica(floor) => floor,
         };
         let state = Arc::clone(&options.state);
-        let log = GroupLog::open(
+        let mut log = GroupLog::open(
             shard,
             Arc::clone(&options.log),
             Arc::clone(&replica_state),
@@ -266,6 +279,7 @@ impl RaftGroup {
         )
         .await
         .map_err(stopped)?;
+        log.track_state(&state).await.map_err(stopped)?;
         let changes = broadcast::Sender::new(CHANGE_BATCHES_MAX);
         if let Some(floor) = floor {
             replica_state.observe_term(floor.term);
@@ -281,7 +295,8 @@ impl RaftGroup {
             reserve: Arc::clone(&options.reserve),
             fault_injection: options.fault_injection,
         };
-        let raft = start_engine(options, &replica_state, &log, state_machine, may_lead).await?;
+        let (raft, clients) =
+            start_engine(options, &replica_state, &log, state_machine, may_lead).await?;
         let in_flight_kib_max = in_flight_kib_max(options.group_count);
         let runtime = tokio::runtime::Handle::current();
         let barrier = ReadBarrier::new(
@@ -308,6 +323,8 @@ impl RaftGroup {
             snapshot_request: parking_lot::Mutex::default(),
             receiving: tokio::sync::Mutex::new(Some(position)),
             catch_up: CatchUpProgress::default(),
+            clients,
+            state_senders: parking_lot::Mutex::default(),
             leader_bytes_at_discard: AtomicU64::new(u64::MAX),
             catch_up_ran_out_at: parking_lot::Mutex::default(),
             caught_up_at: parking_lot::Mutex::default(),
@@ -377,7 +394,7 @@ impl RaftGroup {
     }
 
     /// True if no other replica can take over.
-    pub(super) fn is_sole_voter(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         self.raft.voter_ids().eq([self.network.node_id().0])
     }
 
@@ -505,25 +522,34 @@ impl RaftGroup {
         self.replica_state.check_running().is_ok()
     }
 
-    /// True if the replica is stopped and no other replica can take over, or if a compaction
-    /// encountered damage. False if the group was recovered from another replica.
+    /// True if the tables have failed, or if the replica is stopped and no other can take over.
+    /// False if the group was recovered from another replica.
     pub(crate) fn needs_restart(&self) -> bool {
-        let is_read_only = self.state.damage.read_only_for().is_some();
-        (is_read_only || !self.is_running() && self.is_sole_voter())
+        (self.state.is_suspended() || !self.is_running() && self.is_sole_voter())
             && !self.replica_state.is_stale()
+    }
+
+    /// True if a replica that has stopped is about to be restarted, and must not be replaced.
+    pub(crate) fn is_restarting(&self) -> bool {
+        let replica = &self.replica_state;
+        self.state.is_suspended()
+            && !replica.is_sole_voter()
+            && !replica.is_stale()
+            && replica
+                .stopped_for()
+                .is_none_or(|time| time < RESTART_GRACE)
+    }
+
+    /// Stops Raft at once, without draining proposals.
+    pub(crate) async fn stop_for_restart(&self) {
+        // An error means that Raft had already failed, which was reported then.
+        drop(self.raft.shutdown().await);
+        self.replica_state.stop("the replica is restarting");
     }
 
     /// Stops the replica after an error. The node's other groups are unaffected.
     pub(crate) fn stop(&self, cause: &str) {
         tracing::error!(shard = %self.shard, cause, "a replica was stopped after an error");
-        self.replica_state.stop(cause);
-    }
-
-    /// Stops a damaged replica that the group no longer depends on, so that the controller replaces
-    /// it.
-    pub(crate) fn stop_damaged(&self, cause: &str) {
-        tracing::error!(shard = %self.shard, cause, "a damaged replica was stopped, and will be quarantined and rebuilt from healthy \
-         replicas; check the disk");
         self.replica_state.stop(cause);
     }
 

@@ -31,6 +31,7 @@ struct ReplicaStateInner {
     /// previously committed entries.
     is_caught_up: bool,
     stop_cause: Option<String>,
+    stopped_at: Option<tokio::time::Instant>,
     /// True if the group was recovered from another replica.
     is_stale: bool,
     /// Time at which this replica became leader.
@@ -109,6 +110,9 @@ impl ReplicaState {
     pub(super) fn stop(&self, cause: &str) {
         self.update(|inner| {
             inner.stop_cause.get_or_insert_with(|| cause.to_owned());
+            inner
+                .stopped_at
+                .get_or_insert_with(tokio::time::Instant::now);
         });
     }
 
@@ -122,6 +126,16 @@ impl ReplicaState {
     /// must not serve requests.
     pub(super) fn is_stale(&self) -> bool {
         self.inner.lock().is_stale
+    }
+
+    /// True if the last membership in the log has this node as its only voter.
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.inner.lock().is_sole_voter
+    }
+
+    /// Time since the replica stopped, if it has.
+    pub(super) fn stopped_for(&self) -> Option<std::time::Duration> {
+        self.inner.lock().stopped_at.map(|at| at.elapsed())
     }
 
     /// True if there is no other replica, not even one that is still catching up.

@@ -49,7 +49,10 @@ impl RaftGroup {
             RaftRequest::Vote(request) | RaftRequest::PreVote(request) => {
                 self.check_sender(from, request.vote, false)
             }
-            RaftRequest::CanLead | RaftRequest::CompactLog => Ok(()),
+            RaftRequest::CanLead
+            | RaftRequest::TableCondition
+            | RaftRequest::SendState
+            | RaftRequest::CompactLog => Ok(()),
         };
         let response = match sender_check {
             Ok(()) => self.dispatch_request(request, rest).await?,
@@ -90,9 +93,11 @@ impl RaftGroup {
                     &response.map_err(NodeRequestError::unavailable)?,
                 ))
             }
-            RaftRequest::CanLead => Err(NodeRequestError::invalid(
-                "misrouted request: it must be handled by the node, not by a replica",
-            )),
+            RaftRequest::CanLead | RaftRequest::TableCondition | RaftRequest::SendState => {
+                Err(NodeRequestError::invalid(
+                    "misrouted request: it must be handled by the node, not by a replica",
+                ))
+            }
             RaftRequest::CompactLog => {
                 let state = Arc::clone(&self.state);
                 let flushed = run_blocking(move || state.flush()).await;

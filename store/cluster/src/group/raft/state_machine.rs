@@ -66,6 +66,8 @@ enum ApplyFailure {
     DiskFull(String),
     /// The entry at `position` in the batch depends on damaged data. Nothing was changed.
     Damaged { position: usize, cause: String },
+    /// The tables failed, or the state store is suspended.
+    Tables(String),
     /// The batch can never be applied.
     Failed(String),
 }
@@ -85,7 +87,7 @@ impl From<KvError> for ApplyFailure {
     fn from(error: KvError) -> ApplyFailure {
         match error {
             KvError::Full(cause) => ApplyFailure::DiskFull(cause),
-            other => ApplyFailure::Failed(other.to_string()),
+            other => ApplyFailure::Tables(other.to_string()),
         }
     }
 }
@@ -106,10 +108,30 @@ impl GroupStateMachine {
                 self.complete_batch(&last, batch.drain(..), outcome);
                 Ok(())
             }
+            Err(ApplyFailure::Damaged { cause, .. }) if !self.replica_state.is_sole_voter() => {
+                self.leave_in_log(batch, &KvError::Damaged(cause));
+                Ok(())
+            }
+            Err(ApplyFailure::Tables(cause)) if !self.replica_state.is_sole_voter() => {
+                self.leave_in_log(batch, &KvError::Engine(cause));
+                Ok(())
+            }
             Err(ApplyFailure::Damaged { .. }) => {
                 self.apply_skipping_damaged(std::mem::take(batch)).await
             }
             Err(failure) => Err(self.stop_replica(&last, failure)),
+        }
+    }
+
+    /// Makes the replica log-only, and passes over a batch, so that Raft goes on. The entries stay in
+    /// the log, which is purged only up to the flushed state, and are replayed after the repair.
+    fn leave_in_log(&self, batch: &mut Vec<Responder>, error: &KvError) {
+        self.state.suspend(error);
+        for (entry, responder) in batch.drain(..) {
+            // A command's responder is dropped, so its proposer retries on the next leader.
+            if let (EntryPayload::Membership(_), Some(responder)) = (entry.payload, responder) {
+                responder.send(CommandOutcome::Applied(Bytes::new()));
+            }
         }
     }
 
@@ -152,6 +174,7 @@ impl GroupStateMachine {
     fn stop_replica(&self, last: &LogId, failure: ApplyFailure) -> io::Error {
         let (ApplyFailure::DiskFull(cause)
         | ApplyFailure::Damaged { cause, .. }
+        | ApplyFailure::Tables(cause)
         | ApplyFailure::Failed(cause)) = failure;
         let cause = format!("applying up to entry {} failed: {cause}", last.index);
         tracing::error!(shard = %self.shard(), cause, "a replica was stopped after an error");
@@ -296,7 +319,8 @@ impl GroupStateMachine {
                 ApplyError::Kv(KvError::Damaged(cause)) => {
                     ApplyFailure::Damaged { position, cause }
                 }
-                other => ApplyFailure::Failed(other.to_string()),
+                ApplyError::Kv(error) => ApplyFailure::Tables(error.to_string()),
+                other @ ApplyError::UnknownCommand(_) => ApplyFailure::Failed(other.to_string()),
             })?;
             outcome.replies.push(reply);
             applied.log_id = Some(entry.log_id);
@@ -401,7 +425,11 @@ impl RaftStateMachine<RaftTypes> for GroupStateMachine {
         };
         self.log.record_snapshot_install(last).await?;
         let state = Arc::clone(&self.state);
+        let last = *last;
         let installed = run_blocking(move || {
+            if folder == state.rebuild_folder() {
+                return state.install_rebuilt(last);
+            }
             let installed = state.install(&folder);
             // Maintenance later removes any replaced states that still have readers.
             state.remove_replaced();

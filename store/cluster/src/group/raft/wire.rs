@@ -23,7 +23,10 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-use super::types::{LogId, RaftTypes, Vote};
+use super::{
+    TableCondition,
+    types::{LogId, RaftTypes, Vote},
+};
 use crate::log::{EncodedRaftEntry, HEAD_BYTES, decode_entry, encode_entry, log_id};
 
 const VERSION: u8 = 1;
@@ -120,6 +123,10 @@ pub(crate) enum RaftRequest {
     /// Asks the leader to compact its log, because this replica has no space for the entries but
     /// may have space for a snapshot.
     CompactLog,
+    /// Asks with which tables the replica would serve as leader.
+    TableCondition,
+    /// Asks the leader to send its state, because this replica's tables are damaged.
+    SendState,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -145,6 +152,8 @@ pub(crate) enum RaftResponse {
         recoveries: u64,
     },
     CompactingLog,
+    TableCondition(TableCondition),
+    SendingState(bool),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -123,7 +123,7 @@ impl<'a> GarbageCollector<'a> {
     /// Runs one garbage collection step for each replica. Returns true if there was progress.
     fn pass(&mut self, stop: &Receiver<()>) -> bool {
         let mut groups = self.inner.groups();
-        groups.retain(|group| group.is_running());
+        groups.retain(|group| group.is_serving());
         let is_running = |shard: &ShardId| groups.iter().any(|group| group.shard() == *shard);
         self.replicas.retain(|shard, _| is_running(shard));
         (self.inner.garbage.replicas.lock()).retain(|shard, _| is_running(shard));
@@ -358,7 +358,7 @@ impl<'a> GarbageCollector<'a> {
     /// Records the result of a step, for a forced erasure and for the status.
     fn record(&mut self, group: &RaftGroup, step: &Result<Step, CompactionError>) {
         // Closing a group cancels its compaction, which is not a failure.
-        if !group.is_running() {
+        if !group.is_serving() {
             return;
         }
         let shard = group.shard();
@@ -464,7 +464,7 @@ impl<'a> GarbageCollector<'a> {
     fn answer_request(&mut self) {
         let inner = self.inner;
         let is_running =
-            |shard: &ShardId| inner.group(*shard).is_some_and(|group| group.is_running());
+            |shard: &ShardId| inner.group(*shard).is_some_and(|group| group.is_serving());
         let ended = self
             .forced
             .take_if(|forced| !forced.pending.keys().any(is_running));

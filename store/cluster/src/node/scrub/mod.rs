@@ -12,7 +12,7 @@ mod repair;
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
@@ -95,6 +95,13 @@ pub struct Scrubber {
     repaired_chunks: AtomicU64,
 }
 
+/// Returns the file damage and the number of damaged chunks that the scrub has recorded for the
+/// state store in `folder`.
+pub(super) fn recorded_damage(folder: &Path) -> (Option<String>, usize) {
+    let record = ScrubRecord::load(folder);
+    (record.file_damage, record.chunks.len())
+}
+
 /// Scrub state for one state store. It is replaced when the replica is recreated or installs a
 /// snapshot.
 struct ScrubbedReplica {
@@ -121,7 +128,7 @@ impl ScrubbedReplica {
     /// True if `group` still uses this state store.
     fn is_of(&self, group: &RaftGroup) -> bool {
         let store = group.state().store();
-        group.is_running() && store.is_ok_and(|store| self.store.ptr_eq(&Arc::downgrade(&store)))
+        group.is_serving() && store.is_ok_and(|store| self.store.ptr_eq(&Arc::downgrade(&store)))
     }
 
     /// Collects damage reported by other components, and tells the replica whether any damage
@@ -132,6 +139,7 @@ impl ScrubbedReplica {
             progress.record_report(damage);
         }
         tracker.set_scrub_result(progress.record.damage().is_some());
+        tracker.set_table_damage(progress.confirmed_file_damage());
     }
 
     async fn save(&self, group: &RaftGroup) {
@@ -215,7 +223,7 @@ impl Scrubber {
             .node
             .upgrade()?
             .group(shard)
-            .filter(|group| group.is_running())?;
+            .filter(|group| group.is_serving())?;
         let mut replicas = self.replicas.lock();
         if !replicas
             .get(&shard)
@@ -273,7 +281,7 @@ impl Scrubber {
         let (waiter, reading) = (Arc::downgrade(&awaited), Arc::clone(group));
         let mut pacer = Pacer::new(self.options.bytes_per_second);
         let read = with_state(group, move |state| {
-            let is_cancelled = || waiter.strong_count() == 0 || !reading.is_running();
+            let is_cancelled = || waiter.strong_count() == 0 || !reading.is_serving();
             let slice = state.scrub(from, &mut |bytes| pacer.pace(bytes, is_cancelled))?;
             Ok((slice, pacer.read_bytes))
         });

@@ -109,10 +109,6 @@ pub(super) struct ScrubProgress {
     pub(super) record: ScrubRecord,
     pub(super) read_backoff: RetryTimer,
     pub(super) repair_backoff: RetryTimer,
-    /// Time at which this process learned of the file damage.
-    pub(super) damaged_at: Instant,
-    /// True if the last repair attempt found too little disk space for a new replica.
-    pub(super) lacks_room: bool,
     loaded_at: Instant,
     /// True if a new scrub pass must start from the beginning.
     is_requested: bool,
@@ -130,8 +126,6 @@ impl ScrubProgress {
             record,
             read_backoff: RetryTimer::default(),
             repair_backoff: RetryTimer::default(),
-            damaged_at: Instant::now(),
-            lacks_room: false,
             loaded_at: Instant::now(),
             is_requested: false,
             is_urgent: false,
@@ -232,20 +226,24 @@ impl ScrubProgress {
             }
             Damage::Table(_) if self.record.file_damage.is_some() => return,
             Damage::Table(cause) => self.record_file_damage(cause),
-            Damage::Unlocated(_) => {}
+            Damage::Unlocated(_) | Damage::IoError(_) => {}
         }
         self.verified_at = None;
         self.request_urgently();
     }
 
     pub(super) fn record_file_damage(&mut self, cause: String) {
-        if self.record.file_damage.replace(cause).is_none() {
-            self.damaged_at = Instant::now();
-        }
+        self.record.file_damage = Some(cause);
         if let Some(pass) = &mut self.record.pass {
             pass.has_file_damage = true;
         }
         self.repair_backoff = RetryTimer::default();
+    }
+
+    /// Returns the file damage once a pass has seen it. A reader may have met a passing error.
+    pub(super) fn confirmed_file_damage(&self) -> Option<String> {
+        let is_seen = (self.record.pass.as_ref()).is_none_or(|pass| pass.has_file_damage);
+        (self.record.file_damage.clone()).filter(|_| is_seen && !self.is_requested)
     }
 
     /// True if the replica has no known damage and was read in full within `age`. Otherwise

@@ -2,35 +2,28 @@
 //! exchange for this.
 //!
 //! A damaged chunk is fetched from any replica that can read it, and the local replica keeps
-//! running. For any other damage, the replica is stopped so that the controller replaces it. The
-//! group then loses that replica's data and vote, so every other voter must first confirm that it
-//! has since completed a scrub pass without finding damage. Two damaged replicas never confirm each
-//! other, so they are never both stopped. The disk must have room for the new replica, because the
-//! old one stays in quarantine.
+//! running. For any other damage, the tables are rebuilt (`node/replica_repair.rs`).
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use mailrook_kv::{KeySpace, KvError};
 use mailrook_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::{ScrubbedReplica, Scrubber, peer_calls, progress::ScrubProgress};
 use crate::{
-    ConsensusGroup, GroupStatus,
+    ConsensusGroup, GroupStatus, RepairStage,
     group::raft::RaftGroup,
     simulation::run_blocking,
-    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore, folder_bytes},
+    state::{ChunkRewrite, DAMAGED_CHUNKS_MAX, GroupStateStore},
 };
 
 /// Timeout for a replica to apply an entry that another replica has already applied.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Minimum number of voters with which a group keeps its quorum after losing one.
-const VOTERS_MIN: usize = 3;
 
 /// Client for the scrubbers on other nodes.
 pub trait ScrubPeers: Send + Sync + 'static {
@@ -138,39 +131,14 @@ impl Scrubber {
         if let Err(error) = self.repair_chunks(group, replica).await {
             tracing::warn!(shard = %group.shard(), %error, "cannot repair damaged chunks; will retry");
         }
-        let (cause, age) = {
-            let mut progress = replica.progress.lock();
-            if progress.record.chunks.len() > DAMAGED_CHUNKS_MAX {
-                progress.record.chunks.truncate(DAMAGED_CHUNKS_MAX);
-                progress.record_file_damage(format!(
-                    "more than {DAMAGED_CHUNKS_MAX} chunks cannot be read"
-                ));
-            }
-            progress.repair_backoff.extend();
-            (
-                progress.record.file_damage.clone(),
-                progress.damaged_at.elapsed(),
-            )
-        };
-        let Some(cause) = cause else { return };
-        let has_room = self.has_room_for_replacement(replica).await;
-        replica.progress.lock().lacks_room = !has_room;
-        if has_room && self.can_give_up(group, age).await && replica.is_of(group) {
-            group.stop_damaged(&format!("the scrub found damage: {cause}"));
+        let mut progress = replica.progress.lock();
+        if progress.record.chunks.len() > DAMAGED_CHUNKS_MAX {
+            progress.record.chunks.truncate(DAMAGED_CHUNKS_MAX);
+            progress.record_file_damage(format!(
+                "more than {DAMAGED_CHUNKS_MAX} chunks cannot be read"
+            ));
         }
-    }
-
-    /// True if the disk can hold a second replica of this size without using its reserve.
-    async fn has_room_for_replacement(&self, replica: &ScrubbedReplica) -> bool {
-        let folder = replica.folder.clone();
-        let bytes = run_blocking(move || folder_bytes(&folder)).await;
-        // Failing to list the directory is no reason to keep the replica.
-        let bytes = bytes.ok().and_then(Result::ok).unwrap_or(0);
-        self.node.upgrade().is_some_and(|node| {
-            let reserve = &node.reserve;
-            let spare_bytes = reserve.free_bytes().saturating_sub(reserve.reserve_bytes());
-            !reserve.is_full() && spare_bytes >= bytes
-        })
+        progress.repair_backoff.extend();
     }
 
     async fn repair_chunks(
@@ -249,27 +217,6 @@ impl Scrubber {
         Ok(ChunkRewrite::Unreadable)
     }
 
-    /// True if the group would lose neither data nor its quorum without this replica. `age` is the
-    /// time since the damage was found.
-    async fn can_give_up(&self, group: &Arc<RaftGroup>, age: Duration) -> bool {
-        let status = group.status();
-        if status.voters.len() < VOTERS_MIN || status.changing {
-            return false;
-        }
-        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let call = peer_calls::confirm_intact(status.shard, age_ms, status.applied_index);
-        let others = self.other_voters(&status);
-        let calls: Vec<_> = others
-            .iter()
-            .map(|node| peer_calls::send(&*self.peers, *node, call.clone()))
-            .collect();
-        let responses = join_all(calls).await;
-        let now = group.status();
-        responses.iter().all(|response| *response == Some(true))
-            && now.voters == status.voters
-            && !now.changing
-    }
-
     fn other_voters(&self, status: &GroupStatus) -> Vec<NodeId> {
         let voters = status.voters.iter().copied().map(NodeId);
         voters.filter(|node| *node != self.node_id).collect()
@@ -281,13 +228,17 @@ impl Scrubber {
             "there is no other replica to repair it from"
         } else if progress.record.file_damage.is_none() {
             "no other replica has supplied the damaged data yet"
-        } else if status.voters.len() < VOTERS_MIN {
-            "the shard has too few replicas to replace the damaged one"
-        } else if progress.lacks_room {
-            "there is not enough disk space to build a replacement replica"
         } else {
-            "the replica is kept until all other replicas are verified as intact; if a second one \
-             is damaged too, the shard must be recovered manually"
+            match self
+                .node
+                .upgrade()
+                .map(|node| node.repair_stage(status.shard))
+            {
+                None | Some(RepairStage::Reopening) => {
+                    "it will be rebuilt once the scrub has confirmed the damage"
+                }
+                Some(stage) => stage.clause(),
+            }
         }
     }
 }

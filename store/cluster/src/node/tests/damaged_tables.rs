@@ -16,7 +16,7 @@ use super::{
     test_cluster::{Cluster, ONE, TIMEOUT},
     try_start,
 };
-use crate::{ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery, RaftRole};
+use crate::{ConsensusGroup, GroupError, Node, NodeOpenError, QuorumRecovery};
 
 const BODY_BYTES: usize = 4096;
 
@@ -292,7 +292,7 @@ async fn missing_body_file_makes_other_nodes_take_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs --system"]
-async fn node_starts_without_a_replica_with_damaged_tables() {
+async fn tables_that_do_not_open_are_rebuilt() {
     for missing in ["CURRENT", "MANIFEST"] {
         let mut cluster = Cluster::with_three_replicas(|_| {}).await;
         cluster.put(ONE, 1, b"before").await;
@@ -311,15 +311,10 @@ async fn node_starts_without_a_replica_with_damaged_tables() {
             }
         }
         cluster.start(id).await;
-        let groups = cluster.nodes[&id].status().groups;
-        let is_stopped = |role: &RaftRole| matches!(role, RaftRole::Stopped { .. });
-        let stopped: Vec<_> = groups
-            .iter()
-            .filter(|group| is_stopped(&group.role))
-            .map(|group| group.shard)
-            .collect();
-        assert_eq!(stopped, [ONE], "without {missing}");
-        cluster.put(ONE, 2, b"without it").await;
+        cluster.put(ONE, 2, b"meanwhile").await;
+        super::scrub::until(missing, || cluster.nodes[&id].repairs().is_empty()).await;
+        cluster.wait_for_value(ONE, 1, b"before").await;
+        cluster.wait_for_value(ONE, 2, b"meanwhile").await;
     }
 }
 
@@ -329,10 +324,13 @@ async fn single_node_without_a_manifest_is_refused() {
     for file in table_files(dir.path(), &["CURRENT"]) {
         fs::remove_file(file).unwrap();
     }
-    for error in [
-        try_start(dir.path()).await.err().unwrap(),
-        QuorumRecovery::open(dir.path()).err().unwrap(),
-    ] {
-        assert!(matches!(&error, NodeOpenError::Damaged { .. }), "{error}");
+    let error = try_start(dir.path()).await.err().unwrap();
+    assert!(matches!(&error, NodeOpenError::Damaged { .. }), "{error}");
+    let recovery = QuorumRecovery::open(dir.path()).unwrap();
+    for replica in recovery.replicas().unwrap() {
+        assert_eq!(replica.has_tables, replica.shard != ONE);
+        assert_eq!(replica.table_damage.is_some(), replica.shard == ONE);
     }
+    recovery.recover(ONE, None).unwrap_err();
+    recovery.close();
 }

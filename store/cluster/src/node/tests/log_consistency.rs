@@ -41,7 +41,7 @@ async fn entries_replaced_by_a_snapshot_are_removed() {
         .await
         .unwrap();
     node.shutdown().await;
-    let opened = open_data_dir(&options(dir.path()), parts()).unwrap();
+    let opened = open_data_dir(&options(dir.path()), parts(), false).unwrap();
     let states = opened.states.iter();
     let state = states.into_iter().find(|(shard, _)| *shard == ONE).unwrap();
     let applied_id = state.1.applied().log_id.unwrap();
@@ -135,7 +135,7 @@ async fn vote_missing_in_the_hard_state_is_added() {
         }],
     );
     // The check runs before any group starts.
-    let opened = open_data_dir(&options(dir.path()), parts()).unwrap();
+    let opened = open_data_dir(&options(dir.path()), parts(), false).unwrap();
     let known = opened.hard_state.content().groups[&ONE].vote;
     assert_eq!(known.map(|vote| vote.term), Some(99));
     opened.log.close();

@@ -23,6 +23,7 @@ mod machine;
 mod opening;
 mod power;
 mod recover;
+mod repair;
 mod scrub;
 mod shutdown_purge;
 #[path = "../../../../transport/tests/tls_network/slow_clock.rs"]

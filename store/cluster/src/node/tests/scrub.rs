@@ -91,7 +91,7 @@ impl Scrubbers {
     }
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+pub(super) async fn until(what: &str, condition: impl Fn() -> bool) {
     let started_at = Instant::now();
     while !condition() {
         assert!(started_at.elapsed() < TIMEOUT, "{what}");
@@ -118,7 +118,7 @@ fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
 }
 
 /// Flips a bit in place, at the offset that `find` returns for the file's content.
-fn flip(path: &Path, find: impl Fn(&[u8]) -> Option<usize>) {
+pub(super) fn flip(path: &Path, find: impl Fn(&[u8]) -> Option<usize>) {
     use std::os::unix::fs::FileExt;
     let bytes = fs::read(path).unwrap();
     if let Some(at) = find(&bytes) {
@@ -282,7 +282,7 @@ async fn compactions_that_meet_damage_keep_the_quorum_and_resume_after_the_repai
             let replica = replica(id);
             let role = replica.status().role;
             assert!(!matches!(role, RaftRole::Stopped { .. }), "{role:?}");
-            replica.is_running() && replica.state().damage.needs_repair()
+            replica.is_serving() && replica.state().damage.needs_repair()
         })
         .await;
     }
@@ -317,44 +317,54 @@ async fn damaged_replica_is_kept_until_there_is_room_for_a_new_one() {
     .await;
     assert!(!cluster.group(damaged, ONE).is_stopped());
     cluster.set_free_bytes(damaged, u64::MAX);
-    until("the stop", || cluster.group(damaged, ONE).is_stopped()).await;
+    until_rebuilt(node).await;
     scrubbers.stop().await;
+}
+
+async fn until_rebuilt(node: &Node) {
+    until("the rebuild", || {
+        node.has_quarantined_files().unwrap() && !node.group(ONE).unwrap().is_stopped()
+    })
+    .await;
+    for key in KEYS {
+        assert_eq!(
+            value(&*node.group(ONE).unwrap(), key.into()),
+            Some(body(key))
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs --system"]
-async fn damaged_table_stops_a_replica_once_the_others_are_verified() {
-    let (cluster, [damaged, second, third]) = filled_cluster().await;
+async fn rebuild_waits_for_the_repair_of_latent_damage_in_its_source() {
+    let (cluster, _) = filled_cluster().await;
+    let leader = cluster.leader(ONE).await;
+    let damaged = cluster.other_than(leader);
     damage_table(&cluster.nodes[&damaged]);
-    // Latent damage, which a snapshot would copy.
-    damage_body(&cluster.nodes[&second], 5);
+    damage_body(&cluster.nodes[&leader], 5);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
     scrubbers.of(damaged).start_pass();
-    until("the stop", || cluster.group(damaged, ONE).is_stopped()).await;
-    for id in [second, third] {
-        assert!(scrubbers.report(id).last_pass.is_some());
-        assert_eq!(value(&*cluster.group(id, ONE), 5), Some(body(5)));
-    }
+    until_rebuilt(&cluster.nodes[&damaged]).await;
     scrubbers.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs --system"]
-async fn two_replicas_with_damaged_tables_keep_running() {
-    let (cluster, [first, second, _]) = filled_cluster().await;
-    damage_table(&cluster.nodes[&first]);
-    damage_table(&cluster.nodes[&second]);
+async fn two_replicas_with_damaged_tables_are_rebuilt_from_the_third() {
+    let (cluster, _) = filled_cluster().await;
+    let leader = cluster.leader(ONE).await;
+    let follower = cluster.other_than(leader);
+    damage_table(&cluster.nodes[&leader]);
+    damage_table(&cluster.nodes[&follower]);
     let scrubbers = Scrubbers::start(cluster.nodes.values());
-    scrubbers.of(first).start_pass();
-    // The first request made the second node look, and find its own damage.
-    let is_refused = |id| scrubbers.declines_of(id) >= 3;
-    until("refusals", || is_refused(first) && is_refused(second)).await;
-    for id in [first, second] {
-        assert!(!cluster.group(id, ONE).is_stopped());
-        let obstacle = scrubbers.report(id).damage.unwrap().obstacle;
-        assert!(obstacle.contains("all other replicas"), "{obstacle}");
+    for id in [leader, follower] {
+        scrubbers.of(id).start_pass();
+    }
+    for id in [leader, follower] {
+        until_rebuilt(&cluster.nodes[&id]).await;
     }
     cluster.put(ONE, 99, b"after").await;
+    cluster.wait_for_value(ONE, 99, b"after").await;
     scrubbers.stop().await;
 }
 

@@ -53,7 +53,7 @@ impl SimEngine {
             return Ok(());
         }
         self.error_count.fetch_add(1, Ordering::Relaxed);
-        Err(engine_error("injected I/O error"))
+        Err(engine_error("injected: Input/output error"))
     }
 }
 

@@ -84,7 +84,8 @@ impl RaftGroup {
     }
 
     fn has_moved_on(&self, behind_at: Option<Option<LogId>>) -> bool {
-        behind_at.is_some_and(|position| position != self.position())
+        // A replica follows the log during its rebuild.
+        !self.state.is_rebuilding() && behind_at.is_some_and(|position| position != self.position())
     }
 
     /// Returns the last log entry or the last applied entry, whichever is later.
@@ -105,6 +106,16 @@ impl RaftGroup {
             (message, _) => OFFER.decode(message).map_err(io::Error::other)?,
         };
         let meta = self.check_offer(from, &offer.snapshot).await?;
+        if self.state.is_rebuilding() {
+            // The damaged tables are kept, so the transfer frees no space.
+            self.fill_staging(&offer, 0, channel).await?;
+            let folder = self.state.rebuild_folder();
+            let vote = self.install_folder(from, &offer.snapshot, folder).await?;
+            if !self.state.is_rebuilt() {
+                self.install_rebuilt(offer.snapshot.last.into()).await?;
+            }
+            return Ok(vote);
+        }
         // If the offer is not newer, the acknowledgement of an earlier transfer was lost, and
         // openraft only needs to respond.
         if meta.last_log_id > self.state.applied().log_id {
