@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mailrook_cluster::ConsensusGroup;
-use mailrook_mailbox::MailboxRef;
+use mailrook_mailbox::{MailboxRef, shard_query};
 use mailrook_meta::{MetaCommand, MetaReply, NewAccount, NodeDescription};
 use mailrook_store_api::{
     AccountDirectory, AppendRequest, Mailstore, OperationTracker, PreparedMessage, StoreError,
@@ -207,7 +207,11 @@ impl Load {
         };
         let begun = self.ledger.lock().moment();
         let all = UidSet::from_range(Uid::MIN..=Uid::MAX);
-        let seen = mailstore.index(account, inbox, all, u32::MAX).await?;
+        // One page holds all messages of a simulation.
+        let call = shard_query::index(account, inbox, all, u32::MAX);
+        let seen = call
+            .decoder
+            .decode(mailstore.query(account, call.request).await?)?;
         let seen = seen.unwrap_or_default();
         let messages = seen
             .iter()

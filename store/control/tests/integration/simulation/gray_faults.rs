@@ -7,7 +7,7 @@ use mailrook_types::NodeId;
 use crate::simulation::{chance::Chance, disk::Speed, tables::TableErrors, world::World};
 
 /// Number of kinds of fault. The seeds up to this number inject one each; most later ones inject a pair.
-pub const KINDS: u64 = 12;
+pub const KINDS: u64 = 13;
 
 /// Time at which lasting faults end: enough for a failover, and for the balancer to undo it.
 pub const FAULTS_MS: u64 = 24_000;
@@ -27,6 +27,8 @@ enum Effect {
     LogErrors,
     /// Operations on the tables fail.
     Tables(TableErrors),
+    /// The existing tables become unreadable for good.
+    Damage,
 }
 
 #[derive(Clone, Debug)]
@@ -51,7 +53,8 @@ impl Schedule {
         victims.reverse();
         let mut kinds = vec![(seed % KINDS, 0)];
         if seed > KINDS && chance.percent(75) {
-            kinds.push((chance.range(0, KINDS), chance.range(0, 8000)));
+            // Damage only comes first: twice, it could leave no replica intact.
+            kinds.push((chance.range(0, KINDS - 1), chance.range(0, 8000)));
         }
         let faults = kinds.into_iter().map(|(kind, from_ms)| {
             if seed > KINDS && chance.percent(50) {
@@ -85,10 +88,15 @@ impl Schedule {
     pub fn is_degraded(&self, node: NodeId, at_ms: u64) -> bool {
         let mut faults = self.faults_of(node, at_ms);
         faults.any(|fault| match fault.effect {
-            Effect::SlowLink { .. } => false,
+            Effect::SlowLink { .. } | Effect::Damage => false,
             Effect::SlowNode { .. } | Effect::SlowLog(_) => fault.nodes.len() < self.ids.len(),
             Effect::StalledLog | Effect::LogErrors | Effect::Tables(_) => true,
         })
+    }
+
+    /// True if the node's tables are damaged at the start.
+    pub fn damages(&self, node: NodeId) -> bool {
+        (self.faults_of(node, 0)).any(|fault| matches!(fault.effect, Effect::Damage))
     }
 
     /// Puts the network and the disks into the state that they have at this time.
@@ -112,6 +120,7 @@ impl Schedule {
                     }
                     Effect::LogErrors => log_fails = true,
                     Effect::Tables(errors) => table_errors = Some(errors),
+                    Effect::Damage => member.tables.damage(),
                 }
             }
             member
@@ -167,7 +176,8 @@ impl Fault {
             8 => (tables, 1, transient),
             9 => (tables, 2, transient),
             10 => (tables, 1, lasting),
-            _ => (tables, 2, lasting),
+            11 => (tables, 2, lasting),
+            _ => (Effect::Damage, 2, from_ms + 1),
         };
         Fault {
             effect,

@@ -96,6 +96,7 @@ struct Run {
     copies: usize,
     ledger: Arc<Mutex<Ledger>>,
     watch: Watch,
+    look_every_ms: u64,
     next_look_ms: u64,
 }
 
@@ -120,6 +121,7 @@ impl Run {
             copies: 3,
             ledger: Arc::default(),
             watch: Watch::default(),
+            look_every_ms: LOOK_EVERY_MS,
             next_look_ms: 0,
         }
     }
@@ -127,7 +129,7 @@ impl Run {
     fn step(&mut self) {
         self.world.step();
         if self.world.shared.now_ms() >= self.next_look_ms {
-            self.next_look_ms += LOOK_EVERY_MS;
+            self.next_look_ms += self.look_every_ms;
             self.watch.look(&self.world);
         }
     }

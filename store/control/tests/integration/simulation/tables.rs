@@ -1,7 +1,7 @@
 //! Tables in memory that are flushed to one file, which survives a crash.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     ops::ControlFlow,
     path::{Path, PathBuf},
@@ -34,12 +34,21 @@ pub enum TableErrors {
 pub struct SimEngine {
     errors: Mutex<Option<TableErrors>>,
     error_count: AtomicU64,
+    opened: Mutex<BTreeSet<PathBuf>>,
+    damaged: Mutex<BTreeSet<PathBuf>>,
 }
 
 impl SimEngine {
     /// Starts or ends I/O errors.
     pub fn set_errors(&self, errors: Option<TableErrors>) {
         *self.errors.lock() = errors;
+    }
+
+    /// Makes the existing tables unreadable. Those that replace them are intact.
+    pub fn damage(&self) {
+        let opened = self.opened.lock();
+        let existing = opened.iter().filter(|folder| folder.exists());
+        self.damaged.lock().extend(existing.cloned());
     }
 
     /// Number of errors returned so far.
@@ -77,7 +86,9 @@ impl StateStoreEngine for SimEngine {
         self.check(TableErrors::Writes)?;
         let store = MemoryStore::new();
         let mut record = None;
+        self.opened.lock().insert(folder.to_owned());
         if create {
+            self.damaged.lock().remove(folder);
             fs::create_dir_all(folder).map_err(engine_error)?;
         } else {
             let bytes = fs::read(folder.join(FILE)).map_err(engine_error)?;
@@ -102,6 +113,13 @@ impl StateStoreEngine for SimEngine {
 }
 
 impl SimTables {
+    fn check_read(&self) -> Result<(), KvError> {
+        if self.engine.damaged.lock().contains(&self.folder) {
+            return Err(KvError::Damaged("block checksum mismatch".to_owned()));
+        }
+        self.engine.check(TableErrors::Reads)
+    }
+
     fn check_write(&self) -> Result<(), KvError> {
         if self.is_read_only.load(Ordering::Relaxed) {
             return Err(engine_error("read-only after an I/O error"));
@@ -155,6 +173,12 @@ impl StateStore for SimTables {
     }
 
     fn checkpoint(&self, folder: &Path) -> Result<(), KvError> {
+        // A checkpoint shares the files, and so their damage.
+        let mut damaged = self.engine.damaged.lock();
+        match damaged.contains(&self.folder) {
+            true => damaged.insert(folder.to_owned()),
+            false => damaged.remove(folder),
+        };
         fs::create_dir_all(folder).map_err(engine_error)?;
         self.save(folder)
     }
@@ -162,7 +186,7 @@ impl StateStore for SimTables {
 
 impl ReadView for SimTables {
     fn get(&self, space: KeySpace, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        self.engine.check(TableErrors::Reads)?;
+        self.check_read()?;
         self.store.snapshot().get(space, key)
     }
 
@@ -174,7 +198,7 @@ impl ReadView for SimTables {
         direction: ScanDirection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
-        self.engine.check(TableErrors::Reads)?;
+        self.check_read()?;
         self.store
             .snapshot()
             .scan(space, start, end, direction, visit)

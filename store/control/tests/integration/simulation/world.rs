@@ -270,8 +270,12 @@ impl World {
         for id in failed {
             self.crash(id, 3000);
         }
-        for id in self.ids() {
-            self.wake(id, now_ms);
+        let is_waiting =
+            |member: &Member| member.paused_until_ms.or(member.restart_at_ms).is_some();
+        if self.members.values().any(is_waiting) {
+            for id in self.ids() {
+                self.wake(id, now_ms);
+            }
         }
         for refused in self.shared.net.deliver_until(now_ms) {
             self.shared.incident(refused);

@@ -56,10 +56,11 @@ impl Inner {
 
     /// Takes the messages that have arrived by now on connections that still exist.
     fn due(&mut self) -> Vec<Packet> {
-        let later = self.queue.split_off(&(self.now_ms + 1, 0));
-        let due = std::mem::replace(&mut self.queue, later);
         let mut arrived = Vec::new();
-        for packet in due.into_values() {
+        while let Some(first) = self.queue.first_entry()
+            && first.key().0 <= self.now_ms
+        {
+            let packet = first.remove();
             let connection = self.connections.get(&pair(packet.from, packet.to));
             let is_notice = matches!(packet.what, What::Notice(_));
             if packet.connection != connection.copied().unwrap_or(0) && !is_notice {

@@ -200,6 +200,9 @@ impl Inner {
 
     /// Marks links as silent after a while without messages, and as up once they carry some again.
     pub(super) fn look_at_links(&mut self) {
+        if self.cut.is_empty() && self.paused.is_empty() && self.blocked.is_empty() {
+            return;
+        }
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node in &nodes {
             for of in nodes.iter().filter(|of| *of != node) {

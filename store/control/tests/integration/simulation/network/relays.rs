@@ -34,7 +34,7 @@ impl Inner {
 
     /// Ends relays that no longer work, and starts those that are due.
     pub(super) fn update_relays(&mut self) {
-        if !self.is_relaying {
+        if !self.is_relaying || self.cut.is_empty() {
             return;
         }
         let mut relays = std::mem::take(&mut self.relays);

@@ -1,6 +1,7 @@
 //! Degrades nodes and links under light load. Beside the usual invariants, three more must hold:
 //!
 //! - While a majority is healthy, each healthy node completes a write and a read of every group every ten seconds.
+//!   A node with damaged tables counts as healthy if another healthy node has intact ones.
 //! - Slowness that all nodes share moves no leadership.
 //! - While the faults stay the same, no node gains a leadership twice, and no degraded node regains one.
 
@@ -31,10 +32,10 @@ use crate::simulation::{
 const OUTAGE_MAX_MS: u64 = 10_000;
 
 /// Step of the simulation. The faults take hundreds of milliseconds, and finer steps only cost time.
-const STEP_MS: u64 = 10;
+const STEP_MS: u64 = 20;
 
 /// Interval between checks.
-const CHECK_EVERY_MS: u64 = 100;
+const CHECK_EVERY_MS: u64 = 200;
 
 /// Runs the simulation. Returns a description of its faults, and the longest outage in milliseconds.
 pub fn run_gray_failure(seed: u64) -> (String, Result<u64, Failure>) {
@@ -47,6 +48,7 @@ pub fn run_gray_failure(seed: u64) -> (String, Result<u64, Failure>) {
     };
     let mut run = Run::with_size(sound(seed), size, u64::from(size.1));
     run.world.set_step(STEP_MS);
+    run.look_every_ms = CHECK_EVERY_MS;
     run.world.shared.net.set_relaying(true);
     let schedule = Schedule::of(seed, run.world.ids());
     let is_balanced = schedule.is_shared() || seed > KINDS && chance.percent(25);
@@ -177,7 +179,8 @@ impl<'a> Checker<'a> {
         let members = &run.world.members;
         let mut healthy = run.world.ids();
         healthy.retain(|id| members[id].host.is_some() && !self.schedule.is_degraded(*id, at_ms));
-        let has_majority = 2 * healthy.len() > members.len();
+        let has_majority = 2 * healthy.len() > members.len()
+            && healthy.iter().any(|id| !self.schedule.damages(*id));
         let onset_ms = self.schedule.last_onset_ms(at_ms);
         for probe in probes {
             let excused_at_ms = self.excused_at_ms.entry(probe.node).or_default();
