@@ -6,7 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use mailrook_cluster::Node;
+use mailrook_cluster::{Node, simulation::run_blocking};
 use mailrook_meta::ClusterTrust;
 use mailrook_store_api::AccountDirectory;
 use mailrook_store_client::KnownPeers;
@@ -62,6 +62,8 @@ enum RenewalError {
     #[error(transparent)]
     LocalSigner(#[from] ControlError),
     #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
     Certificate(#[from] ClusterCertificateError),
     #[error(transparent)]
     Install(#[from] CredentialUpdateError),
@@ -88,7 +90,13 @@ impl CertificateRenewer {
     }
 
     async fn apply_trust(&self, trust: &ClusterTrust, paused_until: &mut Instant) {
-        match self.credentials.replace_trusted_cas(&trust.trusted) {
+        let (credentials, trusted) = (Arc::clone(&self.credentials), trust.trusted.clone());
+        // This fails only when the runtime is shutting down.
+        let Ok(replaced) = run_blocking(move || credentials.replace_trusted_cas(&trusted)).await
+        else {
+            return;
+        };
+        match replaced {
             Ok(false) => {}
             Ok(true) => tracing::info!(
                 cas = trust.trusted.len(),
@@ -131,7 +139,8 @@ impl CertificateRenewer {
         let key = NodePrivateKey::generate()?;
         let signed = self.request_certificate(key.public_key_der()).await?;
         let certificate = ClusterCertificate::from_pem(&signed)?;
-        Ok(self.credentials.replace_certificate(&key, &certificate)?)
+        let credentials = Arc::clone(&self.credentials);
+        Ok(run_blocking(move || credentials.replace_certificate(&key, &certificate)).await??)
     }
 
     /// Requests a certificate for the new key from any member. The current certificate
