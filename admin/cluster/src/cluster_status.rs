@@ -270,9 +270,13 @@ fn groups(view: &ClusterState, names: &NodeNames) -> Vec<RaftGroupStatus> {
     let all = |ids: &[u64]| ids.iter().map(|id| name_of(names, NodeId(*id))).collect();
     let group = |group: &mailrook_control::ReportedGroup| {
         let status = group.status.as_ref();
+        // A leader without tables only passes on its log, and serves no requests.
+        let leader = group.leader.filter(|leader| {
+            (view.repair(group.shard, *leader)).is_none_or(|repair| !repair.is_log_only)
+        });
         RaftGroupStatus {
             shard: group.shard.0,
-            leader: group.leader.map(|leader| name_of(names, leader)),
+            leader: leader.map(|leader| name_of(names, leader)),
             term: status.map_or(0, |status| status.term),
             voters: status.map_or(Vec::new(), |status| all(&status.voters)),
             learners: status.map_or(Vec::new(), |status| all(&status.learners)),

@@ -83,8 +83,8 @@ pub fn check_replaceable(
     if !unwritable.is_empty() && !force {
         let text = format!(
             "without {name} too few replicas of {} can write, because the others are on a full \
-             disk, degraded, stopped or catching up: see `mailrook status` and fix that first, \
-             or add --force",
+             disk, degraded, damaged, stopped or catching up: see `mailrook status` and fix that \
+             first, or add --force",
             mailrook_admin_api::list_shards(&unwritable)
         );
         return Err(AdminError::Refused(text));
@@ -158,6 +158,7 @@ mod tests {
                 disk_free_bytes: 1 << 40,
                 groups: vec![status],
                 health: None,
+                repairs: Vec::new(),
             };
             (NodeId(*id), report)
         };

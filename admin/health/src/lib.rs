@@ -26,6 +26,7 @@ mod quarantine;
 mod queue_cache;
 mod queue_metrics;
 mod recent_errors;
+mod repairs;
 mod settings;
 mod trace;
 
@@ -47,4 +48,5 @@ pub use quarantine::forgotten_quarantine;
 pub use queue_cache::QueueOverviewCache;
 pub use queue_metrics::QueueMetrics;
 pub use recent_errors::{LoggedError, RecentErrors, logged_error_problem};
+pub use repairs::{repair_problem, stalled_maintenance};
 pub use trace::{add_trace_metrics, unwritten_audit_entries};

@@ -94,6 +94,7 @@ fn reports(placed: &[ShardPlacement]) -> BTreeMap<NodeId, NodeReport> {
                 disk_free_bytes: 1 << 40,
                 groups: Vec::new(),
                 health: None,
+                repairs: Vec::new(),
             });
             let leads = placement.replicas.first() == Some(node);
             let status = status(placement.shard.0, &placement.replicas, leads);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_cluster::{GroupStatus, Node, RaftRole};
+use mailrook_cluster::{GroupStatus, Node, RaftRole, ReplicaRepair};
 use mailrook_meta::{
     ClusterSettings, LIST_MAX, NodeRecord, NodeState, ShardPlacement, meta_list, meta_query,
 };
@@ -108,6 +108,12 @@ impl ClusterState {
             && record.is_some_and(|record| !allows_replica(record, node))
     }
 
+    /// Returns the state of the repair, if the tables of the node's replica have failed.
+    pub fn repair(&self, shard: ShardId, node: NodeId) -> Option<&ReplicaRepair> {
+        let mut repairs = self.reports.get(&node)?.repairs.iter();
+        repairs.find(|repair| repair.shard == shard)
+    }
+
     /// True if the node has reported, and its replica of the group is stopped or missing.
     fn has_no_running_replica(&self, shard: ShardId, node: NodeId) -> bool {
         self.reports.get(&node).is_some_and(|report| {
@@ -196,6 +202,9 @@ impl ClusterState {
             led_for_ms: status.and_then(|status| status.led_for_ms).unwrap_or(0),
             lagging_voters: lagging.collect(),
             stopped_replicas,
+            repairing_replicas: (voters.iter().chain(&learners).copied())
+                .filter(|node| self.repair(group.shard, *node).is_some())
+                .collect(),
             learners: (learners.into_iter())
                 .map(|node| PlacementLearner {
                     node,
@@ -294,7 +303,16 @@ async fn report(
     if record.levels.highest >= LEVEL_HEALTH_REPORTS {
         let call = control_call::report_with_health(members);
         match call.send(&**network, id, deadline).await {
-            Ok((report, health)) => return Some((id, NodeReport { health, ..report })),
+            Ok((report, health, repairs)) => {
+                return Some((
+                    id,
+                    NodeReport {
+                        health,
+                        repairs,
+                        ..report
+                    },
+                ));
+            }
             // The node was downgraded, and has not registered again yet.
             Err(ControlCallError::Unsupported(_)) => {}
             Err(_) => return None,
@@ -380,6 +398,7 @@ mod tests {
             disk_free_bytes: 0,
             groups: vec![status],
             health: None,
+            repairs: Vec::new(),
         }
     }
 
@@ -410,6 +429,7 @@ mod tests {
             disk_free_bytes: 1 << 40,
             groups: Vec::new(),
             health: None,
+            repairs: Vec::new(),
         };
         let mut leader = leads(1);
         leader.groups[0].voters = vec![1];

@@ -6,7 +6,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use mailrook_cluster::NodeHealth;
+use mailrook_cluster::{NodeHealth, ReplicaRepair};
 use mailrook_kv::RecordError;
 use mailrook_transport::{ClusterNetwork, NodeCallError, TrafficClass};
 use mailrook_types::NodeId;
@@ -45,10 +45,10 @@ pub(crate) fn report(members: Option<MemberListDigest>) -> ControlCall<NodeRepor
     ControlCall::new(members.map_or(ControlRequest::Report, ControlRequest::ReportToController))
 }
 
-/// Like [`report`], but also requests the node's health.
+/// Like [`report`], but also requests the node's health and repairs.
 pub(crate) fn report_with_health(
     members: Option<MemberListDigest>,
-) -> ControlCall<(NodeReport, Option<NodeHealth>)> {
+) -> ControlCall<(NodeReport, Option<NodeHealth>, Vec<ReplicaRepair>)> {
     ControlCall::new(ControlRequest::ReportWithHealth(members))
 }
 

@@ -85,6 +85,7 @@ mod tests {
             disk_free_bytes: 0,
             groups: Vec::new(),
             health: None,
+            repairs: Vec::new(),
         };
         let reports = nodes.iter().map(|node| (node.id, report.clone())).collect();
         ClusterState {

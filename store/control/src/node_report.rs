@@ -1,7 +1,7 @@
 //! Status report that a node sends to the cluster controller.
 
 use bytes::Bytes;
-use mailrook_cluster::{GroupStatus, Node, NodeHealth, SlowOperation};
+use mailrook_cluster::{GroupStatus, Node, NodeHealth, ReplicaRepair, SlowOperation};
 use serde::{Deserialize, Serialize};
 
 use crate::wire;
@@ -19,6 +19,9 @@ pub struct NodeReport {
     /// log. Sent after the report, whose encoding is frozen.
     #[serde(skip)]
     pub health: Option<NodeHealth>,
+    /// Replicas whose tables have failed. Sent after the health.
+    #[serde(skip)]
+    pub repairs: Vec<ReplicaRepair>,
 }
 
 impl NodeReport {
@@ -29,6 +32,7 @@ impl NodeReport {
             disk_free_bytes: status.disk_free_bytes,
             groups: status.groups,
             health: Some(node.health()),
+            repairs: node.repairs(),
         }
     }
 
@@ -46,7 +50,7 @@ impl NodeReport {
 
     /// Encodes the reply to a request for the report with its health.
     pub(crate) fn encode_with_health(&self) -> Bytes {
-        wire::encode_message(&(self, &self.health))
+        wire::encode_message(&(self, &self.health, &self.repairs))
     }
 }
 
@@ -71,9 +75,10 @@ mod tests {
                 degraded: Some(degraded),
                 ..NodeHealth::default()
             }),
+            repairs: Vec::new(),
         };
         assert_eq!(wire::encode_message(&report)[..], [0, 1, 7, 0]);
-        let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2];
+        let with_health = [0, 1, 7, 0, 1, 0, 0, 0, 0, 0, 0, 1, 0, 100, 2, 0];
         assert_eq!(report.encode_with_health()[..], with_health);
         assert_eq!(report.degraded().unwrap(), "slow fsync");
     }

@@ -103,6 +103,7 @@ impl RepairService {
             disk_free_bytes: self.node.disk_free_bytes(),
             groups: self.node.replicas(),
             health: None,
+            repairs: Vec::new(),
         }
     }
 }

@@ -33,6 +33,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
             learners: Vec::new(),
             lagging_voters: Vec::new(),
             stopped_replicas: Vec::new(),
+            repairing_replicas: Vec::new(),
             in_joint_config: false,
         }
     };

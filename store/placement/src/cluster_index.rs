@@ -118,7 +118,7 @@ impl<'v> ClusterIndex<'v> {
     /// True if the node's replica has unrepaired damage.
     pub(crate) fn is_damaged(&self, group: &PlacementGroup, id: NodeId) -> bool {
         let damaged = &self.input.masked_faults.damaged_replicas;
-        damaged.contains(&(group.shard, id))
+        group.repairing_replicas.contains(&id) || damaged.contains(&(group.shard, id))
     }
 
     /// True if the node can get new replicas, votes and leaderships.
@@ -158,13 +158,29 @@ impl<'v> ClusterIndex<'v> {
             && self.is_up_to_date(group, id)
     }
 
-    /// True if the group can commit writes now, but could not with `voters` as its voters.
+    /// True if at least `quorum` of `voters` can write, and one of those has working tables.
+    pub(crate) fn can_commit(
+        &self,
+        group: &PlacementGroup,
+        voters: &[NodeId],
+        quorum: usize,
+    ) -> bool {
+        let writers = || voters.iter().filter(|id| self.can_write(group, **id));
+        writers().count() >= quorum && writers().any(|id| !group.repairing_replicas.contains(id))
+    }
+
+    /// True if a change to `voters` would stop the group's writes, or leave no voter with working
+    /// tables.
     pub(crate) fn would_stop_writes(&self, group: &PlacementGroup, voters: &[NodeId]) -> bool {
-        let can_commit = |voters: &[NodeId]| {
-            let writers = voters.iter().filter(|id| self.can_write(group, **id));
-            writers.count() >= quorum_size(voters.len())
+        let can_commit =
+            |voters: &[NodeId]| self.can_commit(group, voters, quorum_size(voters.len()));
+        let has_tables = |voters: &[NodeId]| {
+            voters
+                .iter()
+                .any(|id| !group.repairing_replicas.contains(id))
         };
-        can_commit(&group.voters) && !can_commit(voters)
+        (can_commit(&group.voters) && !can_commit(voters))
+            || (has_tables(&group.voters) && !has_tables(voters))
     }
 
     /// True if the group can commit, or will be able to after an election. For a leaderless group

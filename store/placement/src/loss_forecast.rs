@@ -80,9 +80,10 @@ pub fn zone_loss_impacts(input: &PlacementInput) -> BTreeMap<&str, LossImpact> {
 pub fn groups_unwritable_without(input: &PlacementInput, node: NodeId) -> Vec<ShardId> {
     let cluster = ClusterIndex::new(input);
     let is_unwritable = |group: &&PlacementGroup| {
-        let others = group.voters.iter().filter(|id| **id != node);
-        let writers = others.filter(|id| cluster.can_write(group, **id));
-        group.voters.contains(&node) && writers.count() < quorum_size(group.voters.len())
+        let mut others = group.voters.clone();
+        others.retain(|id| *id != node);
+        group.voters.contains(&node)
+            && !cluster.can_commit(group, &others, quorum_size(group.voters.len()))
     };
     let groups = cluster.groups.values().copied().filter(is_unwritable);
     groups.map(|group| group.shard).collect()

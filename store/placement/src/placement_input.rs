@@ -70,8 +70,10 @@ pub struct PlacementGroup {
     pub learners: Vec<PlacementLearner>,
     /// Voters that lag too far behind to become leader soon.
     pub lagging_voters: Vec<NodeId>,
-    /// Reachable members whose replica is stopped, damaged or missing.
+    /// Reachable members whose replica is stopped or missing.
     pub stopped_replicas: Vec<NodeId>,
+    /// Members whose tables have failed. They keep their log and vote, and repair themselves.
+    pub repairing_replicas: Vec<NodeId>,
     /// True during a membership change: the configuration is joint, or not yet committed.
     pub in_joint_config: bool,
     /// Nodes in the group's placement record, which may have a replica. Empty only if the group was

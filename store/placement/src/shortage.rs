@@ -77,10 +77,7 @@ pub(crate) fn diagnose(
 
 /// Diagnoses a group in which fewer than a majority of the voters are running.
 fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
-    let names = |ids: &[NodeId]| {
-        let names: Vec<String> = ids.iter().map(|id| cluster.name(*id)).collect();
-        names.join(", ")
-    };
+    let names = |ids: &[NodeId]| names(cluster, ids);
     let mut down = group.possible_hosts();
     down.retain(|id| !cluster.is_reachable(*id));
     let mut reason = "quorum is lost".to_owned();
@@ -94,9 +91,7 @@ fn lost_quorum(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Shortage {
         reason += &format!("; stopped or missing on {stopped}");
         advice += &format!(" Check the disk and restart Mailrook on {stopped}.");
     }
-    let intact: Vec<NodeId> = up_to_date_replicas(group)
-        .filter(|id| cluster.is_reachable(*id) && !cluster.is_damaged(group, *id))
-        .collect();
+    let intact = intact_replicas(cluster, group);
     advice += &match intact.is_empty() {
         true => " If all replicas are lost, restore a backup: see docs/backup.md.".to_owned(),
         false => format!(
@@ -148,6 +143,16 @@ fn replica_shortage(
             },
         ));
     }
+    if group.repairing_replicas.contains(&id) {
+        let sources = names(cluster, &intact_replicas(cluster, group));
+        return Some(shortage(
+            format!("the tables on {name} have failed"),
+            match sources.is_empty() {
+                true => "No intact replica is available: see docs/repair.md.".to_owned(),
+                false => format!("Keep {sources} running as the source for the repair."),
+            },
+        ));
+    }
     let state = match group.learner(id) {
         Some(learner) if !learner.caught_up => "is catching up",
         None if !group.voters.contains(&id) => "will receive a replica next",
@@ -177,6 +182,16 @@ fn unreachable_node(cluster: &ClusterIndex<'_>, name: &str, has_spare_node: bool
             format!("Bring {name} back, or add a node with `mailrook node token`."),
         ),
     }
+}
+
+fn intact_replicas(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> Vec<NodeId> {
+    let is_intact = |id: &NodeId| cluster.is_reachable(*id) && !cluster.is_damaged(group, *id);
+    up_to_date_replicas(group).filter(is_intact).collect()
+}
+
+fn names(cluster: &ClusterIndex<'_>, ids: &[NodeId]) -> String {
+    let names: Vec<String> = ids.iter().map(|id| cluster.name(*id)).collect();
+    names.join(", ")
 }
 
 /// Formats a duration in minutes if it is a whole number of minutes, and otherwise in seconds.

@@ -44,7 +44,9 @@ pub fn under_replicated_groups(input: &PlacementInput) -> Vec<UnderReplicatedGro
     for (shard, group) in &cluster.groups {
         let good = up_to_date_replicas(group)
             .filter(|id| cluster.can_keep_replicas(*id) && cluster.is_reachable(*id));
-        let have = good.filter(|id| !cluster.is_degraded(*id)).count();
+        let have = good
+            .filter(|id| !cluster.is_degraded(*id) && !group.repairing_replicas.contains(id))
+            .count();
         if have < want {
             let shortage = diagnose(&cluster, group, targets.get(shard));
             found.push(UnderReplicatedGroup {
@@ -109,7 +111,7 @@ fn stuck_reason(cluster: &ClusterIndex<'_>, node: NodeId, would_stop_writes: boo
     };
     let obstacle = match would_stop_writes {
         true => {
-            "but writes would stop without it, as other replicas are on a full disk, degraded, stopped or catching up: fix those first"
+            "but writes would stop without it, as other replicas are on a full disk, degraded, damaged, stopped or catching up: fix those first"
         }
         false => "and no other node can take over its replica: add a node, or make room on one",
     };

@@ -106,7 +106,10 @@ fn successor(
 
 /// True if the node can become the group's leader once it has the latest entries.
 pub(crate) fn could_lead(cluster: &ClusterIndex<'_>, group: &PlacementGroup, id: NodeId) -> bool {
-    group.voters.contains(&id) && cluster.is_eligible(id) && !cluster.is_witness(id)
+    group.voters.contains(&id)
+        && cluster.is_eligible(id)
+        && !cluster.is_witness(id)
+        && !group.repairing_replicas.contains(&id)
 }
 
 /// Moves the set of voters as close to the target as is currently possible.
@@ -276,6 +279,10 @@ fn remove_leftover(
     group: &PlacementGroup,
     target: &TargetPlacement,
 ) -> Option<PlacementStep> {
+    if (group.voters.iter()).all(|id| group.repairing_replicas.contains(id)) {
+        // A leftover replica may have the only intact tables.
+        return None;
+    }
     let shard: ShardId = group.shard;
     let learners = group.learners.iter().map(|learner| learner.node);
     if let Some(node) = learners.filter(|id| !target.includes(*id)).min() {

@@ -204,7 +204,7 @@ pub(crate) fn is_ready_to_vote(
     id: NodeId,
 ) -> bool {
     let caught_up = group.learner(id).is_some_and(|learner| learner.caught_up);
-    caught_up && cluster.is_eligible(id)
+    caught_up && cluster.is_eligible(id) && !group.repairing_replicas.contains(&id)
 }
 
 fn choose_voters(

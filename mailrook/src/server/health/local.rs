@@ -6,7 +6,7 @@ use mailrook_admin_api::{Finding, ServerStatus, Severity, Subsystem};
 use mailrook_health::{
     LoginSettings, catch_ups, certificate_infos, failed_orders, failing_catch_up, garbage_problems,
     job_problem, latency_problem, link_problems, logged_error_problem, missing_ldap_users,
-    refused_ldap_users,
+    refused_ldap_users, repair_problem, stalled_maintenance,
 };
 use mailrook_hooks::HookStatus;
 use mailrook_sender::{BackendTransport, RelayDenial};
@@ -94,8 +94,16 @@ impl RunningServer {
         problems.extend(self.health_metrics.history.problem(host));
         let (name, jobs) = (self.config.read().cluster.name.clone(), job_statuses());
         problems.extend(jobs.iter().filter_map(|job| job_problem(host, &name, job)));
-        let health = self.local_node().map(|store| store.node.health());
-        problems.extend(health.and_then(|health| latency_problem(&name, &health)));
+        if let Some(node) = self.local_node().map(|store| store.node) {
+            problems.extend(latency_problem(&name, &node.health()));
+            // The scrub reports the damage of replicas that still serve.
+            let log_only = node
+                .repairs()
+                .into_iter()
+                .filter(|repair| repair.is_log_only);
+            problems.extend(log_only.map(|repair| repair_problem(&name, &repair)));
+            problems.extend(stalled_maintenance(&name, node.maintenance_stalled_for()));
+        }
         let errors = self.log.errors.list();
         problems.extend(errors.iter().map(|error| logged_error_problem(host, error)));
         problems.extend(dropped_log_lines(host));

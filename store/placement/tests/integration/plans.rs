@@ -47,6 +47,7 @@ fn group(shard: u32, text: &str) -> PlacementGroup {
         learners: Vec::new(),
         lagging_voters: Vec::new(),
         stopped_replicas: Vec::new(),
+        repairing_replicas: Vec::new(),
         in_joint_config: false,
         assigned_nodes: Vec::new(),
     };
@@ -633,4 +634,30 @@ fn rebuild_is_promised_only_with_a_quorum_and_a_node_for_it() {
             "{context}"
         );
     }
+}
+
+#[test]
+fn last_replica_with_working_tables_leads_and_is_not_dispensable() {
+    let mut cluster = view(3, &["1* 2 3", "1* 2 3"]);
+    assert!(!planned(&cluster).is_empty());
+    for group in &mut cluster.groups {
+        group.repairing_replicas = vec![NodeId(2), NodeId(3)];
+    }
+    assert_eq!(planned(&cluster), [""; 0]);
+    let impacts = node_loss_impacts(&cluster);
+    assert_eq!(impacts[&NodeId(1)].without_copy.len(), 2);
+    assert!(
+        impacts[&NodeId(2)].without_quorum.is_empty(),
+        "their logs still count"
+    );
+    assert_eq!(groups_unwritable_without(&cluster, NodeId(1)).len(), 2);
+    let missing = &under_replicated_groups(&cluster)[0];
+    assert_eq!(
+        missing.advice,
+        "Keep mail1 running as the source for the repair."
+    );
+
+    cluster.replicas_wanted = 1;
+    node(&mut cluster, 1).state = NodePlacementState::Draining;
+    assert_eq!(planned(&cluster), [""; 0]);
 }

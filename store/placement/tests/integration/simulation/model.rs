@@ -208,6 +208,7 @@ impl Model {
                 .collect(),
             lagging_voters: Vec::new(),
             stopped_replicas: Vec::new(),
+            repairing_replicas: Vec::new(),
             in_joint_config: group.next.is_some(),
             assigned_nodes: group.recorded.iter().copied().collect(),
         });
