@@ -287,6 +287,26 @@ fn five_node_cluster_accepts_mail_while_the_leader_reaches_only_one_peer() {
     assert!(begun.elapsed() < Duration::from_secs(30), "{said}");
 }
 
+#[test]
+#[ignore = "needs --system"]
+fn restarted_node_serves_although_the_meta_leader_accepts_no_new_connections() {
+    let _alone = Shared::get_none();
+    let options = ClusterOptions {
+        accounts: 1,
+        shards: 1,
+        ..ClusterOptions::default()
+    };
+    let mut cluster = Cluster::start(options).unwrap();
+    let leader = cluster
+        .leader_of_shard(&cluster.view().unwrap(), 0)
+        .unwrap();
+    let restarted = (leader + 1) % 3;
+    cluster.network.block_new_connections(leader).unwrap();
+    Fault::Restart(restarted).begin(&mut cluster).unwrap();
+    cluster.wait_until_ready(restarted).unwrap();
+    takes_mail(&cluster, restarted);
+}
+
 /// As during an upgrade from a release without relaying.
 #[test]
 #[ignore = "needs --long"]

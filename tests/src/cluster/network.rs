@@ -160,6 +160,13 @@ impl Network {
         )
     }
 
+    /// Drops new connections to the node, as a stateful firewall does. Established ones go on.
+    pub fn block_new_connections(&self, node: usize) -> io::Result<()> {
+        let rule =
+            "add rule inet faults arrives iifname eth0 tcp flags & (syn | ack) == syn drop\n";
+        self.rules(node, rule)
+    }
+
     /// Ends all network faults.
     pub fn heal(&self) -> io::Result<()> {
         let rules = format!("{RULES}flush set inet faults deaf_to\n");
