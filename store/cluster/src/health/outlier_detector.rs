@@ -34,8 +34,8 @@ const ONSET_SAMPLES: u32 = RECENT_SAMPLES as u32 + 4;
 /// Length of the first probation: 10 s.
 const PROBATION_SAMPLES_MIN: u32 = 40;
 
-/// Length of the longest probation: 160 s.
-const PROBATION_SAMPLES_MAX: u32 = 16 * PROBATION_SAMPLES_MIN;
+/// Length of the longest probation: 80 s.
+const PROBATION_SAMPLES_MAX: u32 = 8 * PROBATION_SAMPLES_MIN;
 
 /// Samples after a probation during which a new degradation is a relapse: 10 minutes.
 const RELAPSE_SAMPLES: u32 = 2400;
