@@ -22,7 +22,7 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Latency at which a disk is reported even if no peer is faster. Store requests time out by then.
 const STALLED_MS: u32 = 10_000;
 
-/// Latest measurements of a node, and the verdict on them.
+/// Latest measurements of a node, and the verdict on them. Part of a wire format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHealth {
     /// Highest latencies of any replica.
@@ -62,7 +62,7 @@ pub struct Latencies {
     pub read_barrier_ms: u32,
 }
 
-/// Reason why a node is degraded, as last observed.
+/// Reason why a node is degraded, as last observed. Part of a wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Degradation {
     /// The slow operation.

@@ -28,6 +28,9 @@ struct Operations {
     /// Longest duration in each recent sample interval, newest first.
     recent: [Duration; RECENT_SAMPLES],
     last_finished: Option<Instant>,
+    /// Duration of the operation that finished last. It counts until the next one finishes or makes
+    /// progress, so that the latency of a busy, slow disk does not drop with each new operation.
+    last_duration: Duration,
 }
 
 struct Operation {
@@ -64,16 +67,25 @@ impl ProgressTimer {
     /// Returns the current latency, and begins the next sample interval.
     pub(crate) fn sample_ms(&self, now: Instant) -> u32 {
         let Operations {
-            unfinished, recent, ..
+            unfinished,
+            recent,
+            last_duration,
+            ..
         } = &mut *self.0.lock();
         for operation in unfinished.iter_mut() {
             if operation.has_progressed.swap(false, Ordering::Relaxed) {
                 recent[0] = recent[0].max(operation.age);
+                *last_duration = operation.age;
                 operation.since = now;
             }
             operation.age = now - operation.since;
         }
-        let ages = unfinished.iter().map(|operation| operation.age);
+        if unfinished.is_empty() {
+            *last_duration = Duration::ZERO;
+        }
+        let ages = unfinished
+            .iter()
+            .map(|operation| operation.age.max(*last_duration));
         let latency = ages.chain(*recent).max().unwrap_or_default();
         recent.rotate_right(1);
         recent[0] = Duration::ZERO;
@@ -82,7 +94,9 @@ impl ProgressTimer {
 
     /// Resets the age of the unfinished operations, because the delay so far is not this node's.
     pub(crate) fn restart(&self, now: Instant) {
-        for operation in &mut self.0.lock().unfinished {
+        let mut operations = self.0.lock();
+        operations.last_duration = Duration::ZERO;
+        for operation in &mut operations.unfinished {
             operation.since = now;
         }
     }
@@ -111,6 +125,7 @@ impl Drop for InFlight {
             let duration = now - operations.unfinished.swap_remove(index).since;
             operations.recent[0] = operations.recent[0].max(duration);
             operations.last_finished = Some(now);
+            operations.last_duration = duration;
         }
     }
 }
@@ -140,6 +155,18 @@ mod tests {
         }
         assert_eq!(next_sample(&timer).await, 0);
         assert!(timer.is_idle_for(Duration::from_secs(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn consecutive_slow_operations_have_a_steady_latency() {
+        let timer = ProgressTimer::default();
+        let first = timer.start();
+        tokio::time::advance(Duration::from_secs(5)).await;
+        drop(first);
+        let _second = timer.start();
+        for _ in 0..20 {
+            assert_eq!(next_sample(&timer).await, 5000);
+        }
     }
 
     #[tokio::test(start_paused = true)]

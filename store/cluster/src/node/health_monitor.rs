@@ -177,7 +177,9 @@ impl HealthMonitor {
     /// Returns zero while a verdict, here or on a peer, depends on this node's fsync latency.
     fn disk_probe_interval(&self, fsync_ms: u32, peers: &[HealthSample]) -> Duration {
         let alert_ms = PEER_FSYNC_ALERT_MS.max(fsync_ms.saturating_mul(2));
-        let is_alerted = peers.iter().any(|peer| peer.latencies.fsync_ms >= alert_ms);
+        let is_alerted = peers
+            .iter()
+            .any(|peer| peer.degraded.is_none() && peer.latencies.fsync_ms >= alert_ms);
         match is_alerted || self.detector.is_suspect() {
             true => Duration::ZERO,
             false => IDLE_DISK_PROBE_INTERVAL,
