@@ -13,7 +13,7 @@ use crate::{
     group::raft::{WallClock, from_saved_vote, log_position, to_saved_vote},
     log::{
         RaftEngineOptions, RaftLogError, RaftLogRecordKey, RaftLogStore, RaftLogWrite, SharedLog,
-        WriterOptions, decode_vote, encode_log_id, encode_vote,
+        WriterOptions, decode_log_id, decode_vote, encode_log_id, encode_vote,
     },
     startup_check::{
         GroupEvidence, LogCompaction, LogFilesReport, check_files, check_group, log_group_id,
@@ -87,20 +87,22 @@ pub(super) fn open_data_dir(
         environment.log_store_opener,
         &states,
         &hard_state,
+        has_others,
     )?;
-    damaged.retain(|shard, cause| {
-        let hard_state = groups.get(shard).copied().unwrap_or_default();
-        let fits_log = |state: &GroupStateStore| {
-            let checked = check_state(&*store, &dir.log_path(), *shard, hard_state, state, true);
-            checked.is_ok_and(|writes| writes.is_empty())
-        };
-        let state = log_only_state(&state_engine, &dir, &*store, *shard, cause.clone());
-        let Some(state) = state.filter(fits_log) else {
-            return true;
-        };
-        states.push((*shard, state));
-        false
-    });
+    for (shard, _) in states.extract_if(.., |(shard, state)| is_behind_log(&*store, *shard, state))
+    {
+        damaged.insert(
+            shard,
+            "the tables have lost entries that they had flushed".into(),
+        );
+    }
+    states.extend(take_log_only(
+        &mut damaged,
+        &state_engine,
+        &dir,
+        &*store,
+        &groups,
+    ));
     states.sort_by_key(|(shard, _)| *shard);
     save_votes(&dir, &*store, &hard_state)?;
     if options.network.is_some() {
@@ -163,6 +165,39 @@ fn separate_damaged(
         damaged.insert(shard, cause);
     }
     Ok((states, damaged))
+}
+
+/// True if the tables lack purged entries. RocksDB opens an earlier state without an error if the
+/// end of its manifest is lost.
+fn is_behind_log(log: &dyn RaftLogStore, shard: ShardId, state: &GroupStateStore) -> bool {
+    let purged = log.read_record(log_group_id(shard), RaftLogRecordKey::LastPurged);
+    let purged = purged.and_then(|bytes| decode_log_id(&bytes).ok());
+    purged.is_some_and(|purged| state.applied_index() < purged.index)
+}
+
+/// Removes the replicas that can run log-only from `damaged`, and returns their states.
+fn take_log_only(
+    damaged: &mut BTreeMap<ShardId, String>,
+    engine: &Arc<dyn StateStoreEngine>,
+    dir: &DataDir,
+    log: &dyn RaftLogStore,
+    groups: &BTreeMap<ShardId, GroupHardState>,
+) -> OpenedStates {
+    let mut states = Vec::new();
+    damaged.retain(|shard, cause| {
+        let hard_state = groups.get(shard).copied().unwrap_or_default();
+        let fits_log = |state: &GroupStateStore| {
+            let checked = check_state(log, &dir.log_path(), *shard, hard_state, state, true);
+            checked.is_ok_and(|writes| writes.is_empty())
+        };
+        let state = log_only_state(engine, dir, log, *shard, cause.clone());
+        let Some(state) = state.filter(fits_log) else {
+            return true;
+        };
+        states.push((*shard, state));
+        false
+    });
+    states
 }
 
 /// Returns the state with which a replica runs log-only; `None` if its membership is unknown.
@@ -285,6 +320,7 @@ fn open_log(
     open: LogStoreOpener,
     states: &[(ShardId, GroupStateStore)],
     hard_state: &HardStateGuard,
+    has_others: bool,
 ) -> Result<Arc<dyn RaftLogStore>, NodeOpenError> {
     let path = dir.log_path();
     let failed = |error: RaftLogError| match error.is_corruption() {
@@ -293,7 +329,13 @@ fn open_log(
     };
     let (files, initial_writes) = check_log_files(dir, states, hard_state)?;
     let reads_all = files.damaged_entries.is_some();
-    let check = |log: &dyn RaftLogStore| check_groups(log, &path, states, hard_state, reads_all);
+    let check = |log: &dyn RaftLogStore| {
+        // In a cluster, tables that are behind the log are rebuilt, and the log is kept.
+        let states = states
+            .iter()
+            .filter(|(shard, state)| !has_others || !is_behind_log(log, *shard, state));
+        check_groups(log, &path, states, hard_state, reads_all)
+    };
     let mut previewed = None;
     if files.torn_bytes > 0 {
         let preview = files.open_preview(&path, engine).map_err(failed)?;
@@ -347,10 +389,10 @@ fn check_log_files(
 
 /// Checks each group's log against its state store and the hard state, and returns the writes
 /// needed to compact it.
-fn check_groups(
+fn check_groups<'a>(
     log: &dyn RaftLogStore,
     path: &Path,
-    states: &[(ShardId, GroupStateStore)],
+    states: impl Iterator<Item = &'a (ShardId, GroupStateStore)>,
     hard_state: &HardStateGuard,
     reads_all: bool,
 ) -> Result<Vec<RaftLogWrite>, NodeOpenError> {

@@ -180,6 +180,27 @@ async fn replica_without_tables_is_rebuilt_after_the_leader_purged_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs --system"]
+async fn tables_that_lost_a_flush_are_rebuilt_and_the_log_is_kept() {
+    let (mut cluster, [_, other, id]) = purged_cluster(ONE).await;
+    let earlier = cluster.path(id).join("groups/1/earlier");
+    replica(&cluster, id, ONE)
+        .state()
+        .checkpoint(&earlier)
+        .unwrap();
+    cluster.put(ONE, 2, b"lost").await;
+    cluster.wait_for_value(ONE, 2, b"lost").await;
+    purge(&replica(&cluster, id, ONE)).await;
+    let folder = replica(&cluster, id, ONE).state().current_folder().unwrap();
+    cluster.stop(id).await;
+    cluster.stop(other).await;
+    fs::remove_dir_all(&folder).unwrap();
+    fs::rename(earlier, folder).unwrap();
+    cluster.start(id).await;
+    until_repaired(&cluster, ONE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stuck_flush_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let node = super::start(dir.path()).await;
