@@ -71,6 +71,18 @@ impl Schedule {
         (self.faults.iter()).all(|fault| fault.nodes.len() == self.ids.len())
     }
 
+    /// Fsync latency of all nodes, if another fault may force a failover on such disks; otherwise 0.
+    pub fn failover_fsync_ms(&self) -> u64 {
+        let is_shared = |fault: &Fault| fault.nodes.len() == self.ids.len();
+        let may_fail_over = (self.faults.iter())
+            .any(|fault| !is_shared(fault) && !matches!(fault.effect, Effect::SlowLink { .. }));
+        let fsync_ms = self.faults.iter().find_map(|fault| match fault.effect {
+            Effect::SlowLog(Speed::Around(ms)) if may_fail_over && is_shared(fault) => Some(ms),
+            _ => None,
+        });
+        fsync_ms.unwrap_or(0)
+    }
+
     /// Time at which the latest fault began.
     pub fn last_onset_ms(&self, at_ms: u64) -> u64 {
         let onsets = self.faults.iter().map(|fault| fault.during_ms.start);

@@ -31,6 +31,10 @@ use crate::simulation::{
 /// Longest time without service, including a probe's pause.
 const OUTAGE_MAX_MS: u64 = 10_000;
 
+/// Log writes that a failover adds to that time if all disks are slow: the votes of candidate and voter, both again as
+/// committed, and the first entry, each behind a write that is already running.
+const FAILOVER_FSYNCS: u64 = 10;
+
 /// Step of the simulation. The faults take hundreds of milliseconds, and finer steps only cost time.
 const STEP_MS: u64 = 20;
 
@@ -84,10 +88,19 @@ impl Run {
         }
         stop.store(true, Ordering::Relaxed);
         let recovered = self
-            .wait_for(|run| !probes.iter().any(Probe::is_running) && run.is_whole())
+            .wait_for(|run| !probes.iter().any(Probe::is_running) && run.is_repaired())
             .and_then(|()| self.read_back(&accounts, Duration::ZERO));
         invariants::check(&self.into_evidence(recovered))?;
         Ok(checker.outage_max_ms)
+    }
+
+    fn is_repaired(&self) -> bool {
+        let mut nodes = self
+            .world
+            .ids()
+            .into_iter()
+            .filter_map(|id| self.world.node(id));
+        self.is_whole() && nodes.all(|node| node.repairs().is_empty())
     }
 
     fn wait_for(&mut self, is_done: impl Fn(&Run) -> bool) -> Result<(), Failure> {
@@ -191,7 +204,7 @@ impl<'a> Checker<'a> {
             let served_at_ms = progress.succeeded_at_ms.saturating_sub(self.begun_ms);
             let outage_ms = at_ms - served_at_ms.max(onset_ms).max(*excused_at_ms);
             self.outage_max_ms = self.outage_max_ms.max(outage_ms);
-            if outage_ms > OUTAGE_MAX_MS {
+            if outage_ms > OUTAGE_MAX_MS + FAILOVER_FSYNCS * self.schedule.failover_fsync_ms() {
                 return Err(Failure::Liveness(format!(
                     "outage of {:?} at {} in {served_at_ms}..{at_ms} ms, last error {:?}, leaders {:?}",
                     probe.operation, probe.node, progress.last_error, self.leaders
@@ -202,6 +215,10 @@ impl<'a> Checker<'a> {
     }
 
     fn check_leaders(&mut self, run: &Run, at_ms: u64) -> Result<(), Failure> {
+        // Without a node that is fit to lead, replicas take turns as they are reopened.
+        let is_fit =
+            |id: &NodeId| !self.schedule.is_degraded(*id, at_ms) && !self.schedule.damages(*id);
+        let has_fit_node = run.world.members.keys().any(is_fit);
         let changed_ms = self.schedule.last_change_ms(at_ms);
         for (group, (history, leader)) in self.leaders.iter_mut().zip(run.leaders()).enumerate() {
             let last = history.last().map(|(_, node)| *node);
@@ -216,7 +233,7 @@ impl<'a> Checker<'a> {
             history.push((at_ms, leader));
             let what = match last {
                 Some(_) if self.schedule.is_shared() => "shared slowness moved the leader",
-                Some(_) if flaps => "flapping leader",
+                Some(_) if flaps && has_fit_node => "flapping leader",
                 _ => continue,
             };
             let what = format!("{what} of group {group}: {history:?}");
