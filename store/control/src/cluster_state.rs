@@ -143,6 +143,7 @@ impl ClusterState {
                 NodeState::Storeless(_) => return None,
             };
             let report = self.reports.get(&record.id);
+            let health = report.and_then(|report| report.health.as_ref());
             let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             Some(PlacementNode {
                 id: record.id,
@@ -152,6 +153,7 @@ impl ClusterState {
                 unreachable_for_ms: report.is_none().then(|| ms(absent(record.id))),
                 disk_full: report.is_some_and(|report| report.disk_full),
                 degraded: report.and_then(NodeReport::degraded),
+                fsync_ms: health.map_or(0, |health| health.latencies.fsync_ms),
             })
         };
         PlacementInput {

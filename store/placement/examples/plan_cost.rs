@@ -20,6 +20,7 @@ fn view(nodes: u64, shards: u32) -> PlacementInput {
         unreachable_for_ms: None,
         disk_full: false,
         degraded: None,
+        fsync_ms: 0,
     };
     let group = |shard: u32| {
         let first = u64::from(shard) % nodes;

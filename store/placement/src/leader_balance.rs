@@ -19,6 +19,10 @@ use crate::{
 /// first.
 pub const LEADER_SETTLE_MS: u64 = 10_000;
 
+/// Fsync latency from which optional transfers wait. A group is unavailable during a transfer, which
+/// takes about ten consecutive log writes.
+const SLOW_FSYNC_MS: u32 = 250;
+
 /// Leader of each group, with the planned transfers applied.
 pub(crate) struct LeaderAssignment {
     by_group: BTreeMap<ShardId, NodeId>,
@@ -152,4 +156,11 @@ pub(crate) fn can_take_leadership(
     could_lead(cluster, group, id)
         && cluster.is_up_to_date(group, id)
         && cluster.has_quorum(&group.voters)
+        && !has_slow_log(cluster, group)
+}
+
+/// True if a voter that the group relies on has a slow disk.
+fn has_slow_log(cluster: &ClusterIndex<'_>, group: &PlacementGroup) -> bool {
+    let mut voters = group.voters.iter().filter_map(|id| cluster.node(*id));
+    voters.any(|node| node.degraded.is_none() && node.fsync_ms >= SLOW_FSYNC_MS)
 }

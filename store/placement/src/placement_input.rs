@@ -42,6 +42,8 @@ pub struct PlacementNode {
     pub disk_full: bool,
     /// Cause for which the node is too slow to be relied on, such as `slow fsync`.
     pub degraded: Option<String>,
+    /// Latency of the node's log writes in milliseconds; 0 if it is unknown.
+    pub fsync_ms: u32,
 }
 
 /// State of a node according to the directory.

@@ -46,6 +46,8 @@ pub(super) struct PublishedHealth {
     pub(super) sample: HealthSample,
     /// See [`OutlierDetector::is_suspect`].
     pub(super) is_suspect: bool,
+    /// Time in which a majority of the nodes complete a log write.
+    pub(super) quorum_fsync_ms: u32,
 }
 
 impl Node {
@@ -147,6 +149,7 @@ impl HealthMonitor {
             },
             sample,
             is_suspect: self.detector.is_suspect(),
+            quorum_fsync_ms: quorum_fsync_ms(&sample, &peers),
         };
         log_change(before, degraded);
         if running.iter().any(|group| !group.is_only_replica()) && !node.reserve.is_full() {
@@ -233,6 +236,13 @@ fn quorum_round_trip_ms(round_trips_ms: &[(NodeId, u32)]) -> Option<u32> {
     let mut sorted: Vec<u32> = round_trips_ms.iter().map(|(_, ms)| *ms).collect();
     sorted.sort_unstable();
     sorted.get(sorted.len().checked_sub(1)? / 2).copied()
+}
+
+fn quorum_fsync_ms(own: &HealthSample, peers: &[HealthSample]) -> u32 {
+    let samples = peers.iter().chain([own]);
+    let mut sorted: Vec<u32> = samples.map(|sample| sample.latencies.fsync_ms).collect();
+    sorted.sort_unstable();
+    sorted.get(sorted.len() / 2).copied().unwrap_or(0)
 }
 
 fn log_change(before: Option<Degradation>, now: Option<Degradation>) {

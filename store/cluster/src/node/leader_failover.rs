@@ -258,7 +258,7 @@ impl NodeInner {
         // Vary the timeout by node, so that elections do not collide again.
         let timeout = ELECTION_TIMEOUT + Duration::from_millis(own.0 % ELECTION_TIMEOUT_SPREAD_MS);
         let is_suspect = self.is_suspect();
-        let timeout = timeout + ELECTION_TIMEOUT * u32::from(is_suspect);
+        let timeout = timeout + ELECTION_TIMEOUT * u32::from(is_suspect) + self.election_duration();
         let is_lost = |leader| leader != own && self.network.link_state(leader) != LinkState::Up;
         let is_leaderless =
             |vote: Vote| !vote.committed || is_suspect && is_lost(NodeId(vote.leader_id.node_id));
@@ -288,6 +288,16 @@ impl NodeInner {
                     .spawn(async move { group.start_election().await });
             }
         }
+    }
+
+    /// Time for which a successful election leaves a vote uncommitted, at the current latencies. An
+    /// earlier retry would abort every election on slow disks or links.
+    fn election_duration(&self) -> Duration {
+        let health = self.health.lock();
+        let fsync = Duration::from_millis(health.quorum_fsync_ms.into());
+        let round_trip = Duration::from_millis(health.sample.round_trip_ms.unwrap_or(0).into());
+        // The voter and the winner each save a vote, behind a write that is already running.
+        4 * fsync + round_trip
     }
 
     /// Completes interrupted membership changes.

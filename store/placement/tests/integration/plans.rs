@@ -23,6 +23,7 @@ fn view(count: u64, groups: &[&str]) -> PlacementInput {
         unreachable_for_ms: None,
         disk_full: false,
         degraded: None,
+        fsync_ms: 0,
     };
     let groups = groups.iter().enumerate();
     PlacementInput {

@@ -36,6 +36,7 @@ use front::Retry;
 use mailrook_cluster::FaultInjection;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_gray_failure, run_old_copy,
+    run_slow_disks,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -101,6 +102,12 @@ fn a_healthy_majority_serves_under_gray_failures() {
         println!("seed {seed}: {faults}: {}", outcome.lines().next().unwrap());
         result.map(drop)
     });
+}
+
+#[test]
+fn slow_disks_cause_no_needless_election() {
+    log();
+    run_slow_disks(1).unwrap_or_else(|broken| panic!("{broken}"));
 }
 
 /// Runs `count` seeds, or those that the environment selects, on all cores.

@@ -192,6 +192,7 @@ impl Model {
             unreachable_for_ms: node.down_since_ms.map(|since| self.now_ms - since),
             disk_full: node.full,
             degraded: None,
+            fsync_ms: 0,
         });
         let groups = self.groups.iter().map(|(shard, group)| PlacementGroup {
             shard: *shard,

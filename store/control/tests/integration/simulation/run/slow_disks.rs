@@ -1,0 +1,41 @@
+//! Slows down the logs of all nodes, so that an election takes seconds. The balancer must not start one, and one that
+//! replaces a failed leader must be given time to finish.
+
+use mailrook_placement::LEADER_SETTLE_MS;
+
+use super::{RECOVERED_MAX_MS, Run};
+use crate::simulation::{disk::Speed, failure::Failure, sound};
+
+/// Time for which the new leaders are observed: more than an election takes.
+const OBSERVED_MS: u64 = 10_000;
+
+/// Runs the simulation, and fails if there is a needless election.
+pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
+    let mut run = Run::with_size(sound(seed), (3, 1), 1);
+    run.world.set_step(10);
+    let accounts = run.make()?;
+    run.load(&accounts, &Default::default());
+    for member in run.world.members.values() {
+        member.disk.set_speed(Speed::Around(700));
+    }
+    // The founder still leads both groups.
+    run.expect_term(LEADER_SETTLE_MS + 5000, 1)?;
+    let founder = run.world.founder().unwrap();
+    run.world.crash(founder, RECOVERED_MAX_MS);
+    run.expect_term(OBSERVED_MS, 2)
+}
+
+impl Run {
+    /// Checks that after this time every group has a leader in `term`.
+    fn expect_term(&mut self, after_ms: u64, term: u64) -> Result<(), Failure> {
+        self.until(after_ms, |_| false);
+        let is_led = self.leaders().iter().all(Option::is_some);
+        if is_led && self.groups().flatten().all(|status| status.term == term) {
+            return Ok(());
+        }
+        let state = self.describe(false);
+        Err(Failure::Liveness(format!(
+            "expected leaders in term {term}; {state}"
+        )))
+    }
+}
