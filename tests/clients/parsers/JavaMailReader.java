@@ -22,6 +22,8 @@ import java.util.zip.CRC32;
 public class JavaMailReader {
     public static void main(String[] arguments) throws Exception {
         System.setProperty("mail.mime.decodefilename", "true");
+        // By default, JavaMail does not decode message/global (RFC 6532, section 3.7).
+        System.setProperty("mail.mime.allowencodedmessages", "true");
         Properties settings = new Properties();
         boolean compress = List.of(arguments).contains("COMPRESS");
         settings.put("mail.imap.compress.enable", compress);

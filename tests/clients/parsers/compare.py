@@ -64,6 +64,10 @@ def part_rows(part):
         decoded = part.get_payload(decode=True)
         del part["Content-Transfer-Encoding"]
         encoded = part.get_payload(decode=True)
+        if media_type == "message/global" and b"\r\n\r\n" not in encoded:
+            # The one known difference. To the server, an embedded message in base64 is all header,
+            # and a header keeps its empty line. Python assigns that CRLF to the next delimiter.
+            encoded += b"\r\n"
         yield "part", media_type, part.get_filename(""), len(encoded), zlib.crc32(decoded)
 
 
