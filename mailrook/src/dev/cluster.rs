@@ -521,7 +521,11 @@ async fn stop(mut members: Vec<ClusterProcess>) {
         for member in &mut members {
             match &mut member.child {
                 // A child that is still running is killed when it is dropped.
-                Some(child) => drop(child.wait().await),
+                Some(child) => {
+                    // `wait` would close it, which the node takes for a second signal.
+                    let _stdin = child.stdin.take();
+                    drop(child.wait().await);
+                }
                 None => {
                     while process_of(member).await.is_some() {
                         tokio::time::sleep(LOOK_EVERY).await;

@@ -49,6 +49,10 @@ fn other_nodes_take_over_from_a_leader_whose_reads_hang() {
     let messages: Vec<_> = (0..MESSAGES).map(|_| message()).collect();
     let batch: Vec<_> = messages.iter().map(|text| ("", text.as_bytes())).collect();
     inbox(&cluster, 0).append_many("INBOX", &batch).unwrap();
+    for index in [1, 2] {
+        let all = inbox(&cluster, index).ok("SEARCH ALL").unwrap();
+        assert_eq!(all.search().len(), MESSAGES);
+    }
 
     // The restart also flushes the tables, and empties the caches.
     let folder = tempfile::tempdir().unwrap();
