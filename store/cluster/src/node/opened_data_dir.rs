@@ -27,6 +27,9 @@ const OPENERS_MAX: usize = 8;
 /// Minimum log size: two log files.
 pub(super) const LOG_BYTES_MIN: u64 = 2 << 20;
 
+/// Description of the damage that [`is_behind_log`] detects.
+pub(super) const BEHIND_LOG: &str = "the tables have lost entries that they had flushed";
+
 /// Opened state stores, by Raft group.
 type OpenedStates = Vec<(ShardId, GroupStateStore)>;
 
@@ -91,10 +94,7 @@ pub(super) fn open_data_dir(
     )?;
     for (shard, _) in states.extract_if(.., |(shard, state)| is_behind_log(&*store, *shard, state))
     {
-        damaged.insert(
-            shard,
-            "the tables have lost entries that they had flushed".into(),
-        );
+        damaged.insert(shard, BEHIND_LOG.into());
     }
     states.extend(take_log_only(
         &mut damaged,
@@ -169,7 +169,11 @@ fn separate_damaged(
 
 /// True if the tables lack purged entries. RocksDB opens an earlier state without an error if the
 /// end of its manifest is lost.
-fn is_behind_log(log: &dyn RaftLogStore, shard: ShardId, state: &GroupStateStore) -> bool {
+pub(super) fn is_behind_log(
+    log: &dyn RaftLogStore,
+    shard: ShardId,
+    state: &GroupStateStore,
+) -> bool {
     let purged = log.read_record(log_group_id(shard), RaftLogRecordKey::LastPurged);
     let purged = purged.and_then(|bytes| decode_log_id(&bytes).ok());
     purged.is_some_and(|purged| state.applied_index() < purged.index)

@@ -10,7 +10,7 @@ use mailrook_types::ShardId;
 
 use super::{
     NodeInner, NodeOpenError,
-    opened_data_dir::{check_state, log_only_state, open_state},
+    opened_data_dir::{BEHIND_LOG, check_state, is_behind_log, log_only_state, open_state},
 };
 use crate::{
     ConsensusGroup,
@@ -86,6 +86,11 @@ impl NodeInner {
         let state = open_state(&self.state_engine, &self.dir, shard, mode)?;
         if old.is_sole_voter() {
             return Ok(state);
+        }
+        // Checked before Raft stops: a restart at every attempt would keep resetting the election timer.
+        let log = self.log.store().map_err(|error| failure(shard, error))?;
+        if is_behind_log(&*log, shard, &state) {
+            return Err(damage_error(&self.dir.group_path(shard), BEHIND_LOG));
         }
         // Without a test write, a replica on a failing disk could become leader and fail again.
         let written = state.commit(KvWriteBatch::default(), state.applied());

@@ -109,7 +109,7 @@ impl RaftGroup {
             if let Err(error) = sent.await {
                 tracing::debug!(shard = %group.shard, to = %NodeName(to), %error, "cannot send the state to a damaged replica");
             }
-});
+        });
         senders.insert(to, sender);
         true
     }

@@ -70,6 +70,10 @@ impl RaftGroup {
         let Ok(mut behind_at) = self.receiving.try_lock() else {
             return Err(io::Error::other("another snapshot transfer is in progress"));
         };
+        // A suspended store is no base for a transfer, so the restart would wait for a second full copy.
+        if self.state.is_rebuilt() {
+            return Err(io::Error::other("the replica is restarting"));
+        }
         *behind_at = Some(self.position());
         let received = transfer.await;
         *behind_at = Some(self.position());

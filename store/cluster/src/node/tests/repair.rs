@@ -196,7 +196,13 @@ async fn tables_that_lost_a_flush_are_rebuilt_and_the_log_is_kept() {
     cluster.stop(other).await;
     fs::remove_dir_all(&folder).unwrap();
     fs::rename(earlier, folder).unwrap();
+    cluster.snapshots.after_bytes.store(1, Ordering::Relaxed);
     cluster.start(id).await;
+    let log_only = replica(&cluster, id, ONE);
+    until_stage(&cluster, id, RepairStage::Rebuilding).await;
+    assert!(log_only.is_running(), "a failed reopening stopped Raft");
+    drop(log_only);
+    (cluster.snapshots.after_bytes).store(u64::MAX, Ordering::Relaxed);
     until_repaired(&cluster, ONE).await;
 }
 
