@@ -112,6 +112,12 @@ impl GroupStateMachine {
                 self.leave_in_log(batch, &KvError::Damaged(cause));
                 Ok(())
             }
+            // openraft's shutdown does not wait for this task, which then finds the store closed.
+            Err(ApplyFailure::Tables(cause))
+                if self.replica_state.stop_cause().is_some() && !self.state.is_suspended() =>
+            {
+                Err(io::Error::other(cause))
+            }
             Err(ApplyFailure::Tables(cause)) if !self.replica_state.is_sole_voter() => {
                 self.leave_in_log(batch, &KvError::Engine(cause));
                 Ok(())
