@@ -12,6 +12,13 @@ pub const KINDS: u64 = 13;
 /// Time at which lasting faults end: enough for a failover, and for the balancer to undo it.
 pub const FAULTS_MS: u64 = 24_000;
 
+/// Consecutive log writes of a failover: the votes of candidate and voter, both again as committed, and the first entry,
+/// each behind a write that is already running.
+const FAILOVER_FSYNCS: u64 = 10;
+
+/// Consecutive round trips of a failover: the vote, the first entry, a redirect, the request, and its quorum.
+const FAILOVER_ROUND_TRIPS: u64 = 5;
+
 /// Effect of a fault on its nodes.
 #[derive(Clone, Copy, Debug)]
 enum Effect {
@@ -71,16 +78,22 @@ impl Schedule {
         (self.faults.iter()).all(|fault| fault.nodes.len() == self.ids.len())
     }
 
-    /// Fsync latency of all nodes, if another fault may force a failover on such disks; otherwise 0.
-    pub fn failover_fsync_ms(&self) -> u64 {
-        let is_shared = |fault: &Fault| fault.nodes.len() == self.ids.len();
-        let may_fail_over = (self.faults.iter())
-            .any(|fault| !is_shared(fault) && !matches!(fault.effect, Effect::SlowLink { .. }));
-        let fsync_ms = self.faults.iter().find_map(|fault| match fault.effect {
-            Effect::SlowLog(Speed::Around(ms)) if may_fail_over && is_shared(fault) => Some(ms),
-            _ => None,
+    /// Time that Raft needs for a failover because the remaining majority is slow itself. It is 0 unless one fault may
+    /// force a failover, and another slows down all disks, all links or one link.
+    pub fn slow_failover_ms(&self) -> u64 {
+        let (background, on_nodes): (Vec<&Fault>, Vec<&Fault>) =
+            self.faults.iter().partition(|fault| {
+                fault.nodes.len() == self.ids.len()
+                    || matches!(fault.effect, Effect::SlowLink { .. })
+            });
+        let delays = background.iter().map(|fault| match fault.effect {
+            Effect::SlowLog(Speed::Around(ms)) => FAILOVER_FSYNCS * ms,
+            Effect::SlowNode { round_trip_ms } | Effect::SlowLink { round_trip_ms } => {
+                FAILOVER_ROUND_TRIPS * round_trip_ms
+            }
+            _ => 0,
         });
-        fsync_ms.unwrap_or(0)
+        if on_nodes.is_empty() { 0 } else { delays.sum() }
     }
 
     /// Time at which the latest fault began.

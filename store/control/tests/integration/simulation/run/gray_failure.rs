@@ -1,7 +1,8 @@
 //! Degrades nodes and links under light load. Beside the usual invariants, three more must hold:
 //!
 //! - While a majority is healthy, each healthy node completes a write and a read of every group every ten seconds.
-//!   A node with damaged tables counts as healthy if another healthy node has intact ones.
+//!   A node with damaged tables counts as healthy if another healthy node has intact ones. A majority that is slow
+//!   itself has more time for a failover.
 //! - Slowness that all nodes share moves no leadership.
 //! - While the faults stay the same, no node gains a leadership twice, and no degraded node regains one.
 
@@ -30,10 +31,6 @@ use crate::simulation::{
 
 /// Longest time without service, including a probe's pause.
 const OUTAGE_MAX_MS: u64 = 10_000;
-
-/// Log writes that a failover adds to that time if all disks are slow: the votes of candidate and voter, both again as
-/// committed, and the first entry, each behind a write that is already running.
-const FAILOVER_FSYNCS: u64 = 10;
 
 /// Step of the simulation. The faults take hundreds of milliseconds, and finer steps only cost time.
 const STEP_MS: u64 = 20;
@@ -173,6 +170,8 @@ struct Checker<'a> {
     /// Last time at which each node was not part of a healthy majority.
     excused_at_ms: BTreeMap<NodeId, u64>,
     outage_max_ms: u64,
+    /// Last time at which damage was being repaired.
+    repaired_at_ms: u64,
     /// Leaders of each group, with the times at which they took over.
     leaders: Vec<Vec<(u64, NodeId)>>,
 }
@@ -184,6 +183,7 @@ impl<'a> Checker<'a> {
             begun_ms: run.world.shared.now_ms(),
             excused_at_ms: BTreeMap::new(),
             outage_max_ms: 0,
+            repaired_at_ms: 0,
             leaders: vec![Vec::new(); run.world.shards as usize + 1],
         }
     }
@@ -204,7 +204,7 @@ impl<'a> Checker<'a> {
             let served_at_ms = progress.succeeded_at_ms.saturating_sub(self.begun_ms);
             let outage_ms = at_ms - served_at_ms.max(onset_ms).max(*excused_at_ms);
             self.outage_max_ms = self.outage_max_ms.max(outage_ms);
-            if outage_ms > OUTAGE_MAX_MS + FAILOVER_FSYNCS * self.schedule.failover_fsync_ms() {
+            if outage_ms > OUTAGE_MAX_MS + self.schedule.slow_failover_ms() {
                 return Err(Failure::Liveness(format!(
                     "outage of {:?} at {} in {served_at_ms}..{at_ms} ms, last error {:?}, leaders {:?}",
                     probe.operation, probe.node, progress.last_error, self.leaders
@@ -219,7 +219,19 @@ impl<'a> Checker<'a> {
         let is_fit =
             |id: &NodeId| !self.schedule.is_degraded(*id, at_ms) && !self.schedule.damages(*id);
         let has_fit_node = run.world.members.keys().any(is_fit);
-        let changed_ms = self.schedule.last_change_ms(at_ms);
+        // Damage ends with its repair, and not at a time of the schedule.
+        let damaged = run
+            .world
+            .members
+            .keys()
+            .filter(|id| self.schedule.damages(**id));
+        if damaged
+            .filter_map(|id| run.world.node(*id))
+            .any(|node| !node.repairs().is_empty())
+        {
+            self.repaired_at_ms = at_ms;
+        }
+        let changed_ms = self.schedule.last_change_ms(at_ms).max(self.repaired_at_ms);
         for (group, (history, leader)) in self.leaders.iter_mut().zip(run.leaders()).enumerate() {
             let last = history.last().map(|(_, node)| *node);
             let Some(leader) = leader.filter(|leader| Some(*leader) != last) else {
