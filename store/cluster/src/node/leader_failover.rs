@@ -292,7 +292,7 @@ impl NodeInner {
 
     /// Time for which a successful election leaves a vote uncommitted, at the current latencies. An
     /// earlier retry would abort every election on slow disks or links.
-    fn election_duration(&self) -> Duration {
+    pub(super) fn election_duration(&self) -> Duration {
         let health = self.health.lock();
         let fsync = Duration::from_millis(health.quorum_fsync_ms.into());
         let round_trip = Duration::from_millis(health.sample.round_trip_ms.unwrap_or(0).into());

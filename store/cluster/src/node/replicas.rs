@@ -180,7 +180,7 @@ impl Node {
                 NodeName(to)
             )));
         }
-        group.transfer_leader(to).await
+        self.inner.hand_over(&group, to).await
     }
 
     /// Transfers all leaderships and refuses new ones, so that a subsequent shutdown or repair does

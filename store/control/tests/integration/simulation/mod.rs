@@ -36,7 +36,7 @@ use front::Retry;
 use mailrook_cluster::FaultInjection;
 use run::{
     NodeTraffic, Scenario, measure_traffic, run, run_clock_jumps, run_gray_failure, run_old_copy,
-    run_slow_disks,
+    run_slow_disks, run_stalled_successor,
 };
 
 /// Default number of seeds: one for each size of cluster and number of shards. `test --long` raises it to 1,000.
@@ -108,6 +108,12 @@ fn a_healthy_majority_serves_under_gray_failures() {
 fn slow_disks_cause_no_needless_election() {
     log();
     run_slow_disks(1).unwrap_or_else(|broken| panic!("{broken}"));
+}
+
+#[test]
+fn transfer_to_a_stalled_node_is_given_up() {
+    log();
+    run_stalled_successor(1).unwrap_or_else(|broken| panic!("{broken}"));
 }
 
 /// Runs `count` seeds, or those that the environment selects, on all cores.

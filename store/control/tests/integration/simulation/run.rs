@@ -42,7 +42,7 @@ pub use gray_failure::run_gray_failure;
 pub use growth::{NodeTraffic, measure_traffic};
 pub use old_copy::run_old_copy;
 pub use partial_partition::{Layout, run_partial_partition};
-pub use slow_disks::run_slow_disks;
+pub use slow_disks::{run_slow_disks, run_stalled_successor};
 
 /// Maximum time for the cluster's setup, and for each node of it.
 const MADE_MAX_MS: u64 = 60_000;

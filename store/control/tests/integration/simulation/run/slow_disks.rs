@@ -1,7 +1,7 @@
-//! Slows down the logs of all nodes, so that an election takes seconds. The balancer must not start one, and one that
-//! replaces a failed leader must be given time to finish.
+//! Changes of leader on slow and stalled logs.
 
 use mailrook_placement::LEADER_SETTLE_MS;
+use mailrook_types::{NodeId, ShardId};
 
 use super::{RECOVERED_MAX_MS, Run};
 use crate::simulation::{disk::Speed, failure::Failure, sound};
@@ -9,7 +9,8 @@ use crate::simulation::{disk::Speed, failure::Failure, sound};
 /// Time for which the new leaders are observed: more than an election takes.
 const OBSERVED_MS: u64 = 10_000;
 
-/// Runs the simulation, and fails if there is a needless election.
+/// Slows down the logs of all nodes, so that an election takes seconds. The balancer must not start one, and one that
+/// replaces a failed leader must be given time to finish.
 pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
     let mut run = Run::with_size(sound(seed), (3, 1), 1);
     run.world.set_step(10);
@@ -23,6 +24,28 @@ pub fn run_slow_disks(seed: u64) -> Result<(), Failure> {
     let founder = run.world.founder().unwrap();
     run.world.crash(founder, RECOVERED_MAX_MS);
     run.expect_term(OBSERVED_MS, 2)
+}
+
+/// Transfers leadership to a node whose log has just stalled. The third node must take over before Raft's election
+/// timeout of at least four seconds.
+pub fn run_stalled_successor(seed: u64) -> Result<(), Failure> {
+    let mut run = Run::with_size(sound(seed), (3, 1), 1);
+    run.make()?;
+    run.until(1000, |_| false);
+    let (founder, stalled, third) = (run.world.founder().unwrap(), NodeId(1), NodeId(2));
+    let members = &run.world.members;
+    members[&stalled]
+        .disk
+        .set_speed(Speed::Exactly(RECOVERED_MAX_MS));
+    let leader = run.world.node(founder).unwrap();
+    members[&founder].host.as_ref().unwrap().spawn(async move {
+        // Only the resulting leader matters.
+        let _ = leader.transfer_leader(ShardId::META, stalled).await;
+    });
+    match run.until(3900, |run| run.leaders()[0] == Some(third)) {
+        true => Ok(()),
+        false => Err(Failure::Liveness(run.describe(false))),
+    }
 }
 
 impl Run {
