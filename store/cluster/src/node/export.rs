@@ -57,16 +57,10 @@ pub struct CommittedEntry {
 }
 
 impl CommittedEntry {
-    /// Decodes consecutive entries. `last_time_ms` is the log time at or after the last of them.
-    fn read_all(entries: Vec<Entry>, last_time_ms: i64) -> Vec<CommittedEntry> {
-        let commands = |entry: &Entry| match &entry.payload {
-            EntryPayload::Normal(command) => Some(command.time_ms),
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
-        };
-        let first_time_ms = entries.iter().find_map(commands);
-        let mut time_ms = first_time_ms.unwrap_or(last_time_ms);
+    /// Decodes consecutive entries. Those before the first command get `time_ms`.
+    fn read_all(entries: Vec<Entry>, mut time_ms: i64) -> Vec<CommittedEntry> {
         let decode = |entry: Entry| {
-            time_ms = commands(&entry).unwrap_or(time_ms);
+            time_ms = command_time_ms(&entry).unwrap_or(time_ms);
             CommittedEntry {
                 index: entry.log_id.index,
                 term: entry.log_id.leader_id.term,
@@ -78,6 +72,13 @@ impl CommittedEntry {
             }
         };
         entries.into_iter().map(decode).collect()
+    }
+}
+
+fn command_time_ms(entry: &Entry) -> Option<i64> {
+    match &entry.payload {
+        EntryPayload::Normal(command) => Some(command.time_ms),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
     }
 }
 
@@ -123,18 +124,28 @@ impl Node {
         let group = self.exported_replica(shard)?;
         // Only committed entries are applied.
         let applied = group.state().applied();
-        let read = group.log().read_after(after, applied.index(), bytes_max);
-        let read = read.map_err(|error| GroupError::Stopped {
-            cause: error.to_string(),
-        })?;
-        Ok(match read {
-            Some(entries) => {
-                CommittedEntries::Read(CommittedEntry::read_all(entries, applied.time_ms))
-            }
-            None => CommittedEntries::Purged {
-                last_index: group.log().deleted_index(),
-            },
-        })
+        let read = |after, bytes_max| {
+            let read = group.log().read_after(after, applied.index(), bytes_max);
+            read.map_err(|error| GroupError::Stopped {
+                cause: error.to_string(),
+            })
+        };
+        let Some(entries) = read(after, bytes_max)? else {
+            let last_index = group.log().deleted_index();
+            return Ok(CommittedEntries::Purged { last_index });
+        };
+        // A restore stops at the first entry after its target time, so a batch without commands
+        // must not be dated later than the next command.
+        let mut time_ms = entries.iter().find_map(command_time_ms);
+        let mut index = after + entries.len() as u64;
+        while time_ms.is_none() && index < applied.index() {
+            time_ms = read(index, 1)?.iter().flatten().find_map(command_time_ms);
+            index += 1;
+        }
+        let time_ms = time_ms.unwrap_or(applied.time_ms);
+        Ok(CommittedEntries::Read(CommittedEntry::read_all(
+            entries, time_ms,
+        )))
     }
 
     /// Retains the entries after `archived` for a backup, as long as the log is within its size

@@ -152,3 +152,17 @@ async fn unarchived_entries_survive_the_second_replica() {
     group.purge_log();
     wait_purged(node, last).await;
 }
+
+#[tokio::test]
+async fn blank_entry_is_not_dated_after_the_next_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    node.keep_log_after(ONE, Some(0));
+    propose(&node, 0..1, 100).await;
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    propose(&node, 1..2, 100).await;
+    let last = node.inner.group(ONE).unwrap().state().applied().index();
+    let times = Vec::from_iter((0..last).map(|after| read_log(&node, after, 1)[0].time_ms));
+    assert!(times.is_sorted(), "{times:?}");
+    node.shutdown().await;
+}
