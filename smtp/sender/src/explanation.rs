@@ -25,6 +25,11 @@ const PROVIDER_REPLIES: &[(Cause, &str, Cause)] = &[
     ((0, 0), "message too large", (3, 4)),
     // Gmail.
     ((2, 1), "receiving mail at a rate", (0, 0)),
+    // Exim, which sends no enhanced codes, and the standard text for 552 (RFC 5321 §4.2.3).
+    ((0, 0), "message size exceeds", (3, 4)),
+    ((0, 0), "exceeded storage allocation", (2, 2)),
+    ((0, 0), "mailbox is full", (2, 2)),
+    ((0, 0), "mailbox full", (2, 2)),
 ];
 
 /// Explains a status. Returns `None` if the locally generated reason should be used instead.
@@ -146,6 +151,11 @@ mod tests {
         no such address | 550 Mailbox not found
         too large | 550 Message too large
         rejected | 550 Mailbox unavailable or access denied
+        # Servers without enhanced codes
+        too large | 552 Message size exceeds maximum permitted
+        is full | 552 Requested mail action aborted: exceeded storage allocation
+        is full | 552 Mailbox is full
+        is full | 552 Mailbox full
         # The same codes and phrases in other senses
         does not accept mail | 556 5.1.10 Recipient address has null MX
         rejected | 550 5.4.1 Relay Access Denied
