@@ -243,3 +243,98 @@ async fn nextcloud_searches_with_a_line_of_40_kilobytes() {
     let uids = uids.join(",");
     replay(&format!("C: a1 UID SEARCH UID {uids}\nS: * SEARCH 2")).await;
 }
+
+/// icgood/pymap#131, and the connection logs that SwiftMail's documentation quotes.
+#[tokio::test]
+async fn apple_mail_on_macos_fetches_ranges_and_resynchronizes() {
+    replay(
+        r#"C: 1.8 ID ("name" "Mac OS X Mail" "os" "Mac OS X" "vendor" "Apple Inc.")
+           S~ 1.8 OK ...
+           C: 2.8 UID FETCH 1 (BODY.PEEK[1]<2.78> BODY.PEEK[1]<2027.77>)
+           S: * 1 FETCH (UID 1 BODY[1]<2> {5}
+           S: llo
+           S: ...BODY[1]<2027> {0}
+           S~ 2.8 OK ...
+           C: 3.8 ENABLE QRESYNC
+           S~ 3.8 OK ...
+           C: 4.8 SELECT INBOX (CONDSTORE)
+           S~ 4.8 OK [READ-WRITE] ...
+           C: 5.8 UID FETCH 1:918045 (FLAGS UID) (CHANGEDSINCE 1 VANISHED)
+           S* * 3 FETCH (MODSEQ (...UID 3)
+           S: 5.8 OK ...
+           C: 6.8 CHECK
+           S: 6.8 OK ..."#,
+    )
+    .await;
+}
+
+/// FairEmail's `BoundaryCallbackMessages` names a charset although RFC 6855 §3 forbids it.
+#[tokio::test]
+async fn fairemail_searches_with_a_charset_after_utf8_accept() {
+    replay(
+        r"C: a1 ENABLE UTF8=ACCEPT
+          S~ a1 OK ...
+          C: a2 SEARCH CHARSET UTF-8 OR FROM {7+}
+          C: simões SUBJECT {7+}
+          C: simões ALL
+          S: * SEARCH 1
+          S: a2 OK ...",
+    )
+    .await;
+}
+
+/// foxcpp/maddy#697. REVERSE does not apply to ties (RFC 5256 §3).
+#[tokio::test]
+async fn snappymail_sorts_undeleted_messages() {
+    replay(
+        r"C: a1 UID SORT (REVERSE DATE) UTF-8 UNDELETED
+          S: * SORT 1 2 3
+          S: a1 OK ...",
+    )
+    .await;
+}
+
+/// cyrusimap/cyrus-imapd#809 and #4665, where PREVIEW was NIL.
+#[tokio::test]
+async fn empty_message_with_invalid_references_has_a_thread_and_a_preview() {
+    replay(
+        r#"C- a1 APPEND INBOX {55+}\r\nMessage-ID: <a@x>\r\nReferences: <> <@> <a@x> <broken\r\n\r\n\r\n
+           S~ a1 OK ...
+           C: a2 UID THREAD REFERENCES UTF-8 ALL
+           S: * THREAD (1)(2)(3)(4)
+           S: a2 OK ...
+           C: a3 FETCH 4 (PREVIEW)
+           S: * 4 FETCH (PREVIEW "")
+           S: a3 OK ..."#,
+    )
+    .await;
+}
+
+/// stalwartlabs/stalwart#2762: without `RIGHTS=` or the right `d`, Roundcube cannot rename folders.
+#[tokio::test]
+async fn roundcube_gets_current_and_obsolete_rights() {
+    replay(
+        r"C: a1 CAPABILITY
+          S: * CAPABILITY ... RIGHTS=kxte ...
+          S: a1 OK ...
+          C: a2 MYRIGHTS INBOX
+          S: * MYRIGHTS INBOX lrswipkxteacd
+          S: a2 OK ...",
+    )
+    .await;
+}
+
+/// cyrusimap/cyrus-imapd#2829 and the-djmaze/snappymail#365. RFC 5464 has no mailbox patterns.
+#[tokio::test]
+async fn getmetadata_takes_options_in_either_position_but_no_pattern() {
+    replay(
+        r#"C: a1 GETMETADATA "" (DEPTH 1) ("/private/vendor/mynamespace/v0/foo")
+           S: * METADATA "" (/private/vendor/mynamespace/v0/foo NIL)
+           S: a1 OK ...
+           C: a2 GETMETADATA (DEPTH infinity) "*" ("/shared" "/private")
+           S: a2 NO [NONEXISTENT] ...
+           C: a3 GETMETADATA (DEPTH infinity) "INBOX" ("/shared" "/private")
+           S~ a3 OK ..."#,
+    )
+    .await;
+}
