@@ -100,6 +100,7 @@ impl NodeInner {
         self.can_lead()
             && !self.is_suspect()
             && !self.is_witness
+            && !group.is_settling()
             && !group.state().damage.needs_repair()
     }
 

@@ -145,6 +145,7 @@ impl NodeInner {
         }
         // A failing backup would not set its retention mark again.
         started.inherit_archived_index(old);
+        started.record_restart();
         self.groups.write().insert(shard, Arc::clone(&started));
         // The node may have been fenced meanwhile.
         if let Err(error) = self.check_fence() {

@@ -62,6 +62,10 @@ const HAND_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2)
 /// make the controller replace it.
 const RESTART_GRACE: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// Time after a restart for which a replica declines leadership transfers: three heartbeats, in
+/// which it hears from the leader, and meets any lasting damage again.
+const SETTLING_TIME: std::time::Duration = std::time::Duration::from_millis(4500);
+
 /// Number of change batches buffered for a subscriber. One that lags further is told that any key
 /// may have changed.
 const CHANGE_BATCHES_MAX: usize = 1024;
@@ -155,6 +159,8 @@ pub(crate) struct RaftGroup {
     pub(super) state_verification: Arc<tokio::sync::Mutex<StateVerification>>,
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) shut_down: OnceCell<()>,
+    /// Set if this replica took the place of another in the same process.
+    restarted_at: std::sync::OnceLock<tokio::time::Instant>,
 }
 
 pub(super) fn config(shard: ShardId, elects: bool) -> Result<Arc<Config>, GroupError> {
@@ -343,6 +349,7 @@ impl RaftGroup {
             state_verification: Arc::default(),
             runtime,
             shut_down: OnceCell::new(),
+            restarted_at: std::sync::OnceLock::new(),
         })
     }
 
@@ -538,6 +545,16 @@ impl RaftGroup {
             && replica
                 .stopped_for()
                 .is_none_or(|time| time < RESTART_GRACE)
+    }
+
+    /// Records that this replica has just taken the place of one that failed.
+    pub(crate) fn record_restart(&self) {
+        self.restarted_at.get_or_init(tokio::time::Instant::now);
+    }
+
+    /// True if the replica was restarted too recently to be given the leadership.
+    pub(crate) fn is_settling(&self) -> bool {
+        (self.restarted_at.get()).is_some_and(|at| at.elapsed() < SETTLING_TIME)
     }
 
     /// Stops Raft at once, without draining proposals.
