@@ -221,7 +221,8 @@ async fn archive_from_replicas<F: Future<Output = Result<ArchivedLog, TaskError>
             result = archive(node, after).await;
             continue;
         };
-        match (log.gap, log.cause) {
+        // Earlier releases send no cause, but report a recovery only if `after` is absent.
+        match (log.gap, log.cause.or(after.and(Some(GapCause::Purged)))) {
             (Some((first, last)), Some(GapCause::Purged)) => {
                 if let Ok(other) = archive(node, Some(first.saturating_sub(1))).await {
                     let gap = other.gap.map(|(from, to)| (from, to.min(last)));
@@ -279,6 +280,17 @@ mod tests {
         let filled = archive(&["null", new, older, COMPLETE, COMPLETE]).await;
         assert_eq!(filled, (None, vec![None, None, Some(10), Some(10)]));
         assert_eq!(archive(&[new, older, new, "null"]).await.0, Some((11, 15)));
+    }
+
+    #[tokio::test]
+    async fn other_replicas_fill_the_gap_of_an_earlier_release() {
+        let responses = [r#"{"index":30,"gap":[11,20]}"#, COMPLETE];
+        let nodes = vec![NodeId(0), NodeId(1)];
+        let log = archive_from_replicas(ShardId(1), nodes, Some(10), |node, _| {
+            let log: ArchivedLog = serde_json::from_str(responses[node.0 as usize]).unwrap();
+            std::future::ready(Ok(log))
+        });
+        assert_eq!(log.await.unwrap().gap, None);
     }
 
     #[tokio::test]
