@@ -6,6 +6,7 @@ use std::{
 };
 
 use mailrook_admin_cli::{CliError, one_line};
+use mailrook_backup::timeline_of;
 use mailrook_kv::{KvError, ReadView, StateMachine, WriteOverlay};
 use mailrook_mailbox::{
     account_keys, body_chunk_keys, check_account_digests, execute_query, single_chunk_key,
@@ -164,7 +165,7 @@ impl<'a> DirectoryState<'a> {
             Ok(removed) => removed,
             Err(error) => return error,
         };
-        let advice = match (removed.first(), &self.gap) {
+        let mut advice = match (removed.first(), &self.gap) {
             (Some(account), _) => account.advice(),
             (None, Some(gap)) => format!("the list of accounts is incomplete: {}", gap.cause),
             (None, None) => {
@@ -172,6 +173,12 @@ impl<'a> DirectoryState<'a> {
                     .to_owned()
             }
         };
+        let position = self.source.and_then(|of| of.position(ShardId::META).ok());
+        let was_recovered = position.is_some_and(|position| timeline_of(position.term) > 0);
+        if was_recovered && removed.first().is_none_or(|of| of.removed.is_none()) {
+            advice += ". If `cluster recover` lost the account, use the end of the abandoned \
+                       timeline instead: see `mailrook backup list`";
+        }
         CliError::Refused(format!(
             "there was no account {address} {target_time}: {advice}"
         ))

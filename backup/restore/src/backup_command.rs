@@ -230,7 +230,8 @@ fn list(arguments: &RepositoryArguments, context: &Context) -> Result<(), CliErr
         if !abandoned.is_empty() {
             let row = |(shard, end): &(ShardId, String)| vec![end.clone(), shard_name(*shard)];
             let rows: Vec<_> = abandoned.iter().map(row).collect();
-            text += "\nTimelines abandoned by `cluster recover`. To restore their mail, pass END to --at:\n";
+            text += "\nTimelines abandoned by `cluster recover`. To restore the mail that a recovery lost,\n\
+                     pass the latest END of its shards to --at:\n";
             text += &table(&["END", "SHARD"], &rows, "");
         }
         text
@@ -255,12 +256,11 @@ fn abandoned_timelines(
             .timeline_ends(*group, snapshots)
             .map_err(refused)?;
         ends.pop();
-        for end in ends {
-            let end = point_in_time::argument(Timestamp(end.time_ms));
-            abandoned.push((ShardId(*group), end));
-        }
+        abandoned.extend(ends.iter().map(|end| (end.time_ms, ShardId(*group))));
     }
-    Ok(abandoned)
+    abandoned.sort_unstable();
+    let row = |(end_ms, shard)| (shard, point_in_time::argument(Timestamp(end_ms)));
+    Ok(abandoned.into_iter().map(row).collect())
 }
 
 #[cfg(test)]

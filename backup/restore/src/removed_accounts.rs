@@ -59,10 +59,10 @@ impl DirectoryState<'_> {
                 (None, Some(source)) => source.previous_period()?,
                 (None, None) => None,
             };
-            let Some((start, source)) = previous else {
+            let Some(([start, end], source)) = previous else {
                 return Ok(found);
             };
-            match DirectoryState::salvage(&*source, |past| past.accounts_since(start)) {
+            match DirectoryState::salvage(&*source, |past| past.accounts_between(start, end)) {
                 Ok(accounts) => candidates = accounts,
                 Err(CliError::Refused(_)) => {}
                 Err(error) => return Err(error),
@@ -71,14 +71,18 @@ impl DirectoryState<'_> {
         }
     }
 
-    /// All accounts that have existed since the snapshot at `start`, newest first, each represented
-    /// as a removed account.
-    fn accounts_since(&self, start: Timestamp) -> Result<Vec<RemovedAccount>, CliError> {
+    /// All accounts that existed between the snapshots at `start` and `end`, newest first, each
+    /// represented as a removed account.
+    fn accounts_between(
+        &self,
+        start: Timestamp,
+        end: Timestamp,
+    ) -> Result<Vec<RemovedAccount>, CliError> {
         let log_end = self.gap.as_ref().map(|gap| Timestamp(gap.position.time_ms));
         let remaining = self.accounts()?.into_iter().map(|record| RemovedAccount {
             record,
             removed: None,
-            last_seen: log_end.map_or(start, |end| end.max(start)),
+            last_seen: log_end.map_or(end, |log_end| log_end.max(start)),
         });
         Ok(remaining
             .chain(self.removals.iter().rev().cloned())

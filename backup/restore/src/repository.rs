@@ -486,6 +486,7 @@ impl GroupSource for RepositorySource {
             lost_snapshot: None,
             ..self.rebased(Some(previous))
         });
-        Ok(Some((Timestamp(previous.recovery_point_ms()), source)))
+        let times = [previous, own].map(|of| Timestamp(of.recovery_point_ms()));
+        Ok(Some((times, source)))
     }
 }

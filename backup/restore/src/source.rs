@@ -14,8 +14,8 @@ pub(super) type RecordVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFl
 pub(super) type EntryVisitor<'a> =
     &'a mut dyn FnMut(ImportedEntry) -> Result<ControlFlow<()>, CliError>;
 
-/// Time of a snapshot, and a source that covers the period from that snapshot to the next.
-pub(super) type Period = (Timestamp, Box<dyn GroupSource>);
+/// Times of two consecutive snapshots, and a source that covers the period between them.
+pub(super) type Period = ([Timestamp; 2], Box<dyn GroupSource>);
 
 /// Failure to read from a backup.
 #[derive(Debug)]

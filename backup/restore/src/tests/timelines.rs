@@ -119,7 +119,11 @@ impl Scenario {
             self.archive();
         }
         let group = self.cluster.groups.get_mut(&shard).unwrap();
-        let old = mem::replace(group, TestGroup::new(ShardStateMachine));
+        let empty = match shard == ShardId::META {
+            true => TestGroup::new(MetaStateMachine),
+            false => TestGroup::new(ShardStateMachine),
+        };
+        let old = mem::replace(group, empty);
         group.term = (timeline_of(old.term) + 1) << 32;
         for entry in old.log[..kept].iter().filter(|of| !of.command.is_empty()) {
             group.apply(entry.time_ms, entry.command.to_vec());
@@ -132,7 +136,9 @@ impl Scenario {
             time_ms,
             command: Bytes::new(),
         });
-        group.apply(time_ms, ShardCommand::SkipNumbers.encode());
+        if shard != ShardId::META {
+            group.apply(time_ms, ShardCommand::SkipNumbers.encode());
+        }
         self.replicated.insert(shard, group.log.len());
         let purged = self.below(self.archived[&shard].min(kept) + 1);
         self.archived.insert(shard, purged);
@@ -351,6 +357,21 @@ fn abandoned_timeline_is_verified_and_expires() {
     scenario.writer.prune(&NEWEST_ONLY, now).unwrap();
     let catalog = BackupCatalog::open(&scenario.target).unwrap();
     assert_eq!(catalog.timeline_ends(shard.0, &[]).unwrap(), []);
+}
+
+#[test]
+fn advice_finds_an_account_that_a_recovery_lost() {
+    let mut scenario = Scenario::new(0);
+    let lost = scenario.cluster.add("c@example.test");
+    scenario.snapshot();
+    let at = crate::point_in_time::argument(Timestamp(scenario.cluster.time_ms));
+    scenario.recover(ShardId::META, scenario.replicated[&ShardId::META]);
+    scenario.snapshot();
+    let source = scenario.open(scenario.cluster.time_ms);
+    let error = DirectoryState::with(&source, |past| Ok(past.no_account(&lost.address, "now")));
+    let advice = error.unwrap().to_string();
+    assert!(advice.contains(&format!("add --at {at}")), "{advice}");
+    assert!(advice.contains("abandoned timeline"), "{advice}");
 }
 
 #[test]
