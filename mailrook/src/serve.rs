@@ -54,6 +54,7 @@ pub fn run(config: Config, config_path: &Path, keep_root: bool) -> Result<(), St
         Ok(())
     });
     runtime.shutdown_timeout(BLOCKED_THREADS_TIMEOUT);
+    kill_after(EXIT_TIMEOUT);
     served
 }
 
@@ -64,6 +65,9 @@ const BLOCKED_THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a shutdown beyond the draining of connections. It exceeds the sum of the timeouts of
 /// its steps, and by default ends before systemd's `TimeoutStopSec`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Time for the process to exit once it has nothing left to do but flush its log.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Minimum number of worker threads. A Raft group that applies a large batch occupies one thread,
 /// and the other groups must keep running.
@@ -125,6 +129,7 @@ impl SignalHandlers {
         // A second signal exits immediately; acknowledged mail is already on disk.
         tokio::spawn(async move {
             tokio::select! { _ = self.terminate.recv() => {}, _ = self.interrupt.recv() => {} }
+            kill_after(EXIT_TIMEOUT);
             logging::flush();
             std::process::exit(1);
         });
