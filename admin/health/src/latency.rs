@@ -4,7 +4,7 @@ use mailrook_admin_api::{ClusterNodeStatus, Finding, Severity, Subsystem};
 use mailrook_admin_cluster::LocalNode;
 use mailrook_cluster::{NodeHealth, SlowOperation};
 use mailrook_metrics::{MetricKind, MetricsPage};
-use mailrook_types::NodeId;
+use mailrook_types::{NodeId, NodeRole};
 
 /// Returns a finding if the node `name` is much slower than its peers, or its storage has stalled.
 pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
@@ -58,10 +58,12 @@ pub fn latency_problem(name: &str, health: &NodeHealth) -> Option<Finding> {
     Some(finding.in_subsystem(subsystem))
 }
 
-/// True if a healthy node could take the clients of the node `own`.
+/// True if healthy nodes could take both the SMTP and the IMAP clients of the node `own`.
 pub fn has_healthy_substitute(nodes: &[ClusterNodeStatus], own: NodeId) -> bool {
-    let mut others = nodes.iter().filter(|node| node.id != own.0);
-    others.any(|node| node.takes_clients() && node.degraded.is_none())
+    [NodeRole::Front, NodeRole::Proxy].into_iter().all(|role| {
+        let mut others = nodes.iter().filter(|node| node.id != own.0);
+        others.any(|node| node.takes_clients() && node.degraded.is_none() && node.has_role(role))
+    })
 }
 
 /// Adds this node's latencies and verdict.
@@ -152,10 +154,13 @@ mod tests {
             has_healthy_substitute(&[serde_json::from_value(node).unwrap()], NodeId(1))
         };
         assert!(is_substitute("id", json!(2)));
+        assert!(is_substitute("front", json!(["front", "proxy"])));
         for (field, value) in [
             ("id", json!(1)),
             ("degraded", json!("slow fsync")),
             ("reachable", json!(false)),
+            ("front", json!(["front"])),
+            ("front", json!(["proxy"])),
             ("witness", json!(true)),
             ("client_drain", json!({})),
         ] {
