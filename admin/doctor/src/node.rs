@@ -92,7 +92,8 @@ fn judge_cut_off(notes: &mut FindingsBuilder, view: &LocalClusterView) {
     notes.add(
         Severity::Broken,
         format!("This node has no quorum: {}.", view.error),
-        "Make sure that a majority of the nodes are running and can reach each other: `mailrook status`.",
+        "Make sure that a majority of the nodes are running and can reach each other. If they are, \
+         the quorum may be too slow to respond: repair any node that is degraded or has stalled.",
     );
     if !view.nodes.is_empty() && view.nodes.iter().all(|node| node.link != "up") {
         notes.add(
