@@ -274,6 +274,6 @@ fn cutting_the_log_too_early_is_caught() {
         Some(FaultInjection::CutUnflushed),
         Retry::Never,
         1,
-        "the Raft log was purged up to",
+        "the tables have lost entries that they had flushed",
     );
 }
