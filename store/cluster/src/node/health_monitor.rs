@@ -29,7 +29,8 @@ use crate::{
 /// Number of peers with which a node compares itself. It bounds the cost in a large cluster.
 const PEERS_MAX: usize = 8;
 
-/// Peers are probed at every second sample, which is as often as they are pinged.
+/// Peers are probed at every second sample, which is as often as they are pinged. More than four
+/// peers share the probes of four, so that traffic does not grow with the cluster.
 const SAMPLES_PER_PROBE: u64 = 2;
 
 /// Time without a log write after which the disk is probed.
@@ -119,7 +120,8 @@ impl HealthMonitor {
     fn tick(&mut self, node: &NodeInner) {
         let (running, stopped): (Vec<_>, Vec<_>) =
             (node.groups().into_iter()).partition(|group| group.is_running());
-        if self.samples.is_multiple_of(SAMPLES_PER_PROBE) {
+        let interval = (SAMPLES_PER_PROBE * self.peers.len().max(4) as u64).div_ceil(4);
+        if self.samples.is_multiple_of(interval) {
             self.probe_peers(node, &running);
         }
         self.samples += 1;
