@@ -19,6 +19,9 @@ use crate::{
 /// Time that a degraded leader allows for an orderly transfer, which takes two round trips.
 const RESIGN_AFTER: Duration = Duration::from_millis(1500);
 
+/// Upper bound of that time on slow disks. It is below the timeout of a transfer.
+const RESIGN_AFTER_MAX: Duration = Duration::from_secs(4);
+
 /// Timeout for asking a node whether it would accept leadership, on top of the link's latency.
 const CAN_LEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -126,8 +129,12 @@ impl NodeInner {
         let begun = Instant::now();
         let is_overdue = || begun.elapsed() >= self.election_duration().max(2 * RESIGN_AFTER);
         let mut transfer = std::pin::pin!(group.transfer_leader(to));
+        // On slow disks, an earlier resignation would start a second election while the successor
+        // is still saving its vote.
+        let fsync = Duration::from_millis(self.health.lock().quorum_fsync_ms.into());
+        let interval = (3 * fsync).clamp(RESIGN_AFTER, RESIGN_AFTER_MAX);
         loop {
-            match tokio::time::timeout(RESIGN_AFTER, &mut transfer).await {
+            match tokio::time::timeout(interval, &mut transfer).await {
                 Ok(result) => return result,
                 Err(_) if self.is_degraded() || is_overdue() => {
                     report_lost_leadership(group, &self.network);
