@@ -22,7 +22,7 @@ use mailrook_supervisor::supervise;
 use mailrook_transport::NodeName;
 use mailrook_types::ShardId;
 use serde::{Deserialize, Serialize};
-use tokio::{task::JoinHandle, time::Instant};
+use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use super::{Node, NodeInner, NodeOpenError};
 use crate::{
@@ -164,6 +164,8 @@ fn replica(node: &Weak<NodeInner>, shard: ShardId) -> Option<(Arc<NodeInner>, Ar
 
 /// Looks after a replica until it has passed its probation or is dropped.
 async fn repair_replica(node: &Weak<NodeInner>, shard: ShardId) {
+    // Held during a leadership transfer.
+    let transferring = Mutex::new(());
     // A handover must not wait for the disk, as a repair does.
     let hand_over = async {
         loop {
@@ -171,7 +173,9 @@ async fn repair_replica(node: &Weak<NodeInner>, shard: ShardId) {
             let Some((inner, group)) = replica(node, shard) else {
                 return;
             };
-            inner.hand_over_to_better_tables(&group).await;
+            inner
+                .hand_over_to_better_tables(&group, &transferring)
+                .await;
         }
     };
     let repair = async {
@@ -182,6 +186,9 @@ async fn repair_replica(node: &Weak<NodeInner>, shard: ShardId) {
                 return;
             };
             if needs_attention(&group) {
+                // A leader that restarts triggers a failover, which would compete with its
+                // successor's election.
+                drop(tokio::time::timeout(inner.election_duration(), transferring.lock()).await);
                 attempts.step(&inner, &group).await;
                 inner.repair_stages.lock().insert(shard, attempts.stage);
                 faulty_at = Instant::now();
@@ -327,7 +334,7 @@ impl NodeInner {
     ///
     /// A log-only replica must be able to win an election, because the intact replica's log may be
     /// shorter. It leads only until that one has all committed entries.
-    async fn hand_over_to_better_tables(&self, group: &RaftGroup) {
+    async fn hand_over_to_better_tables(&self, group: &RaftGroup, transferring: &Mutex<()>) {
         let own = group.table_condition();
         if own == TableCondition::Intact || !group.is_running() || !group.is_leader() {
             return;
@@ -344,6 +351,7 @@ impl NodeInner {
         }
         let Some(to) = successor else { return };
         tracing::info!(shard = %group.shard(), to = %NodeName(to), why = "the replica's tables have failed", "transferring leadership");
+        let _transferring = transferring.lock().await;
         if let Err(error) = group.transfer_leader(to).await {
             tracing::warn!(shard = %group.shard(), %error, "leadership transfer failed");
         }
