@@ -58,7 +58,9 @@ async function openPage(visitor: Browser) {
   const run = <T>(name: string, task: () => Promise<T>) =>
     named(name, async () => {
       const result = await task();
-      complaints.push(...(await page.getByText(/has refused|could not be|Not sent/).allTextContents()));
+      complaints.push(
+        ...(await page.getByText(/action failed|server rejected|could not be|Not sent/).allTextContents()),
+      );
       assert.deepEqual(complaints, []);
       return result;
     });
@@ -154,7 +156,7 @@ test("mail that is taken back stays, and other mail leaves though the browser is
   const button = (name: string) => page.getByRole("button", { name, exact: true });
   const send = async (subject: string) => {
     if (!(await page.locator(".composer").isVisible())) {
-      await button("Write").first().click();
+      await button("Compose").first().click();
       await page.getByLabel("To", { exact: true }).fill(reader.user);
     }
     await page.getByLabel("Subject").fill(subject);
@@ -163,7 +165,7 @@ test("mail that is taken back stays, and other mail leaves though the browser is
   };
   await fillSignIn(page, address, writer);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
   await send("In anger");
   await button("Undo").click();
   await page.getByRole("heading", { name: "In anger" }).waitFor();
@@ -233,14 +235,14 @@ test("with all disks full, one signs in, hears what finds no room, deletes mail,
   await page.locator("input[type=file]").setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("text") });
   await page.locator(".composer .warning", { hasText: "a.txt" }).waitFor();
   await page.keyboard.press("Escape");
-  await page.getByText("The server has refused that").waitFor();
+  await page.getByText("The action failed").waitFor();
   await button("Discard").click();
   await page.locator(".row-subject", { hasText: "Ballast" }).click();
   await page.keyboard.press("#");
   await page.getByRole("link", { name: "Trash" }).click();
   await page.locator(".row-subject", { hasText: "Ballast" }).click();
   await page.keyboard.press("#");
-  await page.getByText("Deleted for good").waitFor();
+  await page.getByText("Permanently deleted").waitFor();
   await button("Settings").click();
   await button("Sign out").click();
   await page.getByLabel("Password", { exact: true }).waitFor();

@@ -37,7 +37,7 @@ before(async () => {
   page.setDefaultTimeout(TIMEOUT_MS);
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, anna);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });
 
 after(async () => {
@@ -151,7 +151,7 @@ test("a group is made and written to, and completion finds contacts, groups and 
   await button("Save").click();
   await heading("Board").waitFor();
   await expectAccessible(page);
-  await button("Write a message").click();
+  await button("Send email").click();
   const to = page.getByRole("combobox", { name: "To" });
   for (const [typed, offer] of [
     ["cho", "Choir"],

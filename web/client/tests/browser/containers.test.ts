@@ -46,7 +46,7 @@ before(async () => {
   page.setDefaultTimeout(TIMEOUT_MS);
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, account);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });
 
 after(async () => {

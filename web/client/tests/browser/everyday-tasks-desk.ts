@@ -76,7 +76,7 @@ export class Desk {
   }
 
   async write(subject: string): Promise<void> {
-    await this.button("Write").first().click();
+    await this.button("Compose").first().click();
     await this.field("To").fill(this.ben.user);
     await this.field("Subject").fill(subject);
   }

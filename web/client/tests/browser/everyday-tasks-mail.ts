@@ -114,7 +114,7 @@ export const TIDYING_TASKS: Record<string, Task> = {
   async "create a folder, and drag a message into it"(desk) {
     await desk.receive("Ticket");
     await desk.button("New folder").click();
-    await desk.page.getByLabel("Name of the folder").fill("Reisen & Spaß");
+    await desk.page.getByLabel("Folder name").fill("Reisen & Spaß");
     await desk.button("Create").click();
     await desk.folder("Reisen").waitFor();
     await desk.row("Ticket").dragTo(desk.folder("Reisen"));
@@ -125,7 +125,7 @@ export const TIDYING_TASKS: Record<string, Task> = {
     await desk.cluster.call(desk.anna, "Mailbox/set", { create: { made: { name: "Taxes old", parentId: null } } });
     await desk.openFolder("Taxes old");
     await desk.folderCommand("Rename");
-    await desk.page.getByLabel("Name of the folder").fill("Taxes 2025");
+    await desk.page.getByLabel("Folder name").fill("Taxes 2025");
     await desk.save();
     return () => desk.expectAll<Mailbox>("Mailbox", ({ name }) => (/^Taxes/.test(name) ? name : []), ["Taxes 2025"]);
   },
@@ -146,9 +146,9 @@ export const TIDYING_TASKS: Record<string, Task> = {
     }
     await desk.openFolder("Trash");
     await desk.row("Leftover").waitFor();
-    await desk.folderCommand("Delete all for good");
-    await desk.page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
-    await desk.notice("Deleted for good");
+    await desk.folderCommand("Empty folder");
+    await desk.page.getByRole("dialog").getByRole("button", { name: "Delete permanently" }).click();
+    await desk.notice("Permanently deleted");
     return () => desk.expectMail(desk.anna, { subject: "Leftover" }, ["Archive: Leftover"]);
   },
 

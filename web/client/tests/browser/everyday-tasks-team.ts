@@ -46,7 +46,7 @@ export const TEAM_TASKS: Record<string, Task> = {
     await page.getByLabel("Last name").fill("Østergård");
     await page.getByRole("textbox", { name: "Email 1" }).fill(clara.user);
     await desk.save();
-    await desk.button("Write a message").click();
+    await desk.button("Send email").click();
     await desk.field("Subject").fill("Welcome");
     await desk.send();
     return async () => {

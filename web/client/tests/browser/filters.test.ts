@@ -37,7 +37,7 @@ before(async () => {
   page.setDefaultTimeout(TIMEOUT_MS);
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, anna);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });
 
 after(async () => {
@@ -160,7 +160,7 @@ test("filters: a rule made from a message files old and new mail, and follows it
   await button("More").click();
   const rewritten = page.waitForResponse((response) => /SieveScript\/set/.test(response.request().postData() ?? ""));
   await button("Rename").click();
-  await page.getByLabel("Name of the folder").fill("Office");
+  await page.getByLabel("Folder name").fill("Office");
   await button("Save").click();
   await rewritten;
   await send(`${tricky} new`);

@@ -70,7 +70,7 @@ test("a whole folder moves at once during an outage, without later mail, and the
   await page.getByLabel("Select all").check();
   server.jmap.deliver("After the click", "Hello");
   await page.keyboard.press("e");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
   await page.getByRole("progressbar").waitFor();
   await expectAccessible(page);
   server.isDown = false;
@@ -102,9 +102,9 @@ test("a deselected row stays, and emptying the trash asks first", async () => {
   await button("Clear selection").click();
   assert.ok(folder("Trash").totalEmails > 500);
   await button("More").click();
-  await button("Delete all for good").click();
-  await page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
-  await notice("Deleted for good");
+  await button("Empty folder").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete permanently" }).click();
+  await notice("Permanently deleted");
   assert.deepEqual([folder("Trash").totalEmails, folder("Inbox").totalEmails], [0, 2]);
 });
 
@@ -119,12 +119,12 @@ test("emptying the trash during an outage spares mail that is put there later", 
   await page.getByRole("dialog").getByRole("button", { name: "Cancel" }).click();
   server.isDown = true;
   await button("More").click();
-  await button("Delete all for good").click();
-  await page.getByRole("dialog").getByRole("button", { name: "Delete for good" }).click();
+  await button("Empty folder").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete permanently" }).click();
   await page.getByRole("progressbar").waitFor();
   moveOnServer(late, "Trash");
   server.isDown = false;
-  await notice("Deleted for good");
+  await notice("Permanently deleted");
   assert.deepEqual([server.jmap.email(early)?.subject, server.jmap.email(late)?.subject], [undefined, "Late"]);
 });
 
@@ -170,7 +170,7 @@ test("a folder is marked as read, and rows are dragged to a folder", async () =>
 
 test("a folder is created, renamed and deleted through dialogs", async () => {
   const enter = async (name: string) => {
-    await page.getByLabel("Name of the folder").fill(name);
+    await page.getByLabel("Folder name").fill(name);
     await page.keyboard.press("Enter");
     await link(name).click();
     await button("More").click();
@@ -178,7 +178,7 @@ test("a folder is created, renamed and deleted through dialogs", async () => {
   await button("New folder").click();
   await enter("Plans");
   await button("Rename").click();
-  assert.equal(await page.getByLabel("Name of the folder").inputValue(), "Plans");
+  assert.equal(await page.getByLabel("Folder name").inputValue(), "Plans");
   await enter("Ideas");
   await button("Delete folder").click();
   await link("Ideas").waitFor({ state: "detached" });

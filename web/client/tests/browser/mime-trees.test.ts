@@ -41,7 +41,7 @@ before(async () => {
   page.setDefaultTimeout(TIMEOUT_MS);
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, account);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });
 
 after(async () => {
@@ -211,7 +211,7 @@ test("a forward has the whole of a long text, the charsets of files, CRLF and th
   const file = "Content-Type: text/csv; charset=iso-8859-2\r\n\r\na;b";
   const body = `--b\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n${long}\r\n--b\r\n${file}\r\n--b--\r\n`;
   await open(`Subject: Long\r\nContent-Type: multipart/mixed; boundary=b\r\n\r\n${body}`);
-  await page.getByText("was cut here").waitFor();
+  await page.getByText("Message clipped").waitFor();
   await page.locator(".answers").getByText("Forward").click();
   const draft = await saveAs("Forward of a long text");
   const text = String(await download(draft.textBody[0] as BodyPart));

@@ -23,7 +23,7 @@ const program = process.env.MAILROOK_BIN;
 const skip = !program && "MAILROOK_BIN names no program";
 
 const TIMEOUT_MS = 60_000;
-const SETTING = "Also when no tab is open";
+const SETTING = "Even when no tab is open";
 const KEYS = { p256dh: createECDH("prime256v1").generateKeys("base64url"), auth: "A".repeat(22) };
 
 let browser: Browser;
@@ -93,7 +93,7 @@ async function turnOn(t: TestContext, address: string, account: Account): Promis
   await fillSignIn(page, address, account);
   await page.keyboard.press("Enter");
   await page.getByRole("button", { name: "Settings" }).click();
-  await page.getByLabel("Tell me of new mail").click();
+  await page.getByLabel("Show notifications for new mail").click();
   await advanceClock(page, 0);
   await page.getByLabel(SETTING).click();
   await page.getByText("Sending a test notification").waitFor();
@@ -131,7 +131,7 @@ test("the worker verifies and renews the subscription, and announces mail while 
     await until(async () => (await worker?.evaluate("globalThis.shown")) === shown);
   };
   const verification = { "@type": "PushVerification", pushSubscriptionId: "p1", verificationCode: "code" };
-  await push(verification, "Notifications of new mail are on: ");
+  await push(verification, "New mail notifications are on: ");
   await page.getByText("Sending a test notification").waitFor({ state: "detached" });
   assert.ok(await page.getByLabel(SETTING).isChecked());
 
@@ -154,8 +154,8 @@ test("the worker verifies and renews the subscription, and announces mail while 
   await advanceClock(next, 0);
   await next.getByLabel(SETTING).click();
   await until(() => jmap.created === 3);
-  await next.getByLabel("Tell me of new mail").click();
-  await push(verification, "Notifications of new mail are on: ");
+  await next.getByLabel("Show notifications for new mail").click();
+  await push(verification, "New mail notifications are on: ");
   await until(() => jmap.subscriptions.length === 0);
 });
 

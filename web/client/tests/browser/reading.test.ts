@@ -40,7 +40,7 @@ before(async () => {
   });
   await fillSignIn(page, `http://localhost:${(front.address() as AddressInfo).port}/`, account);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });
 
 after(async () => {
@@ -213,7 +213,7 @@ test("flowed text, Reply-To, the source, the font and unsubscribing", { skip }, 
   assert.equal(await page.locator(".text-quote").textContent(), "<b>quoted</b>");
   await page.getByText("Replies go to: list@b.example").waitFor();
   await button("Actions for this message").click();
-  await button("Show source").click();
+  await button("View source").click();
   await page.getByRole("dialog").getByText("Only the first 256 kB").waitFor();
   assert.match((await page.locator(".blob-text").textContent()) ?? "", /^From: Ben <ben@a.example>\r\n/);
   await page.keyboard.press("Escape");

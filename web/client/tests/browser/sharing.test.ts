@@ -150,9 +150,9 @@ test("sharing: a team mailbox appears without a reload, and links into it work",
 test("sharing: a reply is from the team, and marks the team's message", { skip }, async () => {
   await folder(annas, team, "Inbox").click();
   await open(annas, "Order");
-  await toolbar(annas).getByRole("button", { name: "Reply", exact: true }).click();
+  await annas.locator(".answers").getByRole("button", { name: "Reply", exact: true }).click();
   await button(annas, "Send").click();
-  await annas.getByRole("img", { name: "Answered" }).waitFor();
+  await annas.getByRole("img", { name: "Replied" }).waitFor();
   await expectMail(anna, "Re: Order", [`Sent: Re: Order ${team}`], { details: ({ from }) => [`${from?.[0]?.email}`] });
   await toolbar(annas).getByRole("button", { name: "Archive" }).click();
   await folder(annas, team, "Archive").click();
@@ -163,7 +163,7 @@ test("sharing: a revocation removes the mail, and leaves the draft with its file
   const downloading = annas.waitForResponse("**/jmap/download/**/order.txt*");
   await Promise.all([annas.waitForEvent("download"), annas.getByTitle("Download order.txt").click()]);
   const fileUrl = (await downloading).url();
-  await toolbar(annas).getByRole("button", { name: "Forward" }).click();
+  await annas.locator(".answers").getByRole("button", { name: "Forward" }).click();
   await annas.locator(".composer").getByText("order.txt").waitFor();
   const link = annas.url();
   cluster.command("account", "team", "remove", team, anna.user);
@@ -192,7 +192,7 @@ test("sharing: a folder that is shared for reading offers only to copy", { skip 
   await annas.getByRole("link", { name: "Archive" }).click();
   await folderCommand(annas, "Share…");
   await annas.getByRole("textbox", { name: "Share with" }).fill("nobody-at-all");
-  await annas.getByText("Nobody found.").waitFor();
+  await annas.getByText("No matches.").waitFor();
   await annas.getByRole("textbox", { name: "Share with" }).fill(ben.user.split("@")[0] ?? "");
   await annas.getByRole("button", { name: "Share:" }).click();
   await annas.getByRole("list", { name: "Who has access" }).getByText(ben.user).waitFor();
@@ -240,7 +240,7 @@ test("sharing: mail moves between accounts, and stays if its copy is refused", {
   cluster.command("account", "quota", ben.user, "--messages", "1");
   await open(bens, "Lease");
   await pick(bens, "Move to…", "Inbox");
-  await notice(bens, "That account is full. Messages that stay where they are: 1");
+  await notice(bens, "That account is full. Messages not copied: 1");
   assert.equal(await button(bens, "Undo").count(), 0);
   await expectMail(anna, "Lease", ["Archive: Lease"]);
 });
@@ -275,17 +275,17 @@ test("sharing: a team member creates, renames and deletes the team's folders", {
   const [own, teams] = [await names({}), await names(shared)];
   await folder(annas, team, "Inbox").click();
   for (const [command, name] of [
-    ["New folder in this one", "Quotes"],
+    ["New subfolder", "Quotes"],
     ["Rename", "Offers"],
   ] as const) {
     await folderCommand(annas, command);
-    await annas.getByLabel("Name of the folder").fill(name);
+    await annas.getByLabel("Folder name").fill(name);
     await annas.keyboard.press("Enter");
     await folder(annas, team, name).click();
     assert.deepEqual([await names({}), (await names(shared)).sort()], [own, [...teams, name].sort()]);
   }
   await folderCommand(annas, "Delete folder");
-  await notice(annas, "Deleted for good");
+  await notice(annas, "Permanently deleted");
   assert.deepEqual([await names({}), await names(shared)], [own, teams]);
 });
 
@@ -402,7 +402,7 @@ test("sharing: mail goes out as the team until the user leaves it, and undo remo
           ?.replace(/"HOLDFOR":"\d+"/, '"HOLDFOR":"3600"') ?? "",
     }),
   );
-  await toolbar(annas).getByRole("button", { name: "Reply", exact: true }).click();
+  await annas.locator(".answers").getByRole("button", { name: "Reply", exact: true }).click();
   await button(annas, "Send").click();
   await expectMail(anna, "Catalogue", ["Inbox: Catalogue $answered $seen"], shared);
   await button(annas, "Undo").click();

@@ -112,11 +112,11 @@ test("single sign-on: a user without a password signs in across nodes, adds a de
   await signInAtProvider(page, "anna");
   await cluster.killFront();
   await button(page, "Continue").click();
-  await page.getByText("Passwords for devices").waitFor();
+  await page.getByText("App passwords").waitFor();
   assert.equal(page.url(), `${cluster.address}#/settings`);
   await page.getByText("Change password").waitFor({ state: "detached" });
 
-  await page.getByLabel("Name of the device").fill("Phone");
+  await page.getByLabel("Device name").fill("Phone");
   await button(page, /^Add$/).click();
   const password = await page.locator(".secrets pre").innerText();
   await cluster.addMessage({ user: ANNA, password }, "inbox", { subject: "From the phone" });
@@ -148,7 +148,7 @@ test("single sign-on: the provider confirms a change, and ends the session by th
   await enterPassword(page, "clara");
   await button(page, "Continue").click();
   await page.getByText("(this one)").waitFor();
-  await page.getByLabel("Name of the device").waitFor();
+  await page.getByLabel("Device name").waitFor();
   assert.equal(await page.locator(".sessions li").count(), 1);
 
   // Another application of the same provider would lead the user to this page.
@@ -156,7 +156,7 @@ test("single sign-on: the provider confirms a change, and ends the session by th
   const other = await page.context().newPage();
   await other.goto(`${provider.issuer}/end_session?id_token_hint=${idToken}`);
   await button(other, "Logout").first().click();
-  await page.getByText("You have been signed out").waitFor();
+  await page.getByText("Your session has expired").waitFor();
 });
 
 test("single sign-on: a disabled account is told so, and the failure is recorded", { skip }, async () => {
@@ -187,5 +187,5 @@ test("single sign-on: while the provider is down, passwords work and status says
   const page = await newPage();
   await fillSignIn(page, cluster.address, ben);
   await page.keyboard.press("Enter");
-  await page.getByText("All done").waitFor();
+  await page.getByText("Your inbox is empty").waitFor();
 });

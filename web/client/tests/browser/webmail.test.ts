@@ -134,7 +134,7 @@ test("mail that comes between the first rows and the stream of news shows, too",
   await page.getByText("In between").waitFor();
 });
 
-test("selected mail that was taken out of the trash elsewhere is not deleted for good", async () => {
+test("selected mail that was taken out of the trash elsewhere is not permanently deleted", async () => {
   const [rescued = "", doomed = ""] = ["Rescued", "Doomed"].map((subject) => jmap.deliver(subject, "Hello"));
   const call = (name: string, args: object) =>
     jmap.execute(JSON.stringify({ methodCalls: [[name, args, "c"]] })).methodResponses[0]?.[1];
@@ -149,7 +149,7 @@ test("selected mail that was taken out of the trash elsewhere is not deleted for
   await typeSequence(page, "*a");
   call("Email/set", { update: { [rescued]: into("archive") } });
   await page.keyboard.press("#");
-  await page.getByText("Deleted for good").waitFor();
+  await page.getByText("Permanently deleted").waitFor();
   const waiting = await page.evaluate(() => Object.values(localStorage).find((value) => value.includes("destroy")));
   assert.ok(waiting?.includes(`"${doomed}\\"`) && !waiting.includes(`"${rescued}\\"`), waiting);
   await page.keyboard.press("z");
@@ -237,8 +237,8 @@ test("the signature follows the sender", async () => {
 test("a folder is made within another", async () => {
   await page.getByRole("link", { name: "Travel" }).click();
   await page.locator(".list-title").getByRole("button", { name: "More" }).click();
-  await button("New folder in this one").click();
-  await page.getByLabel("Name of the folder").fill("Ghent");
+  await button("New subfolder").click();
+  await page.getByLabel("Folder name").fill("Ghent");
   await button("Create").click();
   await page.getByRole("link", { name: "Ghent", exact: true }).waitFor();
   assert.match(jmap.requests.findLast((request) => request.includes('"Ghent"')) ?? "", /"parentId":"/);
@@ -268,7 +268,7 @@ test("a draft that finds no room comes back when its window is closed", async ()
   await page.getByRole("textbox", { name: "Subject" }).fill("Long and thoughtful");
   jmap.isFull = true;
   await page.keyboard.press("Escape");
-  await page.getByText("The server has refused that").waitFor();
+  await page.getByText("The action failed").waitFor();
   await page.getByRole("heading", { name: "Long and thoughtful" }).waitFor();
   const [notice, send] = [await page.locator(".notice").boundingBox(), await button("Send").boundingBox()];
   assert.ok(notice && send && notice.y + notice.height < send.y, "the notice leaves the button free");
@@ -401,7 +401,7 @@ test("screen readers and keyboards find their way in every view, light and dark"
     await serious(`composer, ${colorScheme}`);
     await page.keyboard.press("Escape");
     await button("Settings").click();
-    await page.getByRole("heading", { name: "Signed-in browsers" }).waitFor();
+    await page.getByRole("heading", { name: "Active sessions" }).waitFor();
     await serious(`settings, ${colorScheme}`);
     await page.getByRole("link", { name: "Inbox" }).click();
     await page.locator(".row time").first().waitFor();

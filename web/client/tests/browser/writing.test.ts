@@ -172,7 +172,7 @@ test("deleting a scheduled message offers to cancel it", async () => {
   assert.deepEqual(server.jmap.sent, []);
 });
 
-test("a scheduled message that is being deleted for good becomes a draft, and a deleted one is said to be gone", async () => {
+test("a scheduled message that is being permanently deleted becomes a draft, and a deleted one is said to be gone", async () => {
   for (const isGone of [false, true]) {
     await write("Twice");
     await button("Send later").click();
@@ -188,7 +188,7 @@ test("a scheduled message that is being deleted for good becomes a draft, and a 
     // The time for undo does not run out, however slow the machine is.
     await page.clock.setFixedTime(Date.now());
     await page.locator(".action.trash").click();
-    await page.getByText("Deleted for good").waitFor();
+    await page.getByText("Permanently deleted").waitFor();
     if (isGone) server.jmap.execute(JSON.stringify({ methodCalls: [["Email/set", { destroy: [id] }, "c"]] }));
     await page.getByRole("link", { name: "Sent" }).click();
     await button("Show").click();
@@ -199,7 +199,7 @@ test("a scheduled message that is being deleted for good becomes a draft, and a 
     await page.reload();
     await page.waitForFunction(() => !Object.keys(localStorage).some((key) => key.includes(".outbox.")));
     assert.equal(server.jmap.email(id)?.keywords.$draft, isGone ? undefined : true);
-    await button("Write").first().waitFor();
+    await button("Compose").first().waitFor();
   }
 });
 
@@ -226,7 +226,7 @@ test("a message that waits for an upload is not displaced in silence", async () 
   await page.locator("input[type=file]").setInputFiles({ name: "a.txt", mimeType: "", buffer: Buffer.from("a") });
   await button("Send").click();
   await page.getByText("when the upload has finished").waitFor();
-  await button("Write").first().click();
+  await button("Compose").first().click();
   await page.getByText("Not sent: Kept in Drafts").waitFor();
 });
 
@@ -238,10 +238,10 @@ test("a signature has a link and a logo, which is sent as a part and is not take
   await page.reload();
   await editor().click();
   await page.keyboard.press("Control+k");
-  await page.getByLabel("Address of the link").fill("example.org");
-  await page.getByLabel("Text to show").fill("Our site");
+  await page.getByLabel("Link address").fill("example.org");
+  await page.getByLabel("Text to display").fill("Our site");
   await page.keyboard.press("Enter");
-  const [chooser] = await Promise.all([page.waitForEvent("filechooser"), button("Insert a picture").click()]);
+  const [chooser] = await Promise.all([page.waitForEvent("filechooser"), button("Insert image").click()]);
   await chooser.setFiles({ name: "logo.png", mimeType: "image/png", buffer: await page.screenshot() });
   await editor().locator("img[src^=data]").waitFor();
   await expectAccessible(page, ".identity");
