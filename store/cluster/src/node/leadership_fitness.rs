@@ -6,14 +6,13 @@ use std::{
 };
 
 use futures::future::join_all;
-use mailrook_transport::TrafficClass;
-use mailrook_types::{Call, NodeId, ShardId};
+use mailrook_types::{NodeId, ShardId};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::{NodeInner, report_lost_leadership};
 use crate::{
     ConsensusGroup, GroupError,
-    group::raft::{RaftGroup, peer_calls, wire},
+    group::raft::{RaftGroup, peer_calls},
 };
 
 /// Time that a degraded leader allows for an orderly transfer, which takes two round trips.
@@ -82,18 +81,13 @@ impl NodeInner {
         shard: ShardId,
         candidates: Vec<NodeId>,
     ) -> Vec<NodeId> {
-        let Call { request, decoder } = peer_calls::can_lead(shard);
         let round_trip_ms = self.health.lock().sample.round_trip_ms.unwrap_or(0);
         let round_trip = Duration::from_millis(round_trip_ms.into());
         let deadline = Instant::now() + CAN_LEAD_TIMEOUT + 2 * round_trip;
-        let calls = candidates.iter().map(|node| {
-            let call = self
-                .network
-                .call(*node, TrafficClass::Consensus, request.clone(), deadline);
-            async move {
-                let response = wire::decode_response(&call.await.ok()?).ok()?;
-                decoder.decode(response).ok()?.then_some(*node)
-            }
+        let calls = candidates.into_iter().map(|node| async move {
+            let call = peer_calls::can_lead(shard);
+            let is_willing = peer_calls::send(&*self.network, node, call, deadline).await?;
+            is_willing.then_some(node)
         });
         join_all(calls).await.into_iter().flatten().collect()
     }

@@ -2,16 +2,31 @@
 //! [`wire`].
 
 use bytes::Bytes;
-use mailrook_types::{ShardId, calls};
+use mailrook_transport::{ClusterNetwork, TrafficClass};
+use mailrook_types::{Call, NodeId, ShardId, calls};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
+use tokio::time::Instant;
 
 use super::{
     TableCondition,
     types::{LogId, RaftTypes, Vote},
     wire::{self, RaftRequest, RaftResponse, WireAppendResult},
 };
+
+/// Sends a call to a peer; `None` if it fails for any reason.
+pub(crate) async fn send<T>(
+    network: &dyn ClusterNetwork,
+    to: NodeId,
+    call: Call<Bytes, RaftResponse, T>,
+    deadline: Instant,
+) -> Option<T> {
+    let Call { request, decoder } = call;
+    let sent = network.call(to, TrafficClass::Consensus, request, deadline);
+    let response = wire::decode_response(&sent.await.ok()?).ok()?;
+    decoder.decode(response).ok()
+}
 
 calls! {
     Bytes => RaftResponse;

@@ -7,18 +7,14 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mailrook_transport::{NodeName, TrafficClass};
+use mailrook_transport::NodeName;
 use mailrook_types::{Call, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::MutexGuard, time::Instant};
 
 use super::{
-    peer_calls,
-    raft_group::RaftGroup,
-    snapshot::SnapshotSource,
-    types::LogId,
-    wire::{self, RaftResponse},
+    peer_calls, raft_group::RaftGroup, snapshot::SnapshotSource, types::LogId, wire::RaftResponse,
 };
 use crate::{GroupError, simulation::run_blocking};
 
@@ -145,10 +141,6 @@ impl RaftGroup {
     }
 
     async fn call_peer<T>(&self, node: NodeId, call: Call<Bytes, RaftResponse, T>) -> Option<T> {
-        let Call { request, decoder } = call;
-        let deadline = Instant::now() + CALL_TIMEOUT;
-        let sent = (self.network).call(node, TrafficClass::Consensus, request, deadline);
-        let response = wire::decode_response(&sent.await.ok()?).ok()?;
-        decoder.decode(response).ok()
+        peer_calls::send(&*self.network, node, call, Instant::now() + CALL_TIMEOUT).await
     }
 }
