@@ -99,18 +99,18 @@ impl ReplicaClient {
     async fn call<T>(
         &self,
         call: Call<Bytes, RaftResponse, T>,
-        option: &RPCOption,
+        timeout: Duration,
     ) -> Result<T, RPCError<RaftTypes>> {
-        let response = self.send_request(call.request, option).await?;
+        let response = self.send_request(call.request, timeout).await?;
         call.decoder.decode(response).map_err(network_error)
     }
 
     async fn send_request(
         &self,
         request: Bytes,
-        option: &RPCOption,
+        timeout: Duration,
     ) -> Result<RaftResponse, RPCError<RaftTypes>> {
-        let deadline = Instant::now() + option.soft_ttl();
+        let deadline = Instant::now() + timeout;
         let call = self
             .factory
             .network
@@ -122,6 +122,17 @@ impl ReplicaClient {
             }
             response => Ok(response),
         }
+    }
+
+    /// Sends a single request as a call, which takes two frames; a stream takes five.
+    async fn append_once(
+        &mut self,
+        request: AppendEntriesRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Result<StreamAppendResult<RaftTypes>, RPCError<RaftTypes>> {
+        let (previous, last) = (request.prev_log_id, last_log_id(&request));
+        let response = RaftNetworkV2::append_entries(self, request, option).await?;
+        Ok(response.into_stream_result(previous, last))
     }
 
     /// Sends the requests of `input`, and returns the stream of their responses.
@@ -158,6 +169,12 @@ impl ReplicaClient {
     }
 }
 
+/// Last entry that a follower has once it has accepted `request`.
+fn last_log_id(request: &AppendEntriesRequest<RaftTypes>) -> Option<LogId> {
+    let last = request.entries.last().map(|entry| entry.log_id);
+    last.or(request.prev_log_id)
+}
+
 /// Last log ID of an in-flight request, and its share of the peer's backlog.
 type SentRequest = (Option<LogId>, BacklogShare);
 
@@ -181,10 +198,8 @@ async fn forward_requests<S>(
             () = outgoing.closed() => return,
         };
         let Some(request) = request else { return };
-        let last = request.entries.last().map(|entry| entry.log_id);
-        let last = last.or(request.prev_log_id);
         let item = wire::encode_append(shard, &request);
-        let sent = (last, backlog.add(item.len()));
+        let sent = (last_log_id(&request), backlog.add(item.len()));
         if sent_requests.send(sent).is_err() || outgoing.send(item).await.is_err() {
             return;
         }
@@ -258,25 +273,33 @@ impl AppendResponses {
 impl RaftNetworkV2<RaftTypes> for ReplicaClient {
     type SnapshotData = SnapshotSource;
 
-    /// Sends a heartbeat or a ReadIndex request.
+    /// Sends a heartbeat.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::append_entries(self.factory.shard, &request);
-        self.call(call, &option).await
+        self.call(call, option.hard_ttl()).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
-        _option: RPCOption,
+        mut input: S,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResponseStream<'s>, RPCError<RaftTypes>>>
     where
         S: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {
         async move {
+            // openraft passes each heartbeat as a stream of one request.
+            if input.size_hint() == (1, Some(1))
+                && let Some(request) = input.next().await
+            {
+                let result = self.append_once(request, option).await?;
+                let responses: AppendResponseStream<'s> = stream::iter([Ok(result)]).boxed();
+                return Ok(responses);
+            }
             match self.stream_entries(input) {
                 Ok(responses) => Ok(responses as AppendResponseStream<'s>),
                 Err(error) => {
@@ -296,7 +319,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::vote(self.factory.shard, &request);
-        self.call(call, &option).await
+        self.call(call, option.soft_ttl()).await
     }
 
     async fn pre_vote(
@@ -305,7 +328,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         option: RPCOption,
     ) -> Result<VoteResponse<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::pre_vote(self.factory.shard, &request);
-        self.call(call, &option).await
+        self.call(call, option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -332,7 +355,7 @@ impl RaftNetworkV2<RaftTypes> for ReplicaClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftTypes>, RPCError<RaftTypes>> {
         let call = peer_calls::transfer_leader(self.factory.shard, &request);
-        self.call(call, &option).await.map(Ok)
+        self.call(call, option.soft_ttl()).await.map(Ok)
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -31,6 +31,10 @@ use crate::{GroupError, simulation::run_blocking};
 const SNAPSHOT_REQUEST_RETRY_MIN: Duration = Duration::from_secs(1);
 const SNAPSHOT_REQUEST_RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// Timeout for handling a heartbeat, a little above its sender's. Without it, the heartbeats that
+/// wait for a hung disk would take all of the connection's request slots.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl RaftGroup {
     /// Handles a request from another replica. Errors are returned to the sender.
     pub(crate) async fn handle_request(
@@ -72,7 +76,9 @@ impl RaftGroup {
         match request {
             append @ RaftRequest::Append { .. } => {
                 let request = self.accept_append(append, rest)?;
-                let response = self.raft.append_entries(request).await;
+                let response = self.raft.append_entries(request);
+                let response = tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await;
+                let response = response.map_err(NodeRequestError::unavailable)?;
                 Ok(wire::append_response_to_wire(
                     &response.map_err(NodeRequestError::unavailable)?,
                 ))
