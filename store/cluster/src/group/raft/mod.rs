@@ -29,6 +29,7 @@ mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;
 mod state_verification;
+mod term_check;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -45,6 +45,23 @@ calls! {
             AppendEntriesResponse::HigherVote(vote.into()),
     }
 
+    /// Asks whether the replica is still in the term of the leader with this vote.
+    pub(super) fn confirm_term(shard: ShardId, vote: &Vote) -> bool {
+        wire::encode_request(shard, &RaftRequest::ConfirmTerm(vote.into()));
+        RaftResponse::TermConfirmed(is_confirmed) => is_confirmed,
+        RaftResponse::StaleSender { .. } => false,
+    }
+
+    /// Like [`confirm_term`], for releases without that request. It waits for the peer's log.
+    pub(super) fn confirm_term_by_heartbeat(shard: ShardId, vote: &Vote) -> bool {
+        wire::encode_request(
+            shard,
+            &RaftRequest::Append { vote: vote.into(), before: None, committed: None, entries: 0 },
+        );
+        RaftResponse::Appended(result) => matches!(result, WireAppendResult::WholeRequest),
+        RaftResponse::StaleSender { .. } => false,
+    }
+
     /// Requests a vote.
     pub(super) fn vote(shard: ShardId, request: &VoteRequest<RaftTypes>) -> VoteResponse<RaftTypes> {
         wire::encode_request(shard, &RaftRequest::Vote(wire::vote_request_to_wire(request)));

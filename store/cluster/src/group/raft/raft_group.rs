@@ -28,6 +28,7 @@ use super::{
     snapshot_sender::SnapshotSender,
     state_machine::GroupStateMachine,
     state_verification::StateVerification,
+    term_check::TermCheck,
     types::{LogId, Raft, RaftTypes, log_position},
 };
 use crate::{
@@ -308,6 +309,7 @@ impl RaftGroup {
         let barrier = ReadBarrier::new(
             raft.clone(),
             Arc::clone(&replica_state),
+            TermCheck::new(shard, Arc::clone(&options.network)),
             state.timers.read_barrier.clone(),
             runtime.clone(),
             options.fault_injection,

@@ -1,28 +1,33 @@
-//! Linearizable read barriers. Concurrent callers share one round of Raft's ReadIndex protocol.
+//! Linearizable read barriers. Concurrent callers share one round of Raft's ReadIndex protocol
+//! (Ongaro's dissertation, §6.4).
+//!
+//! openraft supplies the read index, and [`TermCheck`] confirms the leadership. openraft's own
+//! ReadIndex is not safe with pipelined replication: it matches responses to requests by log ID, so
+//! it can count a response that was sent before the read began.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::future::join;
 use openraft::{
-    ReadPolicy,
-    error::{LinearizableReadError, RaftError},
+    error::{Fatal, LinearizableReadError, RaftError},
+    raft::linearizable_read::LinearizerOption,
 };
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{replica_state::ReplicaState, types::Raft};
+use super::{
+    replica_state::ReplicaState,
+    term_check::TermCheck,
+    types::{Raft, RaftTypes},
+};
 use crate::{FaultInjection, GroupError, health::ProgressTimer};
 
 /// Timeout for a caller, short enough for a front end to reply "try again later" before its client
 /// gives up.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time after which another ReadIndex request is sent, because a heartbeat may have been lost. The
-/// earlier requests stay valid: on a slow link, theirs is the first response.
-const RESEND_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Retry delay while there is no leader or no quorum.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Interval between heartbeats while a barrier waits for openraft's leader lease to be renewed.
+const LEASE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type ResultSender = oneshot::Sender<Result<(), GroupError>>;
 
@@ -96,6 +101,7 @@ impl SharedRounds {
 pub(super) struct ReadBarrier {
     raft: Raft,
     replica_state: Arc<ReplicaState>,
+    term_check: TermCheck,
     shared_rounds: SharedRounds,
     timer: ProgressTimer,
     runtime: tokio::runtime::Handle,
@@ -106,6 +112,7 @@ impl ReadBarrier {
     pub(super) fn new(
         raft: Raft,
         replica_state: Arc<ReplicaState>,
+        term_check: TermCheck,
         timer: ProgressTimer,
         runtime: tokio::runtime::Handle,
         fault_injection: Option<FaultInjection>,
@@ -113,6 +120,7 @@ impl ReadBarrier {
         ReadBarrier {
             raft,
             replica_state,
+            term_check,
             shared_rounds: SharedRounds::default(),
             timer,
             runtime,
@@ -147,37 +155,77 @@ impl ReadBarrier {
     }
 
     async fn confirm_leadership(&self) -> Result<(), GroupError> {
-        let end = Instant::now() + BARRIER_TIMEOUT;
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
         let _in_flight = self.timer.start();
-        let mut requests = FuturesUnordered::new();
-        while Instant::now() < end {
+        loop {
             self.replica_state.check_running()?;
             self.replica_state.check_no_newer_leader()?;
-            requests.push(self.raft.ensure_linearizable(ReadPolicy::ReadIndex));
-            let ended = tokio::select! {
+            let has_passed = tokio::select! {
                 biased;
-                ended = tokio::time::timeout(RESEND_INTERVAL, requests.select_next_some()) => ended,
-                () = self.replica_state.wait_newer_leader() => continue,
+                passed = self.attempt(deadline) => passed?,
+                () = self.replica_state.wait_newer_leader() => false,
+                () = tokio::time::sleep_until(deadline) => return Err(GroupError::Timeout),
             };
-            match ended {
-                Ok(Ok(_)) => return Ok(()),
-                Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
-                    return Err(GroupError::NotLeader {
-                        leader: to.leader_id,
-                    });
-                }
-                Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                Ok(Err(RaftError::Fatal(fatal))) => {
-                    return Err(GroupError::Stopped {
-                        cause: fatal.to_string(),
-                    });
-                }
-                Err(_) => {}
+            if has_passed {
+                return Ok(());
             }
         }
-        Err(GroupError::Timeout)
+    }
+
+    /// Runs ReadIndex in the current term. Returns false if it must be repeated.
+    async fn attempt(&self, deadline: Instant) -> Result<bool, GroupError> {
+        // Under a valid lease, openraft returns the read index without sending anything. It is the
+        // commit index, or a new leader's first entry. Safety does not depend on the lease.
+        let option = LinearizerOption::new(None, true).with_wait_timeout(LEASE_RETRY_INTERVAL);
+        // Not from the metrics, which lag: a quorum of an outdated membership proves nothing.
+        let state = self.raft.with_raft_state(|state| {
+            let members = Arc::clone(state.membership_state.effective());
+            (*state.vote_ref(), members)
+        });
+        let (linearizer, state) = join(self.raft.get_read_linearizer(option), state).await;
+        let (vote, members) = state.map_err(stopped)?;
+        let linearizer = match linearizer {
+            Ok(linearizer) => linearizer,
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
+                return Err(GroupError::NotLeader {
+                    leader: to.leader_id,
+                });
+            }
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                return Ok(false);
+            }
+            Err(RaftError::Fatal(fatal)) => return Err(stopped(fatal)),
+        };
+        if !vote.committed || linearizer.read_log_id().log_id().leader_id != vote.leader_id {
+            return Ok(false);
+        }
+        let confirmed = async {
+            let configs = members.membership().get_joint_config();
+            let heartbeat = || self.send_heartbeat();
+            self.term_check
+                .confirm(vote, configs, deadline, heartbeat)
+                .await;
+            linearizer.await_ready(&self.raft).await
+        };
+        let term_ended = self
+            .replica_state
+            .wait_until(|state| !state.is_in_term(&vote));
+        tokio::select! {
+            biased;
+            ended = term_ended => ended.map(|()| false),
+            applied = confirmed => applied.map(|_| true).map_err(stopped),
+        }
+    }
+
+    async fn send_heartbeat(&self) {
+        // An error means that openraft has stopped, which stops the replica.
+        let _ = self.raft.trigger().heartbeat().await;
+    }
+}
+
+fn stopped(fatal: Fatal<RaftTypes>) -> GroupError {
+    GroupError::Stopped {
+        cause: fatal.to_string(),
     }
 }
 

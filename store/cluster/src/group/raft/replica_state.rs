@@ -87,6 +87,13 @@ impl ReplicaState {
         self.inner.lock().is_caught_up
     }
 
+    /// True if this replica's latest vote is for the same leader and term. A vote is recorded before
+    /// any peer sees it, so the replica has not helped to elect a later leader.
+    pub(super) fn is_in_term(&self, vote: &Vote) -> bool {
+        let own = self.inner.lock().vote;
+        own.is_some_and(|own| own.leader_id == vote.leader_id)
+    }
+
     /// Time since this replica became leader; `None` if it is not the leader.
     pub(super) fn led_for_ms(&self) -> Option<u64> {
         let since = self.inner.lock().leader_since?;

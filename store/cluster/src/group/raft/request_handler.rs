@@ -47,7 +47,9 @@ impl RaftGroup {
             .map_err(NodeRequestError::unavailable)?;
         let (request, rest) = wire::decode_request(&body)?;
         let sender_check = match &request {
-            RaftRequest::Append { vote, .. } | RaftRequest::TransferLeader { from: vote, .. } => {
+            RaftRequest::Append { vote, .. }
+            | RaftRequest::ConfirmTerm(vote)
+            | RaftRequest::TransferLeader { from: vote, .. } => {
                 self.check_sender(from, *vote, true)
             }
             RaftRequest::Vote(request) | RaftRequest::PreVote(request) => {
@@ -83,6 +85,9 @@ impl RaftGroup {
                     &response.map_err(NodeRequestError::unavailable)?,
                 ))
             }
+            RaftRequest::ConfirmTerm(vote) => Ok(RaftResponse::TermConfirmed(
+                self.replica_state.is_in_term(&Vote::from(vote)),
+            )),
             RaftRequest::Vote(request) => {
                 let response = self.raft.vote(wire::vote_request_from_wire(request)).await;
                 Ok(wire::vote_response_to_wire(

@@ -127,6 +127,8 @@ pub(crate) enum RaftRequest {
     TableCondition,
     /// Asks the leader to send its state, because this replica's tables are damaged.
     SendState,
+    /// Asks whether the replica is still in the term of the leader with this vote.
+    ConfirmTerm(WireVote),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -154,6 +156,7 @@ pub(crate) enum RaftResponse {
     CompactingLog,
     TableCondition(TableCondition),
     SendingState(bool),
+    TermConfirmed(bool),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

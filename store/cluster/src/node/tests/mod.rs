@@ -22,6 +22,7 @@ mod log_consistency;
 mod machine;
 mod opening;
 mod power;
+mod read_barrier;
 mod recover;
 mod repair;
 mod scrub;

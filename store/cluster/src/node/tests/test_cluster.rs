@@ -192,6 +192,16 @@ pub(super) struct PeerRequests {
     pub(super) can_lead_requests: AtomicU64,
     /// Drops requests to take over a leadership.
     pub(super) drops_transfers: AtomicBool,
+    /// Heartbeats of [`ONE`].
+    pub(super) heartbeats: AtomicU64,
+    /// Replication streams of [`ONE`].
+    pub(super) streams: AtomicU64,
+    /// Requests to confirm the term of [`ONE`].
+    pub(super) term_checks: AtomicU64,
+    /// Delay of the responses to those requests.
+    pub(super) term_check_delay: Mutex<Option<Duration>>,
+    /// Refuses those requests, as older releases do.
+    pub(super) refuses_term_checks: AtomicBool,
 }
 
 impl NodeRequestHandler for CountingHandler {
@@ -207,6 +217,22 @@ impl NodeRequestHandler for CountingHandler {
                 self.peer_requests
                     .can_lead_requests
                     .fetch_add(1, Ordering::Relaxed);
+            }
+            Ok((ONE, Ok((RaftRequest::Append { .. }, _)))) => {
+                self.peer_requests
+                    .heartbeats
+                    .fetch_add(1, Ordering::Relaxed);
+            }
+            Ok((ONE, Ok((RaftRequest::ConfirmTerm(_), _)))) => {
+                let requests = &self.peer_requests;
+                requests.term_checks.fetch_add(1, Ordering::Relaxed);
+                if requests.refuses_term_checks.load(Ordering::Relaxed) {
+                    return RejectingHandler.handle_request(from, request);
+                }
+                if let Some(delay) = *requests.term_check_delay.lock() {
+                    let response = self.inner.handle_request(from, request);
+                    return tokio::time::sleep(delay).then(|()| response).boxed();
+                }
             }
             Ok((_, Ok((RaftRequest::TransferLeader { .. }, _))))
                 if self.peer_requests.drops_transfers.load(Ordering::Relaxed) =>
@@ -224,6 +250,9 @@ impl NodeRequestHandler for CountingHandler {
         request: Bytes,
         stream: NodeChannel,
     ) -> BoxFuture<'static, ()> {
+        if request == wire::encode_stream_request(ONE) {
+            self.peer_requests.streams.fetch_add(1, Ordering::Relaxed);
+        }
         self.inner.handle_stream(from, request, stream)
     }
 }
