@@ -11,6 +11,7 @@ use std::{
 
 use mailrook_net::{SessionEndSignal, Stream, TlsAcceptor};
 use mailrook_sasl::ChannelBindings;
+use mailrook_store_api::SharedBarrier;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     time::timeout,
@@ -26,6 +27,16 @@ const READ_LEN: usize = 16 * 1024;
 /// Output is flushed once it reaches this size, even if more follows. Large enough to amortize
 /// system calls, and small enough that 1,000 stalled clients use little memory.
 pub(crate) const FLUSH_LEN: usize = 64 * 1024;
+
+/// Ends the session's shared read barrier when a wait for input ends or is cancelled. The barrier
+/// covers neither new commands nor the change that interrupts IDLE.
+struct BarrierReset;
+
+impl Drop for BarrierReset {
+    fn drop(&mut self) {
+        SharedBarrier::reset();
+    }
+}
 
 /// A session's connection, with its input and output buffers.
 pub struct BufferedStream {
@@ -79,6 +90,7 @@ impl BufferedStream {
     /// The caller must have consumed all complete commands; the rest moves to the front of the
     /// buffer.
     pub(crate) async fn fill(&mut self) -> io::Result<bool> {
+        let _reset = BarrierReset;
         if self.used > 0 {
             self.input.drain(..self.used);
             self.used = 0;

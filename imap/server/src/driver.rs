@@ -12,7 +12,7 @@ use mailrook_imap_proto::{
     framing::ImapFramerEvent,
     response::{ImapResponseCode, ResponseStatus},
 };
-use mailrook_store_api::{StallObserver, with_stall_observer};
+use mailrook_store_api::{SharedBarrier, StallObserver, with_stall_observer};
 use mailrook_types::UidSet;
 use tokio::time::Duration;
 
@@ -41,25 +41,24 @@ pub fn serve_imap(
     client: MailClientConnection,
     context: Arc<MailAccessContext>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(drive_session(client, context))
-}
-
-async fn drive_session(client: MailClientConnection, context: Arc<MailAccessContext>) {
+    // Created outside the future, which would otherwise keep room for the arguments too.
     let mut session = ImapSession::new(client, context);
-    command::capability::greet(&mut session);
-    let observer = StallObserver::new(session.client_info.registration.stall_recorder());
-    let overdue = session.client_info.end_signal.clone().wait_until_overdue();
-    let end = tokio::select! {
-        biased;
-        end = with_stall_observer(observer, session.run()) => end,
-        // BYE cannot be sent in the middle of a response.
-        () = overdue => {
-            log_forced_close(&session.stream);
-            return;
-        }
-    };
-    // Boxed, so that an idle session's future has no room for its end.
-    Box::pin(end_session(session, end)).await;
+    Box::pin(async move {
+        command::capability::greet(&mut session);
+        let observer = StallObserver::new(session.client_info.registration.stall_recorder());
+        let overdue = session.client_info.end_signal.clone().wait_until_overdue();
+        let end = tokio::select! {
+            biased;
+            end = with_stall_observer(observer, SharedBarrier::scope(session.run())) => end,
+            // BYE cannot be sent in the middle of a response.
+            () = overdue => {
+                log_forced_close(&session.stream);
+                return;
+            }
+        };
+        // Boxed, so that an idle session's future has no room for its end.
+        Box::pin(end_session(session, end)).await;
+    })
 }
 
 /// Closes the connection, or hands it to the proxy for an external back end.

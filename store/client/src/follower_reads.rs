@@ -33,7 +33,7 @@ impl StoreClient {
                 return Ok(answer);
             }
         }
-        self.inner.groups.shard_query(shard, query).await
+        self.query_sharing_barrier(shard, query).await
     }
 
     /// Returns this node's replica, if another node is the leader and can tell which messages exist.
@@ -55,7 +55,7 @@ impl StoreClient {
         let is_long = is_long_query(query);
         let local = groups.reads.query(replica, query, is_long, execute_query);
         let local = async { Ok(local.await.ok().and_then(Result::ok)) };
-        let existing = groups.shard_query(shard, &existence);
+        let existing = self.query_sharing_barrier(shard, &existence);
         Ok(match futures::future::try_join(existing, local).await? {
             (ShardAnswer::Uids(uids), Some(ShardAnswer::Details(details))) => {
                 exactly(&uids, details, |detail| detail.uid).map(ShardAnswer::Details)

@@ -1,6 +1,8 @@
 //! Calls to Raft groups. Each is sent to the group's leader, on any node, and retried until it gets
 //! a reply or its deadline passes.
 
+mod covered_reads;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use mailrook_meta::{
     IdempotentMetaCommand, MetaAnswer, MetaCommandCall, MetaQuery, MetaQueryCall, MetaReply,
 };
 use mailrook_pacing::Backoff;
-use mailrook_store_api::StoreError;
+use mailrook_store_api::{SharedBarrier, StoreError};
 use mailrook_transport::{LinkState, NodeCallError, NodeChannel, TrafficClass};
 use mailrook_types::{NodeId, ShardId, StalledCallCause, Timestamp};
 use tokio::time::Instant;
@@ -46,6 +48,15 @@ const TRY_MAX: Duration = Duration::from_secs(5);
 
 /// Interval between checks of the link to the node being called.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Effect of a successful call on its session's [`SharedBarrier`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallEffect {
+    /// The call is a commit or a linearizable read, which covers the session's next reads.
+    ConfirmsLeader,
+    /// The session's next read passes a new barrier.
+    EndsSharing,
+}
 
 /// Failure of one attempt.
 enum AttemptError {
@@ -215,7 +226,7 @@ impl GroupClient {
 
     async fn propose(&self, shard: ShardId, command: Bytes) -> Result<Bytes, StoreError> {
         let command = &command;
-        let attempt = |target| async move {
+        let attempt = |target, _covered_term| async move {
             match target {
                 CallTarget::Local(group) => Ok(group.propose(command.clone()).await?),
                 CallTarget::Remote(node) => {
@@ -224,7 +235,8 @@ impl GroupClient {
                 }
             }
         };
-        self.retry_until_deadline(shard, attempt).await
+        self.retry_until_deadline(shard, CallEffect::ConfirmsLeader, attempt)
+            .await
     }
 
     /// Sends a query to the group's leader. Calls `here` if the local replica is the leader, and
@@ -240,7 +252,7 @@ impl GroupClient {
         F: Future<Output = Result<Result<A, KvError>, GroupError>>,
     {
         let (here, there, read) = (&here, &there, &read);
-        let attempt = |target| async move {
+        let attempt = |target, _covered_term| async move {
             match target {
                 CallTarget::Local(group) => Ok(here(group).await?),
                 CallTarget::Remote(node) => {
@@ -249,7 +261,7 @@ impl GroupClient {
                 }
             }
         };
-        self.retry_until_deadline(shard, attempt)
+        self.retry_until_deadline(shard, CallEffect::EndsSharing, attempt)
             .await?
             .map_err(internal)
     }
@@ -276,11 +288,12 @@ impl GroupClient {
     }
 
     /// Retries `attempt` on the group's presumed leader until it succeeds, fails permanently, or
-    /// the deadline passes.
+    /// the deadline passes. `attempt` also gets the target's term if a shared barrier covers it.
     async fn retry_until_deadline<T, F>(
         &self,
         shard: ShardId,
-        attempt: impl Fn(CallTarget) -> F,
+        effect: CallEffect,
+        attempt: impl Fn(CallTarget, Option<u64>) -> F,
     ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, AttemptError>>,
@@ -298,13 +311,15 @@ impl GroupClient {
             let node = target.as_ref().map(|target| self.target_node(target));
             let failed = match target {
                 None => AttemptError::NoTarget,
-                Some(target) => match tokio::time::timeout_at(deadline, attempt(target)).await {
-                    Ok(Ok(answer)) => {
+                Some(target) => match self
+                    .attempt_once(shard, effect, target, deadline, &attempt)
+                    .await
+                {
+                    Ok(answer) => {
                         self.record_answer(shard, node, leader, &mut stall);
                         return Ok(answer);
                     }
-                    Ok(Err(failed)) => failed,
-                    Err(_elapsed) => AttemptError::Group(GroupFailure::Timeout),
+                    Err(failed) => failed,
                 },
             };
             if stall.is_none() {
@@ -344,6 +359,34 @@ impl GroupClient {
             tokio::time::sleep(backoff).await;
             waits += 1;
         }
+    }
+
+    /// Runs one attempt, and updates the session's shared barrier.
+    async fn attempt_once<T, F>(
+        &self,
+        shard: ShardId,
+        effect: CallEffect,
+        target: CallTarget,
+        deadline: Instant,
+        attempt: &impl Fn(CallTarget, Option<u64>) -> F,
+    ) -> Result<T, AttemptError>
+    where
+        F: Future<Output = Result<T, AttemptError>>,
+    {
+        let barrier = SharedBarrier::current();
+        // Read before the call: a node that leads in this term later has led throughout the call.
+        let leadership = match (barrier, effect) {
+            (Some(_), CallEffect::ConfirmsLeader) => self.leadership_of(shard, &target),
+            _ => None,
+        };
+        let covered_term = (barrier.zip(leadership))
+            .and_then(|(barrier, known)| barrier.covers(known).then_some(known.term));
+        let result = tokio::time::timeout_at(deadline, attempt(target, covered_term)).await;
+        let result = result.unwrap_or(Err(AttemptError::Group(GroupFailure::Timeout)));
+        if let Some(barrier) = barrier {
+            barrier.record(leadership.filter(|_| result.is_ok()));
+        }
+        result
     }
 
     fn target_node(&self, target: &CallTarget) -> NodeId {

@@ -59,6 +59,9 @@ impl StoreClient {
                 let answer = answer_shard_query(&self.inner.groups, &group, &query).await?;
                 Ok(answer.map_err(internal)?.encode().into())
             }
+            StoreRequestKind::CoveredQuery => {
+                self.inner.groups.serve_covered_query(&group, body).await
+            }
             StoreRequestKind::Watch => Err(GroupFailure::Internal(
                 "a change subscription must be sent as a stream request".into(),
             )),

@@ -37,15 +37,18 @@ pub(crate) enum StoreRequestKind {
     Watch,
     /// Request about leases on the directory. Since feature level 13.
     Lease,
+    /// Shard query that an earlier read barrier covers. Since feature level 14.
+    CoveredQuery,
 }
 
 impl StoreRequestKind {
-    const ALL: [StoreRequestKind; 5] = [
+    const ALL: [StoreRequestKind; 6] = [
         StoreRequestKind::Propose,
         StoreRequestKind::Query,
         StoreRequestKind::Time,
         StoreRequestKind::Watch,
         StoreRequestKind::Lease,
+        StoreRequestKind::CoveredQuery,
     ];
 }
 

@@ -1,4 +1,4 @@
-//! Number of store queries per command. Each costs a read barrier.
+//! Number of store queries per command. Each can cost a call and a read barrier.
 
 use super::rig::{Rig, Wire};
 

@@ -8,7 +8,7 @@ mod watch;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use mailrook_kv::ReadView;
-use mailrook_types::ShardId;
+use mailrook_types::{NodeId, ShardId};
 
 pub use error::GroupError;
 pub use status::{GroupStatus, RaftRole, ReplicationProgress};
@@ -69,6 +69,13 @@ pub trait ConsensusGroup: Send + Sync + 'static {
 
     /// Returns the current status of this node's replica.
     fn status(&self) -> GroupStatus;
+
+    /// Returns the leader known to this replica, and its term. A later one may exist. While a
+    /// replica names itself with the same term, its state only advances.
+    fn leader_and_term(&self) -> Option<(NodeId, u64)> {
+        let status = self.status();
+        Some((NodeId(status.leader?), status.term))
+    }
 
     /// True if this node's replica is stopped. The reason is in its status.
     fn is_stopped(&self) -> bool {

@@ -85,6 +85,9 @@ struct State {
     requests: BTreeMap<NodeId, usize>,
     reply_bytes: usize,
     meta_barriers: usize,
+    shard_barriers: usize,
+    /// Term and applied index that the replicas of [`FRONT`] report. All others report 1 for both.
+    front_position: (u64, u64),
 }
 
 /// Handler that counts the requests to a node, and delays them by the round-trip time.
@@ -183,6 +186,8 @@ impl Cluster {
                 requests: BTreeMap::new(),
                 reply_bytes: 0,
                 meta_barriers: 0,
+                shard_barriers: 0,
+                front_position: (1, 1),
             }),
         });
         for node in BACK_ENDS {
@@ -291,6 +296,22 @@ impl Cluster {
     /// Number of the meta group's read barriers so far.
     pub fn meta_barriers(&self) -> usize {
         self.state.lock().meta_barriers
+    }
+
+    /// Number of the shards' read barriers so far.
+    pub fn shard_barriers(&self) -> usize {
+        self.state.lock().shard_barriers
+    }
+
+    /// Sets the term and applied index that the replicas of [`FRONT`] report.
+    pub fn set_front_position(&self, term: u64, applied_index: u64) {
+        self.state.lock().front_position = (term, applied_index);
+    }
+
+    /// Makes `node` the leader of all shards.
+    pub fn lead_shards(&self, node: NodeId) {
+        let leaders = SHARDS.map(|shard| (shard, Some(node)));
+        self.state.lock().leaders.extend(leaders);
     }
 
     /// Number of calls with a fault so far.
@@ -516,6 +537,7 @@ impl Cluster {
         sleep(takes / 4).await;
         self.wait_round_trip().await;
         self.state.lock().meta_barriers += usize::from(shard == ShardId::META);
+        self.state.lock().shard_barriers += usize::from(shard != ShardId::META);
         match fault {
             None => {}
             Some(Fault::DiesBefore | Fault::DiesAfter) if self.kill(node) => {
@@ -637,6 +659,10 @@ impl ConsensusGroup for Copy {
         // The first leader has always led.
         let elected = state.elected.get(&self.shard);
         let led_for_ms = elected.map_or(u64::MAX, |at| at.elapsed().as_millis() as u64);
+        let (term, applied_index) = match self.node == FRONT {
+            true => state.front_position,
+            false => (1, 1),
+        };
         GroupStatus {
             shard: self.shard,
             role: match leader == Some(self.node) {
@@ -644,7 +670,7 @@ impl ConsensusGroup for Copy {
                 false => RaftRole::Follower,
             },
             leader: leader.map(|node| node.0),
-            term: 1,
+            term,
             led_for_ms: (leader == Some(self.node)).then_some(led_for_ms),
             voters: BACK_ENDS.map(|node| node.0).into(),
             learners: Vec::new(),
@@ -652,7 +678,7 @@ impl ConsensusGroup for Copy {
             progress: Vec::new(),
             last_index: 1,
             committed_index: 1,
-            applied_index: 1,
+            applied_index,
             flushed_index: 1,
             purged_index: 0,
             log_time_ms: LOG_TIME_MS,

@@ -254,3 +254,60 @@ async fn store_does_not_ask_for_the_feature_level() {
     assert_eq!(front.cluster.meta_barriers(), before);
     front.cluster.end();
 }
+
+/// Session on a node with replicas, at this feature level, with twenty messages selected.
+async fn session_at_level(level: u32) -> (FrontEnd, Client) {
+    let texts: Vec<String> = (0..20).map(small).collect();
+    let front = distant_front(true, &texts).await;
+    crate::client::rig::raise_level(&front.store, level).await;
+    assert!(front.store.has_feature_level(level).await.unwrap());
+    let imap = Client::imap(&front).await;
+    // An account's first use starts its email indexing, whose barriers are not the session's.
+    tokio::time::sleep(ROUND_TRIP * 100).await;
+    (front, imap)
+}
+
+/// Sends `count` copies of a command at once, and returns the number of read barriers.
+async fn barriers(front: &FrontEnd, imap: &mut Client, command: &str, count: usize) -> usize {
+    let before = front.cluster.shard_barriers();
+    let input = format!("tag {command}\r\n").repeat(count);
+    let (output, _) = imap.exchange(&input, "tag ", count).await;
+    assert_eq!(output.matches("tag OK").count(), count, "{output}");
+    front.cluster.shard_barriers() - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn barrier_or_commit_covers_the_commands_that_arrived_before_it() {
+    for is_leader in [true, false] {
+        let (front, mut imap) = session_at_level(14).await;
+        if is_leader {
+            front.cluster.lead_shards(FRONT);
+        }
+        for (command, count, expected) in [
+            ("NOOP", 1, 1),
+            ("NOOP", 1, 1),
+            ("FETCH 1 FLAGS", 20, 1),
+            ("FETCH 1 BODY.PEEK[]", 20, 1),
+            ("STORE 1 +FLAGS (\\Seen)", 1, 0),
+            ("STORE 1:20 +FLAGS (Work)", 1, 0),
+            // It reads the changes of other sessions before it writes.
+            ("STORE 2 +FLAGS.SILENT (\\Seen)", 1, 1),
+        ] {
+            let passed = barriers(&front, &mut imap, command, count).await;
+            assert_eq!(passed, expected, "{command}, at the leader: {is_leader}");
+        }
+        // The first command's two queries are concurrent.
+        assert!(barriers(&front, &mut imap, "FETCH 1:20 ALL", 20).await <= 2);
+        front.cluster.end();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_shares_no_barrier_if_it_is_older_behind_or_in_another_term() {
+    for (level, term, applied_index) in [(13, 1, 1), (14, 1, 2), (14, 2, 1)] {
+        let (front, mut imap) = session_at_level(level).await;
+        front.cluster.set_front_position(term, applied_index);
+        assert_eq!(barriers(&front, &mut imap, "NOOP", 3).await, 3);
+        front.cluster.end();
+    }
+}

@@ -5,7 +5,7 @@ use std::{cell::RefCell, ops::ControlFlow, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mailrook_kv::{KeySpace, KvError, ReadView, ScanDirection, SkipVisitor};
-use mailrook_types::ShardId;
+use mailrook_types::{NodeId, ShardId};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, error::ClientWriteError};
 use tokio::sync::oneshot;
 
@@ -154,6 +154,12 @@ impl ConsensusGroup for RaftGroup {
                 .saturating_sub(self.in_flight.available_permits())
                 << 10,
         }
+    }
+
+    fn leader_and_term(&self) -> Option<(NodeId, u64)> {
+        let leader = self.replica_state.leader_vote()?.leader_id;
+        self.is_serving()
+            .then_some((NodeId(leader.node_id), leader.term))
     }
 
     /// Checks whether the replica is stopped without building the full status, because this is

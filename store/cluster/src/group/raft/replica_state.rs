@@ -94,6 +94,15 @@ impl ReplicaState {
         own.is_some_and(|own| own.leader_id == vote.leader_id)
     }
 
+    /// Vote of the current leader, if one is known. This node counts only once it has caught up,
+    /// because its vote may date from before a restart.
+    pub(super) fn leader_vote(&self) -> Option<Vote> {
+        let inner = self.inner.lock();
+        let vote = inner.vote?;
+        let is_ready = inner.is_caught_up || vote.leader_id.node_id != self.node_id;
+        (vote.committed && is_ready && inner.observed_vote.is_none()).then_some(vote)
+    }
+
     /// Time since this replica became leader; `None` if it is not the leader.
     pub(super) fn led_for_ms(&self) -> Option<u64> {
         let since = self.inner.lock().leader_since?;
